@@ -197,13 +197,13 @@ def main() -> None:
     if journal != OWN:
         leases.WRITE_AHEAD = JOURNAL + journal
         # Some of these are not the file's but each connection's, so they are set in place of a
-        # pragma that the library runs wherever it opens one, and that means something in WAL alone.
-        leases.NOT_BY_ITSELF = JOURNAL + journal
+        # pragma that the library runs wherever it opens one, and that matters only on macOS.
+        leases.FULL_FSYNC = JOURNAL + journal
     if synchronous != OWN:
         leases.DURABLE = f"PRAGMA synchronous = {synchronous}"
     if synchronous == "OFF":
         os.fsync = lambda _: None  # type: ignore[assignment]
-    leases.ENOUGH, leases.EVERY = SHORT, 1
+    leases.CHECKPOINT_FRAMES, leases.COMMITS_PER_WAL_CHECK = SHORT, 1
     worker = Worker(folder)
     with socket.socket(fileno=int(channel)) as parent:
 

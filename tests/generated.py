@@ -30,7 +30,6 @@ def blocks() -> dict[str, dict[str, str]]:
             "story": block(printed(show_story, document["scenarios"])),
             "tables": block(printed(show_tables, document)),
         },
-        "docs/developing.md": {"guide": reading_guide()},
         "experiment/README.md": {
             "rooms": drawn(),
             "scenarios": block(printed(show_table, overview(document["scenarios"]))),
@@ -41,24 +40,6 @@ def blocks() -> dict[str, dict[str, str]]:
 def block(told: str) -> str:
     """Make of what is printed a block that stays as it is."""
     return "```text\n" + told.strip("\n") + "\n```"
-
-
-def reading_guide() -> str:
-    """Count the lines that aren't blank, in fifties, at a reader's sixty-five a minute."""
-    what = {
-        "leases.py": "the library",
-        "test_leases.py": "its rules",
-        "run_experiment.py": "the bug and its cure, by real processes",
-        "leasekit/": "holds names and files, runs commands, a queue",
-        "experiment/": "every order of the calls, the page, other stores",
-    }
-    lines = ["```text"]
-    for name, told in what.items():
-        path = HERE / name
-        texts = [file.read_text(encoding="utf-8") for file in [*path.rglob("*.py")] or [path]]
-        count = round(sum(map(bool, "".join(texts).splitlines())) / 50) * 50
-        lines.append(f"{name:18} {count:5} lines {round(count / 65):3} minutes  {told}")
-    return "\n".join([*lines, "```"])
 
 
 def main() -> int:

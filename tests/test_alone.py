@@ -179,7 +179,7 @@ class AloneTest(unittest.TestCase):
         self.assertIn("left out: what tests/ asks of the command", done.stdout)
 
     def test_a_change_that_loops_for_ever_is_shown_where_it_does(self) -> None:
-        self.change("leases.py", "or now >= self._until:", "or now < 0:")
+        self.change("leases.py", "or now >= self._deadline:", "or now < 0:")
         self.change("test_leases.py", "patience = 3 ", "patience = 0.5 ")
         done = self.run_it("test_leases.py", "FileTest")
         self.assertEqual(done.returncode, 1)

@@ -106,7 +106,7 @@ class OpeningTest(DatabaseTest):
         table, sink = self.table(), self.sink()
         granted = table.claim("r", "A", now=0, ttl=10)
         for opened in (table, sink):
-            opened._db.ask("PRAGMA query_only = ON")  # as a read-only file, also for root
+            opened._db.query("PRAGMA query_only = ON")  # as a read-only file, also for root
         for call in writing(table, sink, granted):
             self.assertRaisesRegex(sqlite3.OperationalError, "readonly.*leases.db", call)
         self.assertEqual(table.get("r"), LeaseRow("r", "A", 1, 10, None))

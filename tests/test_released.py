@@ -22,6 +22,8 @@ from tests.spawned import FOREVER
 from tests.support import HERE, DatabaseTest
 
 RELEASES = ("7e46e8c", "9fd2f36")
+# This release corrupts SQLite files under contention, so it must never race against another.
+UNSAFE_RELEASE = "9ff756d"
 
 # What a worker of any release does, beside the others on one database: each job once, whoever gets
 # it. It has the file open twice, renews, gives back, and uses blocks.
@@ -161,6 +163,17 @@ class SideBySideTest(DatabaseTest):
         self.assertEqual({row[0]: row[4] for row in self.sunk()}, done)
         self.assertEqual([row[2] for row in self.stored()], [row[1] for row in self.sunk()])
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
+
+    def test_the_unsafe_release_and_this_one_can_use_a_file_in_turn(self):
+        old = released(self, UNSAFE_RELEASE)
+        for name, libraries in ("upgrade", (old, HERE)), ("downgrade", (HERE, old)):
+            self.path = self.folder / f"{name}.db"
+            self.stored("CREATE TABLE done (name PRIMARY KEY, owner)")
+            for library, owner in zip(libraries, "AB", strict=True):
+                with self.start(library, owner) as worker:
+                    self.assertEqual(worker.communicate("\n", FOREVER), ("ready\n", ""))
+            self.assertEqual([row[4] for row in self.stored()], ["A"] * 60)
+            self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
 
 class ReleasedProgramsTest(DatabaseTest):

@@ -169,5 +169,5 @@ class SharedTest(DatabaseTest):
         ]
         for call, level in calls:
             call()
-            self.assertEqual(self.leases._db.ask("PRAGMA synchronous"), [(level,)])
+            self.assertEqual(self.leases._db.query("PRAGMA synchronous"), [(level,)])
         self.assertEqual(self.leases.get("r"), LeaseRow("r", "A", 1, 20, None))

@@ -14,12 +14,9 @@ from typing import Any, Final
 
 from leasekit.stores.database import BUSY, NOTHING, Changed, Database, Question, Seen, Words, clock
 from leasekit.stores.stopping import unstopped
-from leases import ALONE, FencedSink, Lease, LeaseRow, LeaseTable, SinkRow, is_mounted
+from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseRow, LeaseTable, SinkRow, is_mounted
 
 BESIDE: Final = "-wal", "-shm", "-journal"  # what SQLite has beside a database that is in use
-# The log is left to the library to empty, which knows when that is safe.
-SAFELY: Final = "synchronous = EXTRA", "fullfsync = ON", "wal_autocheckpoint = 0"
-
 
 WORDS: Final = Words(
     ":{}",
@@ -49,6 +46,15 @@ class _Leases(LeaseTable):
         with unstopped():
             return super().renew(lease, now=now, ttl=ttl)
 
+    def execute_batch(self, statements: Iterable[str], rows: list[dict[str, str]]) -> list[int]:
+        """Run each statement for all rows in one transaction; return the changed row counts.
+
+        Unlike a block's SQL, the statements may change leases and fences. A separate connection
+        would lose its write lock if another thread copied the database.
+        """
+        with self.together():
+            return [self._db.execute_in_block(statement, rows) for statement in statements]
+
 
 class File:
     """A database in a file."""
@@ -65,10 +71,10 @@ class File:
         except (FileNotFoundError, NotADirectoryError):
             return False
         if is_file and is_mounted(self.address):
-            raise sqlite3.OperationalError(f"{ALONE} (database: {self.address})")
+            raise sqlite3.OperationalError(f"{MOUNTED_ALONE} (database: {self.address})")
         return is_file
 
-    def leases(self, timeout: float) -> LeaseTable:
+    def leases(self, timeout: float) -> _Leases:
         """Open the lease table."""
         if not os.path.isdir(folder := os.path.dirname(self.address)):
             raise FileNotFoundError(errno.ENOENT, "there is no such folder", folder)
@@ -137,16 +143,7 @@ class FileSession:
     def change(self, names: Iterable[str], *statements: str) -> list[int]:
         """Run statements for {each} of many names, in one transaction."""
         values = [{"name": name} for name in names]
-        with connect(self.database.address) as connection:
-            for pragma in SAFELY:
-                connection.execute(f"PRAGMA {pragma}")
-            connection.execute("BEGIN IMMEDIATE")
-            changed = [
-                connection.executemany(_said(statement), values).rowcount
-                for statement in statements
-            ]
-            connection.execute("COMMIT")  # after an exception, to close it rolls back
-            return changed
+        return self.leases.execute_batch(map(_said, statements), values)
 
 
 class FileTurn:
