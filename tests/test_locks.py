@@ -229,6 +229,28 @@ class GateTest(LockTest):
     def test_the_first_open_excludes_other_processes(self):
         self.assertIn("locked", self.open_during("PRAGMA journal_mode", "WAL"))
 
+    def test_a_plain_client_that_closes_during_the_first_open_keeps_the_wal(self):
+        client = """
+import sqlite3
+connection = sqlite3.connect(sys.argv[1])
+connection.execute("SELECT * FROM lease").fetchall()
+print(flush=True)
+sys.stdin.read()
+connection.close()"""
+
+        def compete(sql):
+            if sql.startswith("PRAGMA schema_version"):
+                copy_folder(self.path)
+                stack.close()
+
+        self.create("WAL")
+        with ExitStack() as stack:
+            process = stack.enter_context(self.started(client))
+            with before_each_statement(compete), self.table() as table:
+                self.assertEqual(process.returncode, 0)
+                table.claim("r", "A", now=0, ttl=9)
+        self.assertEqual(self.names(), ["q", "r"])
+
     def test_the_last_close_excludes_other_processes(self):
         self.assertIn("locked", self.open_during("close", "WAL"))
 
