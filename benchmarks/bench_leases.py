@@ -674,7 +674,7 @@ def worker(
     """Be one of the processes that compete."""
     patient = waiting == "busy handler"  # the same calls, but SQLite waits and the library does not
     if patient:
-        library.AT_ONCE = "PRAGMA busy_timeout = 5000"  # wherever it connects
+        library.FULL_FSYNC = "PRAGMA busy_timeout = 5000"  # wherever it connects
     with LeaseTable(path, timeout=0 if patient else LIMIT) as leases:
         resource = "one" if case == "one resource" else f"own {number}"
         beats = case == "heartbeat" and number == 0

@@ -47,8 +47,15 @@ BROKEN: Final = {
     "swap": "exchange.SWAP = 99",
     "look": "real = exchange.exchange; exchange.exchange = lambda *both: real(*both) and False",
 }
+# Every run pauses between the last comparison and the exchange. Otherwise other writers hit that
+# window so rarely that a broken variant can finish without a loss.
 PROGRAM: Final = """
-import sys; from leasekit import __main__; from leasekit.holding import exchange
+import sys, time; from leasekit import __main__; from leasekit.holding import exchange
+undelayed, pauses = exchange.exchange, iter([0.03])
+def delayed(*both):
+    time.sleep(next(pauses, 0))
+    return undelayed(*both)
+exchange.exchange = delayed
 {}
 sys.exit(__main__.main())"""
 COMMANDS: Final = (  # each prints the word once it is written

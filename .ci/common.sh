@@ -1,0 +1,58 @@
+# Helpers for the stages of .ci/run.
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+bin="$work/venv/bin"
+BENCHMARK_PACKAGES=(diskcache 'filelock>=3.29' huey 'psycopg[binary]>=3.1' redis)
+
+heading() { printf '\n==== %s s: %s\n' "$SECONDS" "$*"; }
+
+has() { command -v "$1" > /dev/null; }
+
+# code_blocks LANGUAGE FILE: print a Markdown file's fenced blocks in one language.
+code_blocks() { awk -v start='```'"$1" '$0 == start { on = 1; next } /^```$/ { on = 0 } on' "$2"; }
+
+# Run a negative control, which must exit with status 1.
+must_fail() {
+    local status=0
+    "$@" || status=$?
+    [ $status -eq 1 ] || { echo "expected exit status 1, got $status: $*" >&2; return 1; }
+}
+
+apt_install() {
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" > /dev/null
+}
+
+pip_install() {
+    [ -x "$bin/pip" ] || python3 -m venv "$work/venv" || { apt_install python3-venv; python3 -m venv "$work/venv"; }
+    "$bin/pip" install --quiet --disable-pip-version-check "$@"
+}
+
+install_servers() {
+    local missing=()
+    has etcd && has etcdctl || missing+=(etcd-server etcd-client)
+    has redis-server || missing+=(redis-server)
+    has initdb || ls /usr/lib/postgresql/*/bin/initdb &> /dev/null || missing+=(postgresql)
+    [ ${#missing[@]} -eq 0 ] || apt_install "${missing[@]}"
+}
+
+# Print a Python's version, such as 3.11 or 3.14t; print nothing if it is missing or lacks sqlite3.
+version_of() {
+    "$1" -c 'import sqlite3, sys; print("%d.%d" % sys.version_info[:2] + sys.abiflags)' 2> /dev/null || true
+}
+
+# Print the path of a Python version, installed from conda-forge if needed. Print nothing if that
+# would need micromamba and it is missing.
+find_python() {
+    local python prefix="$work/python$1" package="python=$1"
+    for python in "$prefix/bin/python" python3 "python$1" "${PYENV_ROOT:-$HOME/.pyenv}/versions/${1%t}"*/bin/python3; do
+        if [ "$(version_of "$python")" = "$1" ]; then
+            "$python" -c 'import sys; print(sys.executable)'
+            return
+        fi
+    done
+    has micromamba || return 0
+    [[ $1 != *t ]] || package="python-freethreading=${1%t}"
+    micromamba create --quiet --yes --prefix "$prefix" -c conda-forge "$package" >&2 && echo "$prefix/bin/python"
+}
