@@ -25,6 +25,8 @@ VERBS: Final = {
     "retry": "open names again that were cancelled or given up",
     "forget": "let names be used again whose work is over",
     "backup": "copy the database, also while it is in use",
+    "check": "check the database for damage, without modifying it",
+    "salvage": "copy the readable rows of a corrupt database to a new file",
     "reconcile": "put the database right after a backup was put back",
 }
 USAGE: Final = "\n".join(

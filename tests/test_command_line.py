@@ -44,7 +44,7 @@ class ArgumentsTest(CommandTest):
     def test_a_database_is_never_guessed(self) -> None:
         for database in "", "jobs.db":
             self.environment["LEASES_DB"] = database
-            for verb in ("run", "a", "true"), ("backup", "b"), ("reconcile",):
+            for verb in ("run", "a", "true"), ("backup", "b"), ("reconcile",), ("check",):
                 self.assert_wrong(*verb, told="LEASES_DB")
         self.assertEqual(self.here("run", "--db", "jobs.db", "a", "true"), (0, "", ""))
         self.assertTrue(self.db.exists())
@@ -116,7 +116,7 @@ class MessageTest(CommandTest):
 
     def test_without_a_database_each_verb_says_so_in_one_line(self) -> None:
         del self.environment["LEASES_DB"]
-        given = {"run": ("a", "true"), "work": ("true",), "backup": ("copy.db",)}
+        given = {"run": ("a", "true"), "work": ("true",), "backup": ("b",), "salvage": ("b",)}
         for verb in VERBS.keys() - {"edit"}:  # works without
             words = given.get(verb, ("a",) if verb in ("add", "cancel", "forget") else ())
             status, told, complained = self.here(verb, *words)

@@ -13,6 +13,7 @@ from leasekit.commands.options import Ended, Options, Status, arguments, parser
 from leasekit.holding.hold import Taken, hold
 from leasekit.stores.address import existing, locate
 from leasekit.stores.file import BESIDE, files_of
+from leasekit.stores.integrity import check_file
 from leases import LeaseLost
 
 
@@ -34,6 +35,9 @@ def backup(words: Sequence[str]) -> int:
         raise Ended(Status.FAILED, told)
     existing(options.db)
     _check_target(options.file, database.address)
+    # Taking the lease writes to the database, which could spread corruption or make a truncated
+    # file look like a new database. So check the source first, as well as the copy afterwards.
+    _require_undamaged(database.address, repr(database.address))
     # A backup that was stopped last night must not replace today's: its file is leased, too.
     with arguments():
         holding = hold(f"backup to {options.file}", output=options.file, db=database.address)
@@ -69,6 +73,10 @@ def _copy(database: str, file: Path) -> None:
     file.chmod(stat.S_IMODE(os.stat(database).st_mode))  # as secret as the database is
     with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(file)) as copy:
         source.backup(copy)
-        (answer,) = copy.execute("PRAGMA quick_check(1)").fetchone()
-        if answer != "ok":
-            raise sqlite3.DatabaseError(f"{database!r} is damaged: {answer}")
+    _require_undamaged(str(file), f"the copy of {database!r}")
+
+
+def _require_undamaged(path: str, description: str) -> None:
+    if damage := check_file(path).damage:
+        message = f"no backup was written: {description} is damaged ({damage[0].summary})"
+        raise Ended(Status.FAILED, f"{message}; run `leases check` for the recovery steps")

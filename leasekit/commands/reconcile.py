@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
 
-from leasekit.commands.options import Options, arguments, parser
+from leasekit.commands.options import Ended, Options, Status, arguments, parser
 from leasekit.stores.address import existing
 from leasekit.stores.database import BUSY
+from leasekit.stores.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
+from leases import check_int
 from leases import reconcile as put_right
 
 MENDED: Final = {
@@ -35,11 +37,16 @@ def reconcile(words: Sequence[str]) -> int:
     about = "Put the database right after a backup was put back, before workers go on."
     made = parser("reconcile", "[--db PATH] [--margin 1000]", about)
     told = "how often a name may have been taken since the backup"
-    made.add_argument("--margin", type=int, default=1000, help=told)
+    made.add_argument("--margin", type=int, default=DEFAULT_MARGIN, help=told)
     options = made.parse_args(words, ReconcileOptions())
     with arguments():
         database = existing(options.db)
+        check_int("margin", options.margin, 1)
+    if not database.machine:
+        _refuse_corrupt_file(database.address)
     with closing(database.session(BUSY)) as session, arguments():
+        for name, epoch in lost_attempts(database):  # the library does not read the queue
+            session.leases.advance(name, epoch)
         findings = put_right(session.leases, session.sink, margin=options.margin)
     lines = OPEN if options.quiet else OPEN | MENDED
     for name, what, found, expected in findings:
@@ -48,3 +55,11 @@ def reconcile(words: Sequence[str]) -> int:
     if not options.quiet:
         print(READY)
     return 0
+
+
+def _refuse_corrupt_file(path: str) -> None:
+    """Fail on a corrupt file, in which reads can miss rows and writes can spread the damage."""
+    with suppress(NoLeaseTables):
+        if check_file(path).corruption:
+            message = f"refusing to reconcile {path!r}: the file is corrupt"
+            raise Ended(Status.FAILED, f"{message}; run `leases check` for the recovery steps")
