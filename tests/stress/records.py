@@ -1,0 +1,53 @@
+"""The acknowledgement log: one file per thread, one JSON line per finished operation.
+
+A record is written after the operation has returned, without buffering, so it survives SIGKILL.
+An operation that is killed before its record is complete counts as unacknowledged: it may or may
+not be stored.
+"""
+
+import json
+from pathlib import Path
+from typing import NamedTuple
+
+# Outcomes that count as operations. A block counts once, however many calls it contains.
+WRITE = "acknowledged writes"
+REFUSED = "refusals"
+ROLLED_BACK = "rollbacks"
+OPERATION_OUTCOMES = (WRITE, REFUSED, ROLLED_BACK)
+
+# Outcomes that do not count. Events are copies, signals, opening, closing and the like.
+BUSY = "busy timeouts"
+EVENT = "events"
+
+
+class Record(NamedTuple):
+    """An operation and the facts it acknowledged, each of the form (kind, name, *details)."""
+
+    operation: str
+    outcome: str
+    facts: list
+    source: str
+
+
+class Log:
+    """The log of one thread."""
+
+    def __init__(self, directory, name):
+        self.name = name
+        self._file = Path(directory, f"{name}.jsonl").open("xb", buffering=0)  # noqa: SIM115
+
+    def record(self, operation, outcome, *facts):
+        line = json.dumps([operation, outcome, facts]).encode() + b"\n"
+        if self._file.write(line) != len(line):
+            raise OSError(f"short write to {self._file.name}")
+
+    def close(self):
+        self._file.close()
+
+
+def read_records(directory):
+    """Yield the records of all logs, ignoring a last line that SIGKILL has truncated."""
+    for path in sorted(Path(directory).glob("*.jsonl")):
+        complete_lines = path.read_text().split("\n")[:-1]
+        for number, line in enumerate(complete_lines, 1):
+            yield Record(*json.loads(line), source=f"{path.name}:{number}")

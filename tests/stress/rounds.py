@@ -1,0 +1,77 @@
+"""Run and verify rounds for one combination of storage and journal mode."""
+
+import itertools
+import shutil
+import tempfile
+import time
+from dataclasses import replace
+from pathlib import Path
+
+from tests.stress.records import read_records
+from tests.stress.supervisor import Supervisor
+from tests.stress.verifier import verify
+
+ROUND_SECONDS = 6
+MIN_ROUND_SECONDS = 1
+# How long a slow machine may run past its budget to reach every part of the workload.
+MAX_OVERTIME_SECONDS = 180
+
+
+class StressFailure(Exception):
+    """A round failed. Its files are kept in `directory`."""
+
+    def __init__(self, violations, directory):
+        super().__init__(violations, directory)
+        self.violations = violations
+        self.directory = directory
+
+
+def run_round(config, seconds, tally):
+    """Run one round and return its violations."""
+    violations = Supervisor(config).run(seconds)
+    records = list(read_records(config.directory))
+    operations_before = tally.operations
+    tally.add(records)
+
+    # Opening a database can recover or checkpoint it. Verify a copy to preserve the evidence.
+    with tempfile.TemporaryDirectory(dir=config.directory) as scratch:
+        for path in Path(config.directory).glob(f"{config.database.name}*"):
+            shutil.copy(path, scratch)
+        violations.extend(verify(Path(scratch, config.database.name), records, config.journal_mode))
+    if tally.operations == operations_before:
+        violations.append("no progress: the round finished no operations")
+    return violations
+
+
+def run_rounds(base_config, tally, *, seconds, operations):
+    """Run until both budgets are spent and the whole workload has run, or raise StressFailure.
+
+    Each round gets its own subdirectory of `base_config.directory`.
+    """
+    deadline = time.monotonic() + seconds
+    overtime_deadline = None
+    for number in itertools.count(1):
+        directory = tempfile.mkdtemp(prefix="leases-stress-", dir=base_config.directory)
+        config = replace(base_config, directory=directory, seed=f"{base_config.seed}/{number}")
+        duration = ROUND_SECONDS
+        if seconds and overtime_deadline is None:
+            duration = max(MIN_ROUND_SECONDS, min(duration, deadline - time.monotonic()))
+        try:
+            violations = run_round(config, duration, tally)
+        except KeyboardInterrupt:
+            shutil.rmtree(directory)
+            raise
+
+        now = time.monotonic()
+        missing = tally.missing(config)
+        budget_spent = now >= deadline and tally.operations >= operations
+        if budget_spent and overtime_deadline is None:
+            overtime_deadline = now + MAX_OVERTIME_SECONDS
+        if budget_spent and now >= overtime_deadline:
+            violations.extend(f"never ran: {name}" for name in missing)
+        if violations:
+            Path(directory, "violations.txt").write_text("\n".join([repr(config), *violations, ""]))
+            raise StressFailure(violations, directory)
+        shutil.rmtree(directory)
+        if budget_spent and not missing:
+            return

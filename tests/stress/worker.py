@@ -1,0 +1,78 @@
+"""Entry point of a worker process, which runs until its standard input is closed."""
+
+import ctypes
+import faulthandler
+import importlib
+import json
+import os
+import select
+import signal
+import sys
+import threading
+import traceback
+from contextlib import closing
+from pathlib import Path
+
+from tests.stress.config import RoundConfig
+from tests.stress.records import Log
+
+PR_SET_PDEATHSIG = 1
+
+
+def should_stop():
+    readable, _, _ = select.select([sys.stdin], [], [], 0)
+    return bool(readable)
+
+
+def abort(failure):
+    """Exit on an exception in any thread or finalizer, including those of the library."""
+    traceback.print_exception(failure.exc_value)
+    sys.stderr.flush()
+    os._exit(1)
+
+
+def import_workloads(library):
+    """Import the workloads so that they use the library in the given directory."""
+    sys.path.insert(0, library)
+    for name in ("leases", "leasekit"):
+        location = Path(importlib.import_module(name).__file__)
+        if not location.is_relative_to(library):
+            raise ImportError(f"{name} was imported from {location}, not from {library}")
+    return importlib.import_module("tests.stress.workloads")
+
+
+def main(role, name, config_json):
+    # Do not outlive a killed supervisor, even when suspended or hung.
+    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+    faulthandler.enable()
+    faulthandler.register(signal.SIGTERM, chain=True)
+    threading.excepthook = sys.unraisablehook = abort
+
+    config = RoundConfig(**json.loads(config_json))
+    workloads = import_workloads(config.library)
+    if role == "setup":
+        workloads.create_database(config)
+        return
+    workload_classes = workloads.THREADS_BY_ROLE[role]
+
+    def run_thread(index):
+        with closing(Log(config.directory, f"{name}.{index}")) as log:
+            workload = workload_classes[index](config, log, should_stop)
+            while not should_stop():
+                workload.step()
+                if workloads.is_quiet_period():
+                    workload.pause(0.1)
+
+    threads = [
+        threading.Thread(target=run_thread, args=(index,), daemon=True)
+        for index in range(1, len(workload_classes))
+    ]
+    for thread in threads:
+        thread.start()
+    run_thread(0)
+    for thread in threads:
+        thread.join()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

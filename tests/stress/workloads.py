@@ -1,0 +1,309 @@
+"""What worker threads do. Each thread calls the `step` method of one workload repeatedly."""
+
+import itertools
+import random
+import sqlite3
+import time
+from contextlib import closing, contextmanager
+
+import leasekit
+from leases import Fenced, FencedSink, LeaseLost, LeaseTable, take_over
+from tests.stress.config import (
+    COMMIT_PREFIX,
+    HANG_TIMEOUT_SECONDS,
+    MAX_JOB_ATTEMPTS,
+    ROLLBACK_PREFIX,
+    SCHEMA,
+)
+from tests.stress.copies import copy_database
+from tests.stress.records import BUSY, EVENT, REFUSED, ROLLED_BACK, WRITE
+
+SHARED_RESOURCES = 8
+SHARED_TTL_MS = 5
+UNIQUE_TTL_MS = 600_000
+LEASEKIT_TTL_SECONDS = 0.3
+
+
+class IntentionalRollback(Exception):
+    """Raised inside a block to roll it back."""
+
+
+def create_database(config):
+    with LeaseTable(config.database) as table:
+        FencedSink(table)
+    leasekit.add(db=config.database)
+    with closing(sqlite3.connect(config.database)) as connection:
+        connection.executescript(SCHEMA)
+        (mode,) = connection.execute(f"PRAGMA journal_mode = {config.journal_mode}").fetchone()
+    if mode != config.journal_mode:
+        raise RuntimeError(f"could not set journal mode {config.journal_mode!r}")
+
+
+def now_ms():
+    return time.monotonic_ns() // 1_000_000
+
+
+def is_quiet_period():
+    """Return True for a tenth of the time, in all processes at once.
+
+    Workers then connect only briefly. Otherwise no connection would ever be the last to close,
+    which removes the WAL, or the first to open, which recovers it.
+    """
+    return now_ms() % 3000 < 300
+
+
+def append_to_ledger(connection, name):
+    connection.execute("INSERT INTO ledger VALUES (?)", (name,))
+    connection.execute("UPDATE counter SET value = value + 1")
+
+
+class Workload:
+    """The state of one worker thread."""
+
+    def __init__(self, config, log, should_stop):
+        self.config = config
+        self.log = log
+        self.should_stop = should_stop
+        self.random = random.Random(f"{config.seed}/{log.name}")
+        self._serial = itertools.count()
+
+    def step(self):
+        raise NotImplementedError
+
+    def unique_name(self, prefix):
+        # The number comes first, so that different workers write to the same pages.
+        return f"{prefix}{next(self._serial)}/{self.log.name}"
+
+    def chance(self, probability):
+        return self.random.random() < probability
+
+    def pause(self, max_seconds):
+        time.sleep(self.random.uniform(0, max_seconds))
+
+    def repeat(self, action, max_times):
+        for _ in range(self.random.randint(1, max_times)):
+            action()
+            if is_quiet_period() or self.should_stop():
+                break
+
+    @contextmanager
+    def allow_busy(self, operation):
+        """Tolerate the expiry of a short busy timeout, but no other database error."""
+        try:
+            yield
+        except sqlite3.OperationalError as error:
+            if "database is locked" not in str(error):
+                raise
+            self.log.record(operation, BUSY)
+
+
+class LeaseWorkload(Workload):
+    """Open the tables, use a number of leases, and close the tables. Starts no threads."""
+
+    def step(self):
+        with LeaseTable(self.config.database, timeout=2 * HANG_TIMEOUT_SECONDS) as self.table:
+            self.sink = FencedSink(self.table)
+            self.repeat(self.use_lease, max_times=150)
+        self.log.record("open and close", EVENT)
+
+    def use_lease(self):
+        # Shared resources expose duplicate epochs. Unique ones expose lost writes, because no
+        # later holder overwrites the evidence.
+        is_shared = self.chance(0.4)
+        if is_shared:
+            resource = f"shared/{self.random.randrange(SHARED_RESOURCES)}"
+            ttl_ms = SHARED_TTL_MS
+        else:
+            resource = self.unique_name("unique/")
+            ttl_ms = UNIQUE_TTL_MS
+        acquire = self.take_over if self.chance(0.3) else self.claim
+        lease = acquire(resource, ttl_ms)
+        if lease is None:
+            if not is_shared:
+                raise AssertionError(f"claim of unused resource {resource!r} was refused")
+            return
+
+        for seq in range(self.random.randrange(3)):
+            self.write(lease, seq)
+        if self.chance(0.2):
+            self.renew(lease, 2 * ttl_ms)
+        if self.chance(0.3):
+            self.block(lease)
+        if self.chance(0.3):
+            self.release(lease)
+        elif not is_shared and self.chance(0.7):
+            self.complete(lease)
+
+    def record_result(self, operation, succeeded, fact):
+        if succeeded:
+            self.log.record(operation, WRITE, fact)
+        else:
+            self.log.record(operation, REFUSED)
+
+    def claim(self, resource, ttl_ms):
+        lease = self.table.claim(resource, self.log.name, now=now_ms(), ttl=ttl_ms)
+        if lease:
+            self.log.record("claim", WRITE, ("grant", resource, lease.epoch, lease.owner))
+        else:
+            self.log.record("claim", REFUSED)
+        return lease
+
+    def take_over(self, resource, ttl_ms):
+        lease = take_over(self.table, self.sink, resource, self.log.name, now=now_ms(), ttl=ttl_ms)
+        if lease:
+            grant = ("grant", resource, lease.epoch, lease.owner)
+            self.log.record("take_over", WRITE, grant, ("fence", resource, lease.epoch))
+        else:
+            self.log.record("take_over", REFUSED)
+        return lease
+
+    def write(self, lease, seq):
+        value = self.unique_name("value/")
+        outcome = self.sink.write(lease.resource, lease.epoch, value, seq=seq)
+        if outcome not in ("written", "stale"):
+            raise AssertionError(f"write {seq} under {lease} returned {outcome!r}")
+        fact = ("value", lease.resource, lease.epoch, seq, value)
+        self.record_result("write", outcome == "written", fact)
+
+    def renew(self, lease, ttl_ms):
+        now = now_ms()
+        renewed = self.table.renew(lease, now=now, ttl=ttl_ms)
+        self.record_result("renew", renewed, ("renewal", lease.resource, lease.epoch, now + ttl_ms))
+
+    def release(self, lease):
+        released = self.table.release(lease, now=now_ms())
+        self.record_result("release", released, ("release", lease.resource, lease.epoch))
+
+    def complete(self, lease):
+        result = self.unique_name("result/")
+        completed = self.table.complete(lease, result, now=now_ms())
+        self.record_result("complete", completed, ("result", lease.resource, result))
+
+    def block(self, lease):
+        """Change four tables in one transaction, and commit it or roll it back."""
+        roll_back = self.chance(0.25)
+        name = self.unique_name(ROLLBACK_PREFIX if roll_back else COMMIT_PREFIX)
+        facts = [("ledger", name), ("grant", name, 1, lease.owner), ("value", name, 1, 0, name)]
+        operation = self.random.choice(("together", "guard", "transaction"))
+        if operation == "together":
+            block = self.table.together()
+        elif operation == "guard":
+            block = self.table.guard(lease, now=now_ms())
+        else:
+            block = self.sink.transaction(lease.resource, lease.epoch)
+            facts.append(("fence", lease.resource, lease.epoch))
+
+        try:
+            with block as connection:
+                append_to_ledger(connection, name)
+                if self.config.copy_in_block and self.chance(0.03):
+                    copy_database(self.config, self.log.name)
+                    self.log.record("copy in block", EVENT)
+                    self.pause(0.002)  # If the lock was dropped, let another writer take it.
+                self.table.claim(name, lease.owner, now=now_ms(), ttl=UNIQUE_TTL_MS)
+                self.sink.write(name, 1, name)
+                if roll_back:
+                    raise IntentionalRollback
+        except IntentionalRollback:
+            self.log.record("rollback", ROLLED_BACK)
+        except (LeaseLost, Fenced):
+            self.log.record(operation, REFUSED)
+        else:
+            self.log.record(operation, WRITE, *facts)
+
+
+class HoldWorkload(Workload):
+    """Hold a shared name, or complete a unique one."""
+
+    def step(self):
+        once = self.chance(0.5)
+        name = self.unique_name("once/") if once else f"held/{self.random.randrange(2)}"
+        holding = leasekit.hold(name, once=once, ttl=LEASEKIT_TTL_SECONDS, db=self.config.database)
+        try:
+            with self.allow_busy("hold"):
+                with holding as held:
+                    grant = ("grant", name, held.epoch)
+                    self.log.record("hold", WRITE, grant, ("fence", name, held.epoch))
+                    if self.chance(0.1):
+                        self.pause(LEASEKIT_TTL_SECONDS)  # Usually long enough for a renewal.
+                if once:
+                    self.log.record("hold completion", WRITE, ("result", name, "done"))
+        except leasekit.Taken:
+            if once:
+                raise
+            self.log.record("hold", REFUSED)
+        except LeaseLost:
+            self.log.record("hold lost", EVENT)
+        self.pause(0.02)
+
+
+class QueueWorkload(Workload):
+    """Add jobs, then work until the queue is empty."""
+
+    def step(self):
+        self.added = []
+        self.callback_error = None
+        self.repeat(self.add, max_times=8)
+        leasekit.work(
+            self.run_job,
+            attempts=MAX_JOB_ATTEMPTS,
+            ttl=LEASEKIT_TTL_SECONDS,
+            db=self.config.database,
+        )
+        if self.callback_error:
+            raise self.callback_error
+        self.log.record("queue drained", EVENT, *[("finished_job", name) for name in self.added])
+
+    def add(self):
+        names = [self.unique_name("job/") for _ in range(self.random.randint(1, 4))]
+        with self.allow_busy("add"):
+            count = leasekit.add(*names, db=self.config.database)
+            if count != len(names):
+                raise AssertionError(f"add returned {count} for the new jobs {names}")
+            self.log.record("add", WRITE, *[("job", name) for name in names])
+            self.added.extend(names)
+
+    def run_job(self, held):
+        try:
+            grant = ("grant", held.name, held.epoch)
+            self.log.record("work", WRITE, grant, ("fence", held.name, held.epoch))
+        except Exception as error:
+            self.callback_error = error  # work() would only log it.
+
+
+class PlainWorkload(Workload):
+    """Write through sqlite3 alone. The process must not copy the database files."""
+
+    def step(self):
+        connection = sqlite3.connect(self.config.database, timeout=0.05, isolation_level=None)
+        with closing(connection), self.allow_busy("plain write"):
+            connection.execute("PRAGMA wal_autocheckpoint = 0")
+            self.repeat(lambda: self.write(connection), max_times=200)
+
+    def write(self, connection):
+        name = self.unique_name("plain/")
+        connection.execute("BEGIN IMMEDIATE")
+        append_to_ledger(connection, name)
+        connection.execute("COMMIT")
+        self.log.record("plain write", WRITE, ("ledger", name))
+        self.pause(0.001)
+
+
+class CopyWorkload(Workload):
+    """Copy the files regardless of what other threads are doing, or idle if that is disabled."""
+
+    def step(self):
+        self.pause(0.2)
+        if self.config.copy_in_thread:
+            copy_database(self.config, self.log.name)
+            self.log.record("copy in thread", EVENT)
+
+
+# The threads of each kind of worker process. The first is the main thread.
+THREADS_BY_ROLE = {
+    "single": [LeaseWorkload],
+    "background": [LeaseWorkload, CopyWorkload],
+    "threaded": [LeaseWorkload, LeaseWorkload, HoldWorkload, CopyWorkload],
+    "queue": [QueueWorkload, CopyWorkload],
+    "plain": [PlainWorkload],
+}
