@@ -6,8 +6,13 @@ from pathlib import Path
 PROJECT_ROOT = Path(__file__).resolve().parents[2]
 
 # Far longer than any delay that contention or a loaded machine can explain.
-HANG_TIMEOUT_SECONDS = 90
+HANG_TIMEOUT_SECONDS = 60
 MAX_JOB_ATTEMPTS = 2
+
+# Rounds alternate between two sets of worker processes (see workloads.THREADS_BY_ROLE). The second
+# commits faster, which narrow races need. More processes would mostly wait for the write lock.
+MIXED_ROLES = ("single", "background", "threaded", "queue", "queue", "plain")
+FAST_ROLES = ("single", "background", "background", "background", "plain")
 
 # Every transaction block inserts a ledger row and increments the counter. A library block also
 # creates a lease and a sink row of the same name. The prefix shows how it was meant to end.

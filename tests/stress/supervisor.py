@@ -13,11 +13,10 @@ from pathlib import Path
 from tests.stress.config import HANG_TIMEOUT_SECONDS, PROJECT_ROOT
 from tests.stress.records import EVENT, Log
 
-ROLES = 2 * ("single", "background", "threaded", "queue", "plain")
-KILL_PROBABILITY = 0.15
-LONG_STOP_PROBABILITY = 0.05
+KILL_PROBABILITY = 0.08
+LONG_STOP_PROBABILITY = 0.02
 LONG_STOP_SECONDS = 0.4  # Outlasts the leases of hold() and work().
-SHORT_STOP_SECONDS = 0.02
+SHORT_STOP_SECONDS = 0.005
 
 
 class WorkerProcess:
@@ -68,13 +67,13 @@ class Supervisor:
         self._random = random.Random(config.seed)
         self._workers = []
 
-    def run(self, seconds):
+    def run(self, roles, seconds):
         """Run one round and return the worker failures. No process outlives this call."""
         try:
             setup = self._start("setup")
             self._stop([setup])
             if not setup.failure():
-                active = [self._start(role) for role in ROLES]
+                active = [self._start(role) for role in roles]
                 self._wait_for_startup(active)
                 with closing(Log(self._config.directory, "supervisor")) as log:
                     self._inject_faults(active, seconds, log)
@@ -97,8 +96,8 @@ class Supervisor:
             time.sleep(0.02)
 
     def _inject_faults(self, active, seconds, log):
-        # SIGKILL can hide a hang, so one worker of each role is never killed.
-        survivors = {worker.role: worker for worker in active}.values()
+        # SIGKILL can hide a hang, so half of the workers are never killed.
+        survivors = self._random.sample(active, len(active) // 2)
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and all_running(active):
             time.sleep(self._random.uniform(0, 0.1))

@@ -2,15 +2,15 @@
 
 from collections import Counter
 
+from tests.stress.config import MIXED_ROLES
 from tests.stress.records import BUSY, OPERATION_OUTCOMES, REFUSED, WRITE
-from tests.stress.supervisor import ROLES
 
 REQUIRED = {
     *("claim", "take_over", "write", "renew", "release", "complete"),
     *("together", "guard", "transaction", "rollback"),
     *("hold", "hold completion", "add", "work", "queue drained"),
     *("plain write", "open and close", "SIGSTOP", "SIGKILL"),
-    *(f"writes by {role} workers" for role in ROLES),
+    *(f"writes by {role} workers" for role in MIXED_ROLES),
 }
 
 
