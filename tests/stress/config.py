@@ -9,10 +9,16 @@ PROJECT_ROOT = Path(__file__).resolve().parents[2]
 HANG_TIMEOUT_SECONDS = 60
 MAX_JOB_ATTEMPTS = 2
 
-# Rounds alternate between two sets of worker processes (see workloads.THREADS_BY_ROLE). The second
-# commits faster, which narrow races need. More processes would mostly wait for the write lock.
-MIXED_ROLES = ("single", "background", "threaded", "queue", "queue", "plain")
-FAST_ROLES = ("single", "background", "background", "background", "plain")
+# Rounds cycle through these sets of worker processes (see workloads.THREADS_BY_ROLE). Larger sets
+# would mostly wait for the write lock.
+ROLE_SETS = (
+    # Narrow races: one writer competes for the lock while the others are delayed in mid-call.
+    ("delayed", "delayed", "polling"),
+    # The widest mix of operations.
+    ("single", "background", "threaded", "queue", "queue", "plain"),
+    # The highest commit rate.
+    ("single", "background", "background", "background", "plain"),
+)
 
 # Every transaction block inserts a ledger row and increments the counter. A library block also
 # creates a lease and a sink row of the same name. The prefix shows how it was meant to end.

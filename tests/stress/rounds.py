@@ -7,7 +7,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.stress.config import FAST_ROLES, MIXED_ROLES
+from tests.stress.config import ROLE_SETS
 from tests.stress.records import read_records
 from tests.stress.supervisor import Supervisor
 from tests.stress.verifier import verify
@@ -48,13 +48,13 @@ def run_rounds(base_config, tally, *, seconds, operations):
     """
     deadline = time.monotonic() + seconds
     overtime_deadline = None
-    for number in itertools.count(1):
+    for number, roles in enumerate(itertools.cycle(ROLE_SETS), 1):
         directory = tempfile.mkdtemp(prefix="leases-stress-", dir=base_config.directory)
         config = replace(base_config, directory=directory, seed=f"{base_config.seed}/{number}")
-        roles = FAST_ROLES if number % 2 == 0 and overtime_deadline is None else MIXED_ROLES
         duration = ROUND_SECONDS
         if seconds and overtime_deadline is None:
-            duration = max(MIN_ROUND_SECONDS, min(duration, deadline - time.monotonic()))
+            available = min(seconds / len(ROLE_SETS), deadline - time.monotonic())
+            duration = max(MIN_ROUND_SECONDS, min(duration, available))
         try:
             violations = run_round(config, roles, duration, tally)
         except KeyboardInterrupt:

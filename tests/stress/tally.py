@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from tests.stress.config import MIXED_ROLES
+from tests.stress.config import ROLE_SETS
 from tests.stress.records import BUSY, OPERATION_OUTCOMES, REFUSED, WRITE
 
 REQUIRED = {
@@ -10,7 +10,7 @@ REQUIRED = {
     *("together", "guard", "transaction", "rollback"),
     *("hold", "hold completion", "add", "work", "queue drained"),
     *("plain write", "open and close", "SIGSTOP", "SIGKILL"),
-    *(f"writes by {role} workers" for role in MIXED_ROLES),
+    *(f"writes by {role} workers" for roles in ROLE_SETS for role in roles),
 }
 
 

@@ -3,6 +3,7 @@
 import itertools
 import random
 import sqlite3
+import sys
 import time
 from contextlib import closing, contextmanager
 
@@ -52,6 +53,10 @@ def is_quiet_period():
     return now_ms() % 3000 < 300
 
 
+def is_busy(error):
+    return "database is locked" in str(error)
+
+
 def append_to_ledger(connection, name):
     connection.execute("INSERT INTO ledger VALUES (?)", (name,))
     connection.execute("UPDATE counter SET value = value + 1")
@@ -71,8 +76,8 @@ class Workload:
         raise NotImplementedError
 
     def unique_name(self, prefix):
-        # The number comes first, so that different workers write to the same pages.
-        return f"{prefix}{next(self._serial)}/{self.log.name}"
+        # The time comes first, so that different workers write to the same pages.
+        return f"{prefix}{now_ms()}/{self.log.name}/{next(self._serial)}"
 
     def chance(self, probability):
         return self.random.random() < probability
@@ -92,7 +97,7 @@ class Workload:
         try:
             yield
         except sqlite3.OperationalError as error:
-            if "database is locked" not in str(error):
+            if not is_busy(error):
                 raise
             self.log.record(operation, BUSY)
 
@@ -212,6 +217,25 @@ class LeaseWorkload(Workload):
             self.log.record(operation, WRITE, *facts)
 
 
+class DelayedLeaseWorkload(LeaseWorkload):
+    """Sleep after random system calls, as if the thread had been preempted.
+
+    SIGSTOP rarely arrives between two particular system calls. A profiler callback widens every
+    such window without changing what the library does.
+    """
+
+    def step(self):
+        sys.setprofile(self.delay)
+        try:
+            super().step()
+        finally:
+            sys.setprofile(None)
+
+    def delay(self, frame, event, function):
+        if event == "c_return" and function.__module__ in ("posix", "fcntl") and self.chance(0.5):
+            self.pause(0.001)
+
+
 class HoldWorkload(Workload):
     """Hold a shared name, or complete a unique one."""
 
@@ -274,19 +298,53 @@ class QueueWorkload(Workload):
 class PlainWorkload(Workload):
     """Write through sqlite3 alone. The process must not copy the database files."""
 
+    busy_timeout_seconds = 0.05
+
     def step(self):
-        connection = sqlite3.connect(self.config.database, timeout=0.05, isolation_level=None)
+        connection = sqlite3.connect(
+            self.config.database, timeout=self.busy_timeout_seconds, isolation_level=None
+        )
         with closing(connection), self.allow_busy("plain write"):
             connection.execute("PRAGMA wal_autocheckpoint = 0")
             self.repeat(lambda: self.write(connection), max_times=200)
 
     def write(self, connection):
-        name = self.unique_name("plain/")
         connection.execute("BEGIN IMMEDIATE")
-        append_to_ledger(connection, name)
+        facts = self.insert_rows(connection)
         connection.execute("COMMIT")
-        self.log.record("plain write", WRITE, ("ledger", name))
+        self.log.record("plain write", WRITE, *facts)
         self.pause(0.001)
+
+    def insert_rows(self, connection):
+        """Write to the pages that library workers have cached, and return the facts to log."""
+        name, owner = self.unique_name("unique/"), self.log.name
+        append_to_ledger(connection, name)
+        connection.execute("INSERT INTO lease VALUES (?, ?, 1, 0, NULL)", (name, owner))
+        connection.execute("INSERT INTO sink VALUES (?, 1, 1, 0, ?)", (name, name))
+        return [("ledger", name), ("grant", name, 1, owner), ("value", name, 1, 0, name)]
+
+
+class PollingWorkload(PlainWorkload):
+    """A plain writer that does not back off, so it takes a lock that is released only briefly."""
+
+    busy_timeout_seconds = 0
+
+    def write(self, connection):
+        self.poll(connection, "BEGIN IMMEDIATE")
+        facts = self.insert_rows(connection)
+        self.pause(0.001)
+        self.poll(connection, "COMMIT")
+        self.log.record("plain write", WRITE, *facts)
+        self.pause(0.006)
+
+    def poll(self, connection, statement):
+        while True:
+            try:
+                return connection.execute(statement)
+            except sqlite3.OperationalError as error:
+                if not is_busy(error):
+                    raise
+            self.pause(0.0002)
 
 
 class CopyWorkload(Workload):
@@ -303,7 +361,9 @@ class CopyWorkload(Workload):
 THREADS_BY_ROLE = {
     "single": [LeaseWorkload],
     "background": [LeaseWorkload, CopyWorkload],
+    "delayed": [DelayedLeaseWorkload, CopyWorkload],
     "threaded": [LeaseWorkload, LeaseWorkload, HoldWorkload, CopyWorkload],
     "queue": [QueueWorkload, CopyWorkload],
     "plain": [PlainWorkload],
+    "polling": [PollingWorkload],
 }
