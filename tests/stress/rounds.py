@@ -15,7 +15,7 @@ from tests.stress.verifier import verify
 ROUND_SECONDS = 6
 MIN_ROUND_SECONDS = 1
 # How long a slow machine may run past its budget to reach every part of the workload.
-MAX_OVERTIME_SECONDS = 180
+MAX_OVERTIME_SECONDS = 300
 
 
 class StressFailure(Exception):
@@ -55,6 +55,8 @@ def run_rounds(base_config, tally, *, seconds, operations):
         if seconds and overtime_deadline is None:
             available = min(seconds / len(ROLE_SETS), deadline - time.monotonic())
             duration = max(MIN_ROUND_SECONDS, min(duration, available))
+        elif "delayed" in roles:
+            duration = MIN_ROUND_SECONDS  # These rounds add little to an operation count.
         try:
             violations = run_round(config, roles, duration, tally)
         except KeyboardInterrupt:

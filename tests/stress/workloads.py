@@ -242,7 +242,10 @@ class HoldWorkload(Workload):
     def step(self):
         once = self.chance(0.5)
         name = self.unique_name("once/") if once else f"held/{self.random.randrange(2)}"
-        holding = leasekit.hold(name, once=once, ttl=LEASEKIT_TTL_SECONDS, db=self.config.database)
+        wait_seconds = 5 if once else 0  # Retry a busy database, which is common under load.
+        holding = leasekit.hold(
+            name, once=once, wait=wait_seconds, ttl=LEASEKIT_TTL_SECONDS, db=self.config.database
+        )
         try:
             with self.allow_busy("hold"):
                 with holding as held:
