@@ -99,11 +99,11 @@ class File:
         folder of somebody else's. So it is read as a file that does not change, if that proves
         true.
         """
-        unchanged = _version(self.address)
+        unchanged = idle_version(self.address)
         if unchanged:
             with suppress(sqlite3.Error):  # it may change as it is read
                 seen = self._look("mode=ro&immutable=1", questions)
-                if _version(self.address) == unchanged:
+                if idle_version(self.address) == unchanged:
                     return seen
         return self._look("mode=ro", questions)
 
@@ -231,10 +231,10 @@ def _identity(path: str) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
-def _version(path: str) -> tuple[int, int] | None:
-    """Return what changes with a database's file, or None if it is in use."""
+def idle_version(path: str) -> tuple[int, int, int] | None:
+    """Return a value that changes when the file does, or None if it has a WAL or a journal."""
     path = os.path.realpath(path)  # what SQLite has beside it is not beside a link
     if os.path.exists(f"{path}-wal") or os.path.exists(f"{path}-journal"):
         return None
     found = os.stat(path)
-    return found.st_mtime_ns, found.st_size
+    return found.st_ino, found.st_mtime_ns, found.st_size

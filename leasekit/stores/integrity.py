@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from leasekit.stores.database import HAS_QUEUE, Database
-from leasekit.stores.file import connect
+from leasekit.stores.file import connect, idle_version
 from leases import LARGEST, LeasesError
 
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem
@@ -128,13 +128,13 @@ def check_file(path: str) -> CheckReport:
     """Check one snapshot of a SQLite file. Raise NoLeaseTables if it is not a lease database."""
     # Even a read-only connection creates -wal and -shm files and leaves them behind. Read an idle
     # file without locking instead, and discard the outcome if a writer appeared meanwhile.
-    if version := _idle_version(path):
+    if version := idle_version(path):
         try:
             report = _check_snapshot(path, "mode=ro&immutable=1")
-            if _idle_version(path) == version:
+            if idle_version(path) == version:
                 return report
         except (sqlite3.Error, NoLeaseTables):
-            if _idle_version(path) == version:
+            if idle_version(path) == version:
                 raise
     if not os.path.getsize(path):  # SQLite would delete the WAL of an empty file
         raise NoLeaseTables(f"{path!r} contains no lease tables")
@@ -155,15 +155,6 @@ def is_corruption(error: BaseException) -> bool:
     # I/O errors raise subclasses (`sqlite_errorcode` requires Python 3.11). UnicodeDecodeError is
     # raised instead when SQLite's message quotes a garbled schema.
     return type(error) in (sqlite3.DatabaseError, UnicodeDecodeError)
-
-
-def _idle_version(path: str) -> tuple[int, int, int] | None:
-    """Return a value that changes when the file does, or None if it has a WAL or a journal."""
-    path = os.path.realpath(path)
-    if os.path.exists(f"{path}-wal") or os.path.exists(f"{path}-journal"):
-        return None
-    status = os.stat(path)
-    return status.st_ino, status.st_mtime_ns, status.st_size
 
 
 def _check_snapshot(path: str, uri_parameters: str) -> CheckReport:
