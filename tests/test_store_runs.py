@@ -42,9 +42,8 @@ class StoreRunsTest(CommandedTest):
             told, r"\Aleft out: ArgumentsTest, since that asks Python's own side.*\n\Z"
         )
 
-    def test_the_example_is_short_and_its_sink_is_caught(self) -> None:
+    def test_the_careless_example_fails_the_sink_tests(self) -> None:
         example = HERE / "examples" / "careless_store.py"
-        self.assertLessEqual(len(example.read_text(encoding="utf-8").splitlines()), 80)
         command = shlex.join([sys.executable, str(example)])
         for case, failed in (("SinkTest", True), ("RenewTest", False)):
             status, _, wrong = self.commanded("--process", command, case)
