@@ -58,13 +58,15 @@ async def _do(thread: Executor, call: Callable[[], _Answer]) -> _Answer:
     """Make a call in a thread, and wait for its end also if cancelled meanwhile."""
     made = asyncio.get_running_loop().run_in_executor(thread, call)
     try:
-        return await asyncio.shield(made)
+        # Not shield(): since Python 3.14 it logs any exception raised after a cancellation.
+        await asyncio.wait([made])
     except asyncio.CancelledError:
         while not made.done():
             with suppress(asyncio.CancelledError):
                 await asyncio.wait([made])
         made.exception()  # which says less, and would be logged if nobody had asked for it
         raise
+    return made.result()
 
 
 class _Block(Generic[_Given]):

@@ -6,17 +6,21 @@ python3 -m unittest tests.test_coroutine_work
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import sqlite3
+import threading
 import unittest
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 from unittest import mock
 
 from leasekit import Held
 from leasekit.coroutines import MOST, hold, work
+from leasekit.holding.hold import Holding
 from leasekit.queue.managing import add, cancel
+from leasekit.queue.worker import Worker
 from tests.holds import LIMIT, write
 from tests.queues import QueueTest
 
@@ -154,6 +158,44 @@ class BusyTest(CoroutineTest):
 
         asyncio.run(main())
         self.assertEqual(self.jobs(), [("a", "open", 0)])
+
+    def test_cancellation_logs_no_traceback(self) -> None:
+        add("a")
+        self.other.execute("BEGIN IMMEDIATE")
+        self.assert_cancels_silently(work(nothing, ttl=0.4), Worker, "step")
+        self.assertEqual(self.jobs(), [("a", "open", 0)])
+
+    def test_cancelling_hold_logs_no_traceback(self) -> None:
+        async def enter() -> None:
+            async with hold("a", ttl=0.4):
+                self.fail("acquired a lease in a locked database")
+
+        add("a")
+        self.other.execute("BEGIN IMMEDIATE")
+        self.assert_cancels_silently(enter(), Holding, "__enter__")
+
+    def assert_cancels_silently(self, coroutine: Any, owner: type, method: str) -> None:
+        """Cancel `coroutine` while its thread is in `owner.method`, which then raises."""
+        entered, cancelled = threading.Event(), threading.Event()
+        original = getattr(owner, method)
+
+        def paused(*arguments: object) -> object:
+            entered.set()
+            cancelled.wait(LIMIT)
+            return original(*arguments)
+
+        async def main() -> None:
+            task = asyncio.create_task(coroutine)
+            self.assertTrue(await asyncio.to_thread(entered.wait, LIMIT))
+            task.cancel()
+            await asyncio.sleep(0)  # delivers the cancellation
+            cancelled.set()
+            with self.assertRaises(asyncio.CancelledError):
+                await task
+
+        with mock.patch.object(owner, method, paused), self.assertNoLogs("asyncio", "ERROR"):
+            asyncio.run(main())
+            gc.collect()  # an unretrieved exception is logged when its future is collected
 
 
 class EndTest(CoroutineTest):
