@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import atexit
 import os
+import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -36,10 +37,10 @@ def use(command: str, patience: float) -> str:
     check_seconds("patience", patience)
     if patience == 0:
         raise ValueError("patience must be more than 0")
-    home = tempfile.TemporaryDirectory(prefix="leases-", dir=memory(), ignore_cleanup_errors=True)
-    atexit.register(home.cleanup)  # also of what processes leave that are killed
+    home = tempfile.mkdtemp(prefix="leases-", dir=memory())
+    atexit.register(shutil.rmtree, home, ignore_errors=True)  # killed processes leave files here
     os.environ |= {"LEASES_PROCESS": command, "LEASES_PATIENCE": str(patience)}
-    os.environ |= {"TMPDIR": home.name, "LEASES_TALLY": f"{home.name}/tally"}
+    os.environ |= {"TMPDIR": home, "LEASES_TALLY": f"{home}/tally"}
     return __name__
 
 

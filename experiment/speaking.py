@@ -169,7 +169,9 @@ def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
     try:
         said = DECODER.decode(came.decode())
     except (ValueError, RecursionError) as error:
-        raise ValueError(f"no line of JSON ({error}); logs belong to standard error") from None
+        # The message of a RecursionError depends on the Python version.
+        cause = "maximum recursion depth exceeded" if isinstance(error, RecursionError) else error
+        raise ValueError(f"no line of JSON ({cause}); logs belong to standard error") from None
     if type(said) is not dict or "id" not in said:
         raise ValueError('it is no object with an "id"')
     if type(number := said.pop("id")) is not int or number != asked["id"]:
