@@ -62,7 +62,7 @@ class Speaker:
         # In a session of its own, so that whatever it starts is killed with it.
         more: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "start_new_session": True}
         more["env"] = {**os.environ, "LEASES_LOCATION": folder}
-        self.process: Any = subprocess.Popen(shlex.split(command), **more)
+        self.process: Any = subprocess.Popen(split_command(command), **more)
         self.running.append(self)
         self.watcher = threading.Thread(target=self.watch, daemon=True)
         self.watcher.start()
@@ -162,6 +162,15 @@ class Speaker:
             what = "end of the line" if came else "answer"
             return f"no {what} in {self.patience:g} s (is it flushed?)"
         return f"it ended with exit status {status}"
+
+
+def split_command(command: str) -> list[str]:
+    """Split a command as a POSIX shell does, but keep the backslashes of Windows paths."""
+    lexer = shlex.shlex(command, posix=True)
+    lexer.whitespace_split, lexer.commenters = True, ""
+    if os.name == "nt":
+        lexer.escape = ""
+    return list(lexer)
 
 
 def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:

@@ -17,7 +17,8 @@ def add(words: Sequence[str]) -> int:
     made.add_argument("names", metavar="NAME", nargs="*", help=told)
     options = made.parse_args(words, NameOptions())
     if not options.names and sys.stdin.isatty():
-        options.note("one name a line; Ctrl-D ends the list")
+        end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
+        options.note(f"one name a line; {end_of_input} ends the list")
     with stoppable():
         names = options.names or [line for line in map(_line, sys.stdin) if line]
     with arguments():

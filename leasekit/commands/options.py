@@ -152,6 +152,7 @@ def plain(text: str) -> str:
 
 def die(number: int) -> int:
     """End by a signal, so that whoever started us knows; return a status if that can't be."""
-    signal.signal(number, signal.SIG_DFL)
-    os.kill(os.getpid(), number)
+    if os.name == "posix":  # on Windows, SIGINT would exit with status 2, a usage error
+        signal.signal(number, signal.SIG_DFL)
+        os.kill(os.getpid(), number)
     return 128 + number  # a container's first process does not die of what it sends itself

@@ -27,6 +27,10 @@ from leases import check_name, is_mounted
 LONGEST: Final = 230  # bytes of a file's name: beside it stands one of at most 255
 GONE: Final = "-"  # ends the name of a place that was taken away, and no other's
 TOKEN: Final = re.compile(f"[a-z0-9_]+{GONE}?")  # ends the name of each place
+# Reserved characters, a trailing dot or space (which Windows drops), and device names.
+INVALID_ON_WINDOWS: Final = (
+    r'(?i)[\x00-\x1f<>:"|?*]|[. ]$|^(CON|CONIN\$|CONOUT\$|PRN|AUX|NUL|(COM|LPT)[1-9¹²³]) *(\.|$)'
+)
 
 
 class Output:
@@ -171,6 +175,14 @@ def take_away(place: str) -> None:
     shutil.rmtree(gone, ignore_errors=True)
 
 
+def check_windows_path(path: str) -> None:
+    """On Windows, raise ValueError if a component of `path` is not a valid file name."""
+    if os.name == "nt":
+        for part in re.split(r"[\\/]", os.path.splitdrive(path)[1]):
+            if part not in (".", "..") and re.search(INVALID_ON_WINDOWS, part):
+                raise ValueError(f"{part!r} is not a valid file name on Windows: {path!r}")
+
+
 def _resolve(output: str | os.PathLike[str], called: str) -> str:
     """Return the real path of a file that is to be written; raise an error if it can't be one."""
     path = os.fspath(output)
@@ -178,6 +190,7 @@ def _resolve(output: str | os.PathLike[str], called: str) -> str:
         raise TypeError(f"{called} must be a str or a path of str, not {type(path).__name__}")
     if not os.path.basename(path):
         raise ValueError(f"{called} must name a file: {path!r}")
+    check_windows_path(path)
     with suppress(FileNotFoundError):
         # Asked by the path as it was given: what /dev/stdout leads to may have no other.
         if not stat.S_ISREG(os.stat(path).st_mode):

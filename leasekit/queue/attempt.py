@@ -299,7 +299,10 @@ def _path(pattern: str | None, name: str) -> str | None:
         return None
     if not {"", ".", ".."}.isdisjoint(name.replace(os.sep, "/").split("/")):
         raise ValueError(f"{name!r} can't be part of a path: it has '.', '..' or an empty part")
+    from leasekit.holding.output import check_windows_path  # slow to import
+
     path = pattern.replace(NAME, name)
+    check_windows_path(path)
     os.makedirs(os.path.dirname(path), exist_ok=True)
     return path
 

@@ -205,6 +205,9 @@ def _pattern(output: str | os.PathLike[str]) -> str:
         )
     if not os.path.isdir(folder := os.path.dirname(fixed) or "."):
         raise FileNotFoundError(errno.ENOENT, "there is no such folder", folder)
+    from leasekit.holding.output import check_windows_path  # slow to import
+
+    check_windows_path(pattern)  # otherwise every job would fail permanently
     return os.path.join(os.getcwd(), pattern)
 
 
