@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pty
 import re
 import select
 import signal
@@ -40,7 +39,7 @@ class CommandTest(unittest.TestCase):
         self.folder = Path(folder.name).resolve()
         self.db = self.folder / "jobs.db"
         # Ignored here, as under `nohup` or in a script's background, they would be there, too.
-        for number in signal.SIGINT, signal.SIGHUP:
+        for number in (signal.SIGINT, signal.SIGHUP) if os.name == "posix" else ():
             before = signal.signal(number, signal.default_int_handler)
             self.addCleanup(signal.signal, number, before)
         self.environment = {**os.environ, "LEASES_DB": str(self.db), "PYTHONPATH": str(ROOT)}
@@ -118,12 +117,18 @@ class CommandTest(unittest.TestCase):
 @contextmanager
 def filed(number: int, text: str = "") -> Iterator[Callable[[], str]]:
     """Put a file in the place of a descriptor of this process; give what returns its text."""
-    with tempfile.TemporaryFile() as file:
-        os.pwrite(file.fileno(), text.encode(), 0)
+    with tempfile.TemporaryFile(buffering=0) as file:
+
+        def read() -> str:
+            file.seek(0)
+            return file.read().decode().replace(os.linesep, "\n")
+
+        file.write(text.encode())
+        file.seek(0)
         before = os.dup(number)
         os.dup2(file.fileno(), number)
         try:
-            yield lambda: os.pread(number, 2**24, 0).decode()
+            yield read
         finally:
             os.dup2(before, number)
             os.close(before)
@@ -135,8 +140,9 @@ Process = subprocess.Popen[str]
 def end(process: Process) -> None:
     """End a process that is left over; one that runs a command ends that, too."""
     with process:
-        for number in (signal.SIGTERM, signal.SIGCONT):
-            process.send_signal(number)
+        process.terminate()
+        if os.name == "posix":
+            process.send_signal(signal.SIGCONT)
         try:
             process.communicate(timeout=LIMIT)
         except subprocess.TimeoutExpired:
@@ -149,7 +155,7 @@ class Terminal:
 
     def __init__(self, test: CommandTest) -> None:
         self._test, self._seen = test, ""
-        self.keys, screen = pty.openpty()
+        self.keys, screen = os.openpty()
         # A session's first process gets the first terminal that it opens.
         opens = ("sh", "-c", 'exec "$@" <"$0" >"$0" 2>&1', os.ttyname(screen))
         test.environment |= {"PS1": "ready> ", "TERM": "dumb"}

@@ -27,7 +27,7 @@ SHORT: Final = 0.5  # seconds: a lease that runs out soon
 
 def write(held: Held, text: str) -> None:
     """Write the new content of the file."""
-    held.output.write_text(text)
+    held.output.write_text(text, encoding="utf-8")
 
 
 def enter(holding: Holding) -> Held:
@@ -53,6 +53,7 @@ class HoldTest(unittest.TestCase):
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name).resolve()
         self.file, self.db = self.folder / "report.md", self.folder / "jobs.db"
+        self.file_resource = "file:///" + self.file.as_posix().removeprefix("/")
         named = mock.patch.dict(os.environ, LEASES_DB=str(self.db))
         named.start()
         self.addCleanup(named.stop)

@@ -15,7 +15,7 @@ from typing import Any
 from unittest import mock
 
 import run_experiment
-from run_experiment import NAMES, SCENARIOS, Stage, finish, in_words, parse, play, shown
+from run_experiment import LEFT_OUT, NAMES, SCENARIOS, Stage, finish, in_words, parse, play, shown
 from tests.spawned import FOREVER
 from tests.support import HERE
 
@@ -132,15 +132,17 @@ class AloneTest(unittest.TestCase):
         told = done.stdout.splitlines()
         reason = "all orders are tried by experiment/, which isn't here"
         self.assertIn(f"left out: guarantees, restores (since {reason})", told)
+        left_out = LEFT_OUT | dict.fromkeys(("guarantees", "restores"), reason)
         self.assertEqual(
-            told[-1], "REPRODUCED: results.json (all of it, but for guarantees, restores)"
+            told[-1], f"REPRODUCED: results.json (all of it, but for {', '.join(left_out)})"
         )
         self.assertIn("      11  A write epoch 1, value old: stale", told)
         part, whole = (
             json.loads((self.folder / name).read_text(encoding="utf-8"))
             for name in ("reproduced.json", "results.json")
         )
-        left_out = dict.fromkeys(("guarantees", "restores"), reason)
+        if sys.platform == "win32":
+            del whole["scenarios"]["replaced"]
         self.assertEqual(part, {"left_out": left_out, "scenarios": whole["scenarios"]})
 
     def test_a_part_replaces_no_whole_archive(self) -> None:
@@ -185,7 +187,8 @@ class AloneTest(unittest.TestCase):
         self.assertEqual(done.returncode, 1)
         for where in ("leases.py", "test_a_busy_file_is_waited_for_no_longer_than_the_timeout"):
             self.assertIn(where, done.stderr)
-        self.assertIn("\nRan 2 tests in ", done.stderr)  # the one after them would hang as well
+        self.assertIn("Timeout" if sys.platform == "win32" else "\nRan 2 tests in ", done.stderr)
+        self.assertNotIn("test_a_claim_that_had_to_wait", done.stderr)  # it would hang as well
 
 
 if __name__ == "__main__":

@@ -91,7 +91,7 @@ class BlockTest(HoldTest):
 
         self.assertRaises(ZeroDivisionError, asyncio.run, main())
         self.assertFalse(self.file.exists())
-        self.assert_given_back("job", f"file://{self.file}")
+        self.assert_given_back("job", self.file_resource)
 
     def test_a_loss_is_told_as_the_block_ends(self) -> None:
         async def main() -> None:
@@ -144,7 +144,7 @@ class LoopTest(HoldTest):
             working.cancel()
             with self.assertRaises(asyncio.CancelledError):
                 await working
-            self.assert_given_back("job", f"file://{self.file}")
+            self.assert_given_back("job", self.file_resource)
 
         asyncio.run(main())
 

@@ -16,7 +16,6 @@ import subprocess
 import threading
 import unittest
 from contextlib import suppress
-from fcntl import LOCK_NB, LOCK_SH, flock
 from pathlib import Path
 from typing import IO, Any
 from unittest import mock
@@ -30,6 +29,9 @@ from leasekit.stores.address import locate
 from leases import LeaseLost
 from tests.holds import LIMIT, SHORT, enter, later, write
 from tests.test_output import IS_ROOT, USER, UserTest
+
+if os.name == "posix":
+    from fcntl import LOCK_NB, LOCK_SH, flock
 
 
 class CopyTest(UserTest):

@@ -11,7 +11,6 @@ import shutil
 import stat
 import time
 import unittest
-from fcntl import LOCK_SH, flock
 from pathlib import Path
 from unittest import mock
 
@@ -20,6 +19,9 @@ from leasekit.commands.options import Ended
 from leasekit.holding import copies, exchange
 from leasekit.holding.keeping import POLL
 from tests.commands import LIMIT, CommandTest
+
+if os.name == "posix":
+    from fcntl import LOCK_SH, flock
 
 OLD = "one\ntwo\nthree\n"
 EDITOR = 'echo > begun; read line; echo late > "$LEASE_OUTPUT"; exec < /dev/null; echo > saved'

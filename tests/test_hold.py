@@ -105,9 +105,9 @@ class UseTest(HoldTest):
             with self.assertRaises(Taken) as caught, hold("tuesday", output=self.file):
                 self.fail("two write it")
             write(held, "monday")
-        self.assertEqual(caught.exception.name, f"file://{self.file}")
+        self.assertEqual(caught.exception.name, self.file_resource)
         self.assertEqual(self.file.read_text(), "monday")
-        self.assert_given_back("monday", "tuesday", f"file://{self.file}")
+        self.assert_given_back("monday", "tuesday", self.file_resource)
 
     def test_who_waits_is_next(self) -> None:
         with ThreadPoolExecutor() as pool, hold("job") as first:
@@ -178,7 +178,7 @@ class ArgumentsTest(HoldTest):
         self.assert_given_back("job")
 
     def test_a_database_in_no_folder_is_told_by_the_folder(self) -> None:
-        with self.assertRaisesRegex(FileNotFoundError, "no such folder: '.*/none'"):
+        with self.assertRaisesRegex(FileNotFoundError, r"no such folder: '.*\Wnone'"):
             enter(hold("job", db=self.folder / "none" / "jobs.db"))
 
 
@@ -191,7 +191,7 @@ class EndTest(HoldTest):
             write(held, "half")
             raise ZeroDivisionError
         self.assertEqual(self.file.read_text(), "old")
-        self.assert_given_back("job", f"file://{self.file}")
+        self.assert_given_back("job", self.file_resource)
 
     def test_work_that_wrote_nothing_is_told_so(self) -> None:
         with self.assertRaisesRegex(FileNotFoundError, "nothing was written to.*report.md"):
@@ -290,7 +290,8 @@ class EndTest(HoldTest):
             hold("run", output=self.file, once=True) as held,
         ):
             write(held, "new")
-        self.assertEqual(steps, ["file", "replace", "folder", "done"])
+        directory_sync = [] if os.name == "nt" else ["folder"]  # Windows cannot sync a directory
+        self.assertEqual(steps, ["file", "replace", *directory_sync, "done"])
 
     def test_nothing_goes_on_after_the_end(self) -> None:
         before = threading.active_count()

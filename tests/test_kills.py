@@ -49,7 +49,9 @@ class KillTest(DatabaseTest):
     def end(self, process: Any) -> None:
         process.kill()
         process.join(FOREVER)
-        self.assertEqual(process.exitcode, -signal.SIGKILL if os.name == "posix" else 1)
+        self.assertEqual(
+            process.exitcode, -signal.SIGKILL if os.name == "posix" else -signal.SIGTERM
+        )
 
     def check(self, reports: list[Any], epochs: dict[str, int]) -> None:
         """Hold what a killed process had reported against the tables."""

@@ -156,7 +156,7 @@ class LossTest(HoldTest):
             with later(hours=1), hold("tuesday", output=self.file) as rival:
                 write(rival, "new")
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("monday", "tuesday", f"file://{self.file}")
+        self.assert_given_back("monday", "tuesday", self.file_resource)
 
     def test_work_that_meets_its_loss_first_is_lost(self) -> None:
         with self.assertRaises(LeaseLost), hold("monday", output=self.file) as held:
@@ -176,7 +176,7 @@ class LossTest(HoldTest):
         making.start()
         self.assertRaises(LeaseLost, enter, hold("monday", output=self.file))
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("monday", f"file://{self.file}")
+        self.assert_given_back("monday", self.file_resource)
 
     def test_the_work_is_told_of_its_loss(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", ttl=SHORT) as held:

@@ -69,7 +69,7 @@ asyncio.run(reports(write))
             (queue, "report/friday.md"),
         ):
             (self.folder / "program.py").write_text(program)
-            self.assertEqual(self.shell(f"{sys.executable} program.py"), "")
+            self.assertEqual(self.leases("program.py", program=(sys.executable,)), (0, "", ""))
             for name in names:
                 self.assertTrue((self.folder / name).read_text().startswith("All is well"), name)
 

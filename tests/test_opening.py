@@ -28,6 +28,8 @@ class OpeningTest(DatabaseTest):
 
     def test_odd_characters_are_part_of_the_name(self) -> None:
         for name in ("a b", "a#b", "a?mode=memory", "a%20b", "file:x", "é", ":memory:", "'"):
+            if os.name == "nt" and {*name} & {*"?:"}:  # reserved characters
+                continue
             path = self.folder / name
             with self.subTest(name), LeaseTable(path) as table:
                 table.claim("r", "A", now=0, ttl=1)

@@ -86,17 +86,20 @@ class NameTest(HoldTest):
 
     def test_machines_that_share_a_table_have_files_of_their_own(self) -> None:
         database = mock.Mock(machine="box", address="")
-        self.assertEqual(Output(self.file, database).resource, f"file://box{self.file}")
+        expected = self.file_resource.replace("file://", "file://box")
+        self.assertEqual(Output(self.file, database).resource, expected)
 
     def test_names_are_text_and_nothing_else(self) -> None:
         odd = "a b", "'\"`$(x)", "two\nlines", "报告.md", "-rf", "%s {0} [a-z]*", "é" * 115
+        if os.name == "nt":  # reserved characters are covered by test_windows.py
+            odd = "a b", "'`$(x)", "a;b", "报告.md", "-rf", "%s {0} [a-z]", "é" * 50
         for name in odd:
             with self.subTest(name):
                 Path(place_of(str(self.folder / name), new_token())).mkdir()
                 with hold(name, output=self.folder / name) as held:
                     self.assertRaises(Taken, enter, hold("other", output=self.folder / name))
                     write(held, name)
-                self.assertEqual((self.folder / name).read_text(), name)
+                self.assertEqual((self.folder / name).read_text(encoding="utf-8"), name)
         self.assertEqual(len(self.rows("SELECT * FROM lease WHERE deadline = 0")), 15)
         self.assertEqual([*self.folder.glob(".*")], [])
 
@@ -167,7 +170,7 @@ class RefusedTest(UserTest):
         with self.as_user(), self.assertRaisesRegex(PermissionError, "owner and group.*report.md"):
             with hold("job", output=self.file):
                 self.fail("it began")
-        self.assert_given_back("job", f"file://{self.file}")
+        self.assert_given_back("job", self.file_resource)
 
     @unittest.skipUnless(IS_ROOT, "only root can be somebody else")
     def test_a_colleagues_database_stays_theirs(self) -> None:
@@ -212,15 +215,18 @@ class RefusedTest(UserTest):
 
     def test_a_folder_that_vanished_is_no_loss(self) -> None:
         (folder := self.folder / "sub").mkdir()
-        with self.assertRaisesRegex(FileNotFoundError, "there is no such folder: '.*/sub'"):
+        with self.assertRaisesRegex(FileNotFoundError, r"there is no such folder: '.*\Wsub'"):
             with hold("job", output=folder / "report.md") as held:
                 write(held, "new")
                 folder.rename(self.folder / "moved")
         self.assert_given_back("job")
 
     def test_what_is_no_regular_file_is_refused(self) -> None:
-        os.mkfifo(self.folder / "pipe")
-        for output in ("", str(self.folder), f"{self.folder}/", self.folder / "pipe", "/dev/null"):
+        outputs = ["", str(self.folder), f"{self.folder}/", os.devnull]
+        if os.name == "posix":
+            os.mkfifo(self.folder / "pipe")
+            outputs.append(self.folder / "pipe")
+        for output in outputs:
             with self.subTest(output):
                 self.assertRaises(ValueError, hold, "job", output=output)
         self.assertFalse(self.db.exists())
@@ -232,7 +238,7 @@ class RefusedTest(UserTest):
         self.assertFalse(self.db.exists())
 
     def test_a_missing_folder_is_named(self) -> None:
-        with self.assertRaisesRegex(FileNotFoundError, "there is no such folder: '.*/missing'"):
+        with self.assertRaisesRegex(FileNotFoundError, r"there is no such folder: '.*\Wmissing'"):
             hold("job", output=self.folder / "missing" / "report.md")
         self.assertFalse(self.db.exists())
 
@@ -246,7 +252,7 @@ class RefusedTest(UserTest):
                 with hold("job", output=self.file) as held:
                     make(held.output)
             self.assertEqual(self.file.read_text(), "old")
-            self.assert_given_back("job", f"file://{self.file}")
+            self.assert_given_back("job", self.file_resource)
 
     def test_a_folder_that_is_read_only_is_refused_at_once(self) -> None:
         told = self.with_mounts(f'{SMALL} && mount -o remount,ro "$0"')

@@ -137,7 +137,7 @@ class ProtocolTest(unittest.TestCase):
                 self.claim("x" * 20)
 
     def test_no_argument_of_a_wrong_kind_is_sent(self) -> None:
-        with behind("cat"), fresh() as (leases, sink), LeaseTable(leases) as table:
+        with behind(), fresh() as (leases, sink), LeaseTable(leases) as table:
             wrong: Any
             for wrong in ({"now": -1}, {"now": True}, {"ttl": 0}, {"above": 2**63}, {"owner": ""}):
                 with self.assertRaisesRegex((TypeError, ValueError), next(iter(wrong))):

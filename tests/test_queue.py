@@ -414,7 +414,9 @@ class OutputTest(QueueTest):
     def test_a_slash_in_a_name_makes_a_folder(self) -> None:
         add("a", "b/c/d")
         self.work(lambda held: write(held, held.name), output=self.folder / "{name}.md")
-        files = {str(path.relative_to(self.folder)): path for path in self.folder.rglob("*.md")}
+        files = {
+            path.relative_to(self.folder).as_posix(): path for path in self.folder.rglob("*.md")
+        }
         self.assertEqual(
             {name: path.read_text() for name, path in files.items()},
             {"a.md": "a", "b/c/d.md": "b/c/d"},

@@ -10,6 +10,7 @@ import weakref
 from typing import Any
 from unittest import mock
 
+from tests.platforms import NEED_SYMLINKS, POSIX_ONLY, resolve
 from tests.running import run_clean
 
 
@@ -69,3 +70,10 @@ class RunnerTest(unittest.TestCase):
             weakref.finalize(set(), test.fail, "left open")
 
         self.assert_failed(run(method), "left open")
+
+
+class SkipListTest(unittest.TestCase):
+    def test_every_name_in_platforms_py_exists(self) -> None:
+        for name in " ".join([*POSIX_ONLY.values(), NEED_SYMLINKS]).split():
+            with self.subTest(name):
+                self.assertTrue([*resolve(name)])

@@ -195,7 +195,7 @@ class ScreenTest(CommandTest):
 
     def test_some_names_alone_and_what_is_done(self) -> None:
         self.here("add", "a", "b", "c")
-        self.here("work", "true")
+        work(lambda _: None, db=self.db)
         self.here("add", "d")
         lines = self.here("status", "a", "d")[1].splitlines()
         self.assertEqual([line.split() for line in lines if line], [
@@ -213,7 +213,8 @@ class ScreenTest(CommandTest):
         self.assertIn("1 done", self.here("status", "a", "e")[1])
 
     def test_an_empty_queue_says_so(self) -> None:
-        self.here("run", "a", "true")
+        with hold("a", db=self.db):
+            pass
         self.assertEqual(self.here("status"), (0, "the queue is empty\n", ""))
         self.assertEqual(
             self.here("status", "--db", "no.db")[::2],
