@@ -9,6 +9,7 @@ import signal
 import sys
 import unittest
 from typing import Final
+from unittest import mock
 
 from leasekit.commands.child import Signals
 from leasekit.commands.options import Interrupted
@@ -110,6 +111,19 @@ os.execv(sys.executable, [sys.executable, "-m", "leasekit", *sys.argv[1:]])"""
             signals.sleep(0)
             self.fail("it waits for a database")
         self.assertEqual(waited.exception.number, signal.SIGTERM)
+
+    @unittest.skipUnless(sys.platform == "linux", "sigtimedwait is used only on Linux")
+    def test_resuming_after_sigstop_invents_no_signal(self) -> None:
+        sigtimedwait = signal.sigtimedwait
+
+        def resumed_after_timeout(numbers: set[int], timeout: float) -> object:
+            uninitialized = signal.struct_siginfo((1, 1, 0, 0, 0, 0, 0))  # reads as SIGHUP
+            return uninitialized if timeout else sigtimedwait(numbers, 0)
+
+        with Signals() as signals, mock.patch("signal.sigtimedwait", resumed_after_timeout):
+            signals.defer()
+            self.assertEqual((signals.next(), signals.asked()), (0, 0))
+            signals.sleep(0.01)  # would raise Interrupted
 
     def test_without_the_sender_of_a_signal_it_works(self) -> None:
         process = self.begin(POLITE, program=MACOS)

@@ -23,7 +23,8 @@ from leasekit.commands.options import Ended, Interrupted, Status
 from leasekit.stores.stopping import deferred, stop, stoppable
 
 GRACE: Final = 10.0  # seconds from SIGTERM to SIGKILL
-GLANCE: Final = 0.25  # seconds, at most, between two looks at `lost`
+SIGNAL_POLL_SECONDS: Final = 0.025  # between checks for signals and for a lost lease
+EXIT_POLL_SECONDS: Final = 0.01  # between checks for processes that COMMAND left running
 TYPED: Final = "SIGINT", "SIGQUIT"  # by keys, which reach all of the terminal's foreground
 # Each of these would end `leases` alone, and COMMAND would work on without a lease.
 ENDING: Final = *TYPED, "SIGHUP", "SIGTERM"
@@ -79,14 +80,18 @@ class Signals:
     def sleep(self, seconds: float) -> None:
         """Wait while there is no COMMAND; raise Interrupted for a signal that comes or has come."""
         if sys.platform == "linux":
-            found = signal.sigtimedwait(self._awaited, seconds)
+            deadline = time.monotonic() + seconds
+            while not (found := signal.sigtimedwait(self._awaited, 0)):  # no timeout: see `next`
+                if (remaining := deadline - time.monotonic()) <= 0:
+                    break
+                time.sleep(min(remaining, SIGNAL_POLL_SECONDS))
             number = found.si_signo if found else 0
         else:
             time.sleep(seconds)
             number = min(signal.sigpending() & self._awaited, default=0)
         if number in deferred:
             stop(number)
-        if number in self._heeded or self._asked:  # after a pause, Python may return any number
+        if number in self._heeded or self._asked:
             raise Interrupted(self._asked or number)
 
     def defer(self) -> None:
@@ -96,11 +101,15 @@ class Signals:
     def next(self) -> int:
         """Wait a moment, less if a child ends; return a signal that is to be passed on, or 0."""
         if sys.platform == "linux":
-            found = signal.sigtimedwait({*self._awaited, signal.SIGCHLD}, GLANCE)
+            # If the process is stopped during sigtimedwait() and resumed after the timeout, CPython
+            # returns uninitialized memory, which can read as SIGHUP. So use only the result of a
+            # call that does not block.
+            signal.sigtimedwait({signal.SIGCHLD}, SIGNAL_POLL_SECONDS)
+            found = signal.sigtimedwait(self._awaited, 0)
             number = found.si_signo if found else 0
             typed = found is not None and found.si_code > 0  # by the kernel: sigaction(2)
         else:  # macOS neither waits for a time nor says who sent it
-            time.sleep(GLANCE / 10)
+            time.sleep(SIGNAL_POLL_SECONDS)
             pending = signal.sigpending() & self._awaited
             number = signal.sigwait(pending) if pending else 0
             typed = has_terminal()
@@ -157,7 +166,7 @@ class _Child:
             if self._killed and time.monotonic() > self._killed + GRACE:
                 break
             self.end()
-            time.sleep(GLANCE / 25)
+            time.sleep(EXIT_POLL_SECONDS)
 
     def _is_at_work(self) -> bool:
         if self._grouped:
