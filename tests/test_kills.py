@@ -40,10 +40,10 @@ class KillTest(DatabaseTest):
 
     def hear(self, pipe: Connection) -> Any:
         """Return what it tells next, or None after its end."""
-        self.assertTrue(pipe.poll(FOREVER), "the worker said nothing in time")
         try:
+            self.assertTrue(pipe.poll(FOREVER), "the worker said nothing in time")
             return pipe.recv()
-        except EOFError:
+        except (EOFError, BrokenPipeError):  # on Windows, poll() raises the latter
             return None
 
     def end(self, process: Any) -> None:

@@ -11,6 +11,7 @@ import warnings
 from unittest import mock
 
 from experiment import process
+from experiment.speaking import Speaker
 from tests import soaking, starting
 from tests.sequences import CALLS
 from tests.support import ANSWERING, HERE, CommandedTest, behind
@@ -18,6 +19,8 @@ from tests.support import ANSWERING, HERE, CommandedTest, behind
 
 def collect() -> None:
     """Remove what a run has left that ended in its midst, without Python's warning of it."""
+    for speaker in [*Speaker.running]:
+        speaker.end()
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ResourceWarning)
         gc.collect()
