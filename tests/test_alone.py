@@ -182,7 +182,9 @@ class AloneTest(unittest.TestCase):
 
     def test_a_change_that_loops_for_ever_is_shown_where_it_does(self) -> None:
         self.change("leases.py", "or now >= self._deadline:", "or now < 0:")
-        self.change("test_leases.py", "patience = 3 ", "patience = 0.5 ")
+        # Shorten the timeout only for the test that hangs.
+        timeout = 'getattr(test, "patience", FOREVER)'
+        self.change("test_leases.py", timeout, '0.5 if "busy_file" in test.id() else FOREVER')
         done = self.run_it("test_leases.py", "FileTest")
         self.assertEqual(done.returncode, 1)
         for where in ("leases.py", "test_a_busy_file_is_waited_for_no_longer_than_the_timeout"):

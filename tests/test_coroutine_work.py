@@ -30,7 +30,8 @@ from leasekit.coroutines import work
 
 async def job(held):
     print(held.name, flush=True)
-    await asyncio.sleep(60)
+    while True:  # a signal that arrives just before select() does not wake the event loop
+        await asyncio.sleep(0.1)
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a job in the background ignores it
 asyncio.run(work(job, output="{name}.md", together=2))

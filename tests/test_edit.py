@@ -280,11 +280,11 @@ class LeaseTest(CopyTest):
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_who_has_lost_the_lease_may_still_be_right(self) -> None:
-        before = threading.active_count()
+        before = set(threading.enumerate())
         with edit(self.file, ttl=SHORT) as held:
             with later(hours=1):
                 enter(edit(self.file))
-            self.wait_until(lambda: threading.active_count() == before)  # it knows of its loss
+            self.wait_until(lambda: set(threading.enumerate()) <= before)  # the loss was noticed
             self.assertFalse(held.lost.is_set())
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")

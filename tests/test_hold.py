@@ -12,7 +12,6 @@ import stat
 import subprocess
 import sys
 import threading
-import time
 import unittest
 import warnings
 from collections.abc import Callable, Iterator
@@ -25,9 +24,9 @@ from unittest import mock
 
 from leasekit import Done, Taken, hold
 from leasekit.holding.keeping import Alarm, Kept, Watch, me
-from leasekit.stores.database import BUSY
 from leases import FencedSink, Lease, LeaseLost, LeaseTable, reconcile
 from tests.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
+from tests.support import Time, waiting
 
 PROTOTYPE: Final = """
 from leasekit import Done, Taken, hold           # export LEASES_DB=$PWD/jobs.db
@@ -266,9 +265,10 @@ class EndTest(HoldTest):
 
     def test_a_lease_that_cannot_be_given_back_ends_by_itself(self) -> None:
         with mock.patch.object(LeaseTable, "release", side_effect=sqlite3.OperationalError):
-            enter(hold("job", ttl=SHORT))
+            enter(hold("job", ttl=1800))
         self.assertRaises(Taken, enter, hold("job"))
-        enter(hold("job", wait=LIMIT))
+        with later(hours=1):
+            enter(hold("job"))
 
     def test_the_run_is_done_once_its_file_is_on_disk(self) -> None:
         steps = list[str]()
@@ -294,12 +294,12 @@ class EndTest(HoldTest):
         self.assertEqual(steps, ["file", "replace", *directory_sync, "done"])
 
     def test_nothing_goes_on_after_the_end(self) -> None:
-        before = threading.active_count()
+        before = set(threading.enumerate())
         enter(hold("job"))
-        self.assertEqual(threading.active_count(), before)
+        self.assertLessEqual(set(threading.enumerate()), before)
         with mock.patch("threading.excepthook") as failed:
             enter(_still_there := hold("job", limit=1e300))
-            self.wait_until(lambda: threading.active_count() == before)
+            self.wait_until(lambda: set(threading.enumerate()) <= before)
         failed.assert_not_called()
         self.assertEqual([*self.folder.glob("jobs.db-*")], [])  # as nobody has it open
 
@@ -308,7 +308,7 @@ class EndTest(HoldTest):
             thread.start()
             raise KeyboardInterrupt
 
-        before = threading.active_count()
+        before = set(threading.enumerate())
         for module, then in (
             ("holding.keeping", KeyboardInterrupt),
             ("holding.keeping", start),
@@ -321,7 +321,7 @@ class EndTest(HoldTest):
                 holding = hold("job", output=self.file, limit=LIMIT)
                 self.assertRaises(KeyboardInterrupt, enter, holding)
                 self.assert_given_back("job")
-                self.wait_until(lambda: threading.active_count() == before)
+                self.wait_until(lambda: set(threading.enumerate()) <= before)
 
     def test_c23_a_heartbeat_that_meets_the_completion_is_no_loss(self) -> None:
         with (holding := hold("run", output=self.file, once=True, ttl=SHORT)) as held:
@@ -349,9 +349,9 @@ class EndTest(HoldTest):
         enter(hold("job"))
         with closing(sqlite3.connect(self.db, isolation_level=None)) as other:
             other.execute("BEGIN IMMEDIATE")
-            began = time.monotonic()
-            self.assertRaises(sqlite3.Error, enter, hold("job", ttl=SHORT))
-            self.assertLess(time.monotonic() - began, BUSY)
+            with waiting(Time()) as clock:
+                self.assertRaises(sqlite3.Error, enter, hold("job", ttl=SHORT))
+            self.assertTrue(0 < sum(clock.slept) < SHORT, clock.slept)
 
     def test_a_lease_that_is_over_is_watched_no_more(self) -> None:
         watch = Watch(60)

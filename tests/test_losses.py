@@ -54,11 +54,13 @@ except LeaseLost:
 class LossTest(HoldTest):
     """Pauses with a rival and without, and the limit."""
 
-    def test_a_pause_without_a_rival_is_no_loss(self) -> None:
+    @mock.patch("leasekit.stores.database.time")
+    def test_a_pause_without_a_rival_is_no_loss(self, clock: mock.Mock) -> None:
+        clock.time_ns.return_value = 10**18  # frozen, so that the lease expires exactly once
         with hold("run", output=self.file, once=True, ttl=SHORT) as held:
             write(held, "new")
-            with later(hours=1, for_all=True):
-                self.wait_until(lambda: self.rows("SELECT min(epoch) FROM lease") == [(2,)])
+            clock.time_ns.return_value += 3600 * 10**9
+            self.wait_until(lambda: self.rows("SELECT min(epoch) FROM lease") == [(2,)])
             self.assertFalse(held.lost.is_set())
             with FencedSink(self.db) as sink:  # what it writes elsewhere is as good as before
                 self.assertEqual(sink.write("run", held.epoch, "42"), "written")

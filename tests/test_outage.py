@@ -116,9 +116,9 @@ class MistakeTest(HoldTest):
 
     def test_a_file_that_is_no_database_is_not_waited_for(self) -> None:
         self.db.write_text("All is well." * 100)
-        began = time.monotonic()
-        self.assertRaises(sqlite3.DatabaseError, enter, hold("job", wait=LIMIT))
-        self.assertLess(time.monotonic() - began, LIMIT / 2)
+        holding = hold("job", wait=LIMIT)
+        holding.sleep = lambda _: self.fail("retried a permanent error")
+        self.assertRaises(sqlite3.DatabaseError, enter, holding)
 
     def test_nor_is_a_job_that_was_cancelled(self) -> None:
         add("job")
@@ -128,9 +128,8 @@ class MistakeTest(HoldTest):
             async with coroutines.hold("job", once=True, wait=LIMIT):
                 self.fail("it began")
 
-        began = time.monotonic()
-        self.assertRaisesRegex(Taken, "was cancelled", asyncio.run, main())
-        self.assertLess(time.monotonic() - began, LIMIT / 2)
+        with mock.patch("asyncio.sleep", side_effect=AssertionError("retried a cancelled job")):
+            self.assertRaisesRegex(Taken, "was cancelled", asyncio.run, main())
 
 
 class TellingTest(HoldTest):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import select
 import shlex
 import subprocess
 import sys
@@ -15,7 +16,7 @@ from unittest import mock
 import run_experiment
 from experiment import command, process
 from experiment.process import FencedSink, LeaseTable, fresh
-from experiment.speaking import SAID, Failed, ProtocolError, Skipped
+from experiment.speaking import SAID, Failed, ProtocolError, Skipped, Speaker
 from leases import Lease, OutcomeUnknown
 from run_experiment import ExperimentError
 from tests.spawned import FOREVER
@@ -111,11 +112,6 @@ class ProtocolTest(unittest.TestCase):
         for ends, why, patience in (
             ("exit 3", "got nothing: it ended with exit status 3", FOREVER),
             ("printf half", "got half: it ended with exit status 0", FOREVER),
-            (
-                "printf half; exec sleep 60",
-                "got half: no end of the line in 0.1 s",
-                0.1,
-            ),
             ("exec sleep 60", "got nothing: no answer in 0.1 s", 0.1),
             (
                 "exec >&-; exec sleep 60",
@@ -125,6 +121,11 @@ class ProtocolTest(unittest.TestCase):
         ):
             with self.subTest(ends), self.assertRaisesRegex(ProtocolError, why):
                 self.claim(ends=ends, patience=patience)
+        with behind("sh -c 'printf half; exec sleep 60'", 0.1), fresh() as (leases, _):
+            with LeaseTable(leases) as table:
+                select.select([table.speaker.process.stdout], [], [], FOREVER)
+                with self.assertRaisesRegex(ProtocolError, "got half: no end of the line in 0.1 s"):
+                    table.rows()
 
     def test_who_has_died_before_a_call_is_told_with_it(self) -> None:
         with behind("sh -c 'exit 3'"), fresh() as (leases, _), LeaseTable(leases) as table:
@@ -167,7 +168,8 @@ class ProtocolTest(unittest.TestCase):
         always = json.dumps(failed.replace("1", "$n"))  # in a shell's quotes
         fails = f"n=1; while read asked; do n=$((n + 1)); echo {always}; done"
         with self.assertRaisesRegex(Failed, "^claim of 'r': busy$"):
-            self.claim(failed, ends=fails, patience=0.1)
+            with mock.patch.object(Speaker, "watch"):  # limit the retries, not each reply
+                self.claim(failed, ends=fails, patience=0.1)
         with self.assertRaisesRegex(Skipped, "^leases.claim: not here$"):
             self.claim('{"id": 1, "skipped": "not here"}')
 
@@ -175,12 +177,18 @@ class ProtocolTest(unittest.TestCase):
         skips = """n=0; while read asked; do
             n=$((n + 1)); echo "{\\"id\\": $n, \\"skipped\\": \\"no\\"}"
         done; """
+        is_late = Speaker.is_late
+
+        def is_late_to_exit(speaker: Speaker) -> bool:  # earlier replies can take any time
+            return speaker.process.stdin.closed and is_late(speaker)
+
         for ends, why, patience in (
             ("echo bye", "more came than was asked for: bye", FOREVER),
             ("exec sleep 60", "it goes on 0.5 s after its input has ended", 0.5),
         ):
             with behind(shlex.join(["sh", "-c", skips + ends]), patience):
-                self.assertRaisesRegex(ProtocolError, why, process.lacking)
+                with mock.patch.object(Speaker, "is_late", is_late_to_exit):
+                    self.assertRaisesRegex(ProtocolError, why, process.lacking)
 
     def test_a_test_that_fails_shows_what_was_said(self) -> None:
         asked = [sys.executable, str(HERE / "test_leases.py"), "SinkTest", "--process"]

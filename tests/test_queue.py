@@ -249,16 +249,16 @@ class AttemptsTest(QueueTest):
 
     def test_what_cannot_begin_for_a_broken_database_is_renewed_no_more(self) -> None:
         add("a")
-        before = threading.active_count()
+        before = set(threading.enumerate())
 
         def breaks(*_: object, **__: object) -> None:
-            self.wait_until(lambda: threading.active_count() >= before + 2)  # it is renewed
+            self.wait_until(lambda: len(set(threading.enumerate()) - before) >= 2)  # renewing
             raise sqlite3.DatabaseError("malformed")
 
         with mock.patch("leasekit.queue.attempt.open_output", breaks):
             with self.assertRaises(sqlite3.DatabaseError):
                 self.work(nothing, output=self.folder / "{name}.md", ttl=0.3)
-        self.wait_until(lambda: threading.active_count() == before)
+        self.wait_until(lambda: set(threading.enumerate()) <= before)
 
     def test_an_interrupt_before_the_work_is_none_either(self) -> None:
         add("a")

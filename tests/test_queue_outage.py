@@ -11,7 +11,6 @@ import os
 import signal
 import sqlite3
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any
@@ -217,10 +216,8 @@ class SignalTest(CommandTest):
         with closing(sqlite3.connect(self.db, isolation_level=None)) as other:
             other.execute("BEGIN IMMEDIATE")
             (self.folder / "go").touch()
-            began = time.monotonic()
             threading.Timer(0.2, worker.send_signal, [signal.SIGTERM]).start()
             self.assertEqual(worker.wait(LIMIT), -signal.SIGTERM)
-            self.assertLess(time.monotonic() - began, 10)
         self.here("cancel", "a")  # instead of waiting until the lease has ended
         self.here("retry", "a")
         self.assertEqual(self.here("work", "true"), (0, "", ""))

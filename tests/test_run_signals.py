@@ -13,14 +13,20 @@ from unittest import mock
 
 from leasekit.commands.child import Signals
 from leasekit.commands.options import Interrupted
-from tests.commands import CHANGED, LEASES, LIMIT, CommandTest, Process
+from tests.commands import CHANGED, LEASES, LIMIT, LIMIT_AFTER_START, CommandTest, Process
 
 # Ends as a polite program does: a signal's name, then its own exit status.
 POLITE: Final = """
 for name in TERM HUP USR1; do trap "echo $name; exit 7" $name; done
 echo > begun; while :; do sleep 0.02; done"""
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
-HURRIED: Final = (sys.executable, "-c", CHANGED.format("child.GRACE = 0.2"))  # not ten seconds
+HURRIED: Final = (sys.executable, "-c", CHANGED.format("child.GRACE = 0.2" + LIMIT_AFTER_START))
+LIMIT_AFTER_STOP: Final = f"""
+from leasekit.holding.block import Block
+def expire_after_stop(block, expire=Block._expire):
+    os.waitid(os.P_ALL, 0, os.WSTOPPED | os.WNOWAIT)
+    expire(block)
+Block._expire = expire_after_stop{LIMIT_AFTER_START}"""
 # As a container's first process does, it inherits what others have left: PR_SET_CHILD_SUBREAPER.
 FIRST: Final = "import ctypes, os, subprocess, sys; ctypes.CDLL(None).prctl(36, 1)"
 MACOS: Final = (sys.executable, "-c", CHANGED.format("sys.platform = 'darwin'"))
@@ -149,9 +155,10 @@ class LeftTest(ShellTest):
         self.assertEqual(process.wait(LIMIT), 0)
 
     def test_who_is_stopped_hears_of_its_end(self) -> None:
-        command = "trap 'echo heard; exit' TERM; kill -STOP $$"
+        command = "trap 'echo heard; exit' TERM; echo > begun; kill -STOP $$"
+        program = sys.executable, "-c", CHANGED.format(LIMIT_AFTER_STOP)
         limited = "run", "a", "-q", "--limit", "0.2", "--", "sh", "-c", command
-        self.assertEqual(self.leases(*limited, program=HURRIED)[:2], (124, "heard\n"))
+        self.assertEqual(self.leases(*limited, program=program)[:2], (124, "heard\n"))
 
     @unittest.skipUnless(sys.platform == "linux", "only Linux has such containers")
     def test_the_dead_of_a_container_are_not_waited_for(self) -> None:

@@ -10,10 +10,11 @@ import re
 import signal
 import sys
 import unittest
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tests.commands import CHANGED, ROOT, CommandTest, Terminal
+from tests.commands import CHANGED, LIMIT_AFTER_START, ROOT, CommandTest, Terminal
 
 RUN: Final = f"{sys.executable} -m leasekit run"
 # Counts its interrupts for long enough that a second one would be seen.
@@ -98,15 +99,18 @@ class TerminalTest(CommandTest):
 
     @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells what COMMAND started")
     def test_past_its_limit_nothing_of_it_works_on(self) -> None:
-        (self.folder / "hurried.py").write_text(CHANGED.format("child.GRACE = 0.2"))
-        stubborn = 'trap "" TERM; echo $$ > left; while :; do sleep 0.02; done'
+        (self.folder / "hurried.py").write_text(
+            CHANGED.format("child.GRACE = 0.2" + LIMIT_AFTER_START)
+        )
+        stubborn = 'trap "" TERM; echo $$ > begun; while :; do sleep 0.02; done'
         (self.folder / "stubborn.sh").write_text(stubborn)
         run = f"{sys.executable} hurried.py run a -q --limit 0.5"
         self.assertIn(
             "124\r\n", self.terminal.run(f"{run} -- sh -c 'sh stubborn.sh | cat'; echo $?")
         )
-        left = Path("/proc", self.read("left").strip(), "stat")
-        self.assertTrue(not left.exists() or ") Z" in left.read_text())  # dead, perhaps not buried
+        left = Path("/proc", self.read("begun").strip(), "stat")
+        with suppress(FileNotFoundError, ProcessLookupError):  # it can be reaped at any moment
+            self.assertIn(") Z", left.read_text())
 
     def test_a_closed_window_ends_command(self) -> None:
         told = "trap 'echo hung up > end; exit' HUP; echo begun; while :; do sleep 0.02; done"

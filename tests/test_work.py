@@ -187,8 +187,9 @@ class SignalTest(QueueTest):
 
     def test_a_signal_for_command_alone_does_not_end_it(self) -> None:
         self.here("add", "a", "b")
-        worker = self.begin(command=f"trap 'echo heard' USR1; {ASK}")
+        worker = self.begin(command=f"trap 'echo > heard' USR1; {ASK}")
         worker.send_signal(signal.SIGUSR1)
+        self.read("heard")  # otherwise the signal could reach the next job
         (self.folder / "go").write_text("0\n")
         self.assertEqual(worker.wait(LIMIT), 0)
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
