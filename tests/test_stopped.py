@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import add, hold
-from leasekit.stores.blocking import _command, blocker, explained
+from leasekit.stores.blocking import _command, _read, blocker, explained
 from tests.commands import CHANGED, LEASES, CommandTest, Process, end
 
 # Each renewal says that it is in the midst of its transaction, and stays there for a moment.
@@ -207,6 +207,17 @@ class StoppedTest(CommandTest):
                 self.assertEqual(blocker(str(self.db)), "")
             broken = f"file is not a database (database: {self.db})"  # no lock is to blame
             self.assertEqual(explained(sqlite3.DatabaseError(broken)), broken)
+
+    @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells who has a lock")
+    def test_a_lock_that_one_listing_omits_is_still_found(self) -> None:
+        add("a", db=self.db)
+        listings = ["1: POSIX  ADVISORY  READ 1 00:00:1 0 0\n" * 200]
+
+        def read(path: str) -> str:
+            return listings.pop() if path == "/proc/locks" and listings else _read(path)
+
+        with self.locked(), mock.patch("leasekit.stores.blocking._read", read):
+            self.assertIn(f"process {os.getpid()} ", blocker(str(self.db)))
 
     @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells who has a lock")
     def test_a_command_is_named_as_it_was_typed(self) -> None:

@@ -15,6 +15,8 @@ from leasekit.stores.database import is_busy
 
 # Where a writer's locks begin: in the index of the log, or in the file if there is no log.
 WRITING: Final = {"-shm": (120,), "": (0x40000000, 0x40000001)}
+MAX_LISTINGS: Final = 5
+ATOMIC_LISTING_BYTES: Final = 2048  # safely less than a page
 
 
 def explained(error: Exception) -> str:
@@ -34,7 +36,7 @@ def explained(error: Exception) -> str:
 def blocker(database: str, *, stopped: bool = False) -> str:
     """Say which process has a database locked, or "" if none is known; or only a `stopped` one."""
     places = [*_places(os.path.realpath(database))]
-    for lock in _read("/proc/locks").splitlines():
+    for lock in _list_locks():
         if " WRITE " not in lock or not any(place in lock for place in places):
             continue
         owner = lock.split()[4]  # -1 if the lock belongs to a descriptor
@@ -46,6 +48,19 @@ def blocker(database: str, *, stopped: bool = False) -> str:
             more = f", and is stopped; `kill -CONT {number}` lets it go on"
             return told + more * is_stopped
     return ""
+
+
+def _list_locks() -> Iterator[str]:
+    """Yield the lines of /proc/locks, possibly more than once.
+
+    The kernel produces the list a page at a time, and omits entries if other locks are released
+    between two pages. A long list is therefore read several times.
+    """
+    for _ in range(MAX_LISTINGS):
+        listing = _read("/proc/locks")
+        yield from listing.splitlines()
+        if len(listing) < ATOMIC_LISTING_BYTES:
+            return
 
 
 def _places(path: str) -> Iterator[str]:
