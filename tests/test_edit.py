@@ -28,6 +28,7 @@ from leasekit.holding.output import place_of
 from leasekit.stores.address import locate
 from leases import LeaseLost
 from tests.holds import LIMIT, SHORT, enter, later, write
+from tests.support import Time
 from tests.test_output import IS_ROOT, USER, UserTest
 
 if os.name == "posix":
@@ -333,8 +334,13 @@ class LeaseTest(CopyTest):
                 self.fail("it began")
 
         def in_vain(error: type[Exception]) -> None:
-            late = main(coroutines.edit(self.file, wait=0.2))
-            self.assertRaises(error, asyncio.run, asyncio.wait_for(late, 5))
+            clock = Time()  # advances only during sleeps, however long an attempt takes
+            with (
+                mock.patch("leasekit.coroutines.time", clock),
+                mock.patch("asyncio.sleep", side_effect=clock.sleep),
+            ):
+                self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))
+            self.assertEqual(clock.slept, [0.25])
 
         with mock.patch("leasekit.coroutines.POLL", 99.0):  # and no longer than that
             with edit(self.file):
