@@ -161,7 +161,9 @@ class ArgumentsTest(HoldTest):
         with mock.patch.dict(os.environ):
             del os.environ["LEASES_DB"]
             self.assertRaisesRegex(ValueError, "--db.*LEASES_DB", hold, "job")
-            enter(hold("job", db=os.path.relpath(self.db)))  # which only the variable can't be
+            self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(self.folder)  # on Windows, no relative path leads to another drive
+        enter(hold("job", db=os.path.relpath(self.db)))  # which only the variable can't be
         self.assert_given_back("job")
 
     def test_a_database_that_is_made_meanwhile_is_nobody_elses(self) -> None:

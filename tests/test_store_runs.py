@@ -57,6 +57,8 @@ class StoreRunsTest(CommandedTest):
             )
 
     def test_who_breaks_the_protocol_ends_the_run(self) -> None:
+        gc.disable()  # only collect() may finalize what the aborted runs leave behind
+        self.addCleanup(gc.enable)
         self.addCleanup(collect)
         for run in (("SealTest", "ClaimTest"), ("--soak", "9", "--seed", "1")):
             status, _, wrong = self.put("none noise", *run)
