@@ -62,7 +62,7 @@ class Speaker:
         # In a session of its own, so that whatever it starts is killed with it.
         more: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "start_new_session": True}
         more["env"] = {**os.environ, "LEASES_LOCATION": folder}
-        self.process: Any = subprocess.Popen(shlex.split(command), **more)
+        self.process: Any = subprocess.Popen(split_command(command), **more)
         self.running.append(self)
         self.watcher = threading.Thread(target=self.watch, daemon=True)
         self.watcher.start()
@@ -164,12 +164,23 @@ class Speaker:
         return f"it ended with exit status {status}"
 
 
+def split_command(command: str) -> list[str]:
+    """Split a command as a POSIX shell does, but keep the backslashes of Windows paths."""
+    lexer = shlex.shlex(command, posix=True)
+    lexer.whitespace_split, lexer.commenters = True, ""
+    if os.name == "nt":
+        lexer.escape = ""
+    return list(lexer)
+
+
 def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
     """Return the answer to a call, or what is told instead; raise an error for anything else."""
     try:
         said = DECODER.decode(came.decode())
     except (ValueError, RecursionError) as error:
-        raise ValueError(f"no line of JSON ({error}); logs belong to standard error") from None
+        # The message of a RecursionError depends on the Python version.
+        cause = "maximum recursion depth exceeded" if isinstance(error, RecursionError) else error
+        raise ValueError(f"no line of JSON ({cause}); logs belong to standard error") from None
     if type(said) is not dict or "id" not in said:
         raise ValueError('it is no object with an "id"')
     if type(number := said.pop("id")) is not int or number != asked["id"]:

@@ -16,7 +16,6 @@ import subprocess
 import threading
 import unittest
 from contextlib import suppress
-from fcntl import LOCK_NB, LOCK_SH, flock
 from pathlib import Path
 from typing import IO, Any
 from unittest import mock
@@ -29,7 +28,11 @@ from leasekit.holding.output import place_of
 from leasekit.stores.address import locate
 from leases import LeaseLost
 from tests.holds import LIMIT, SHORT, enter, later, write
+from tests.support import Time
 from tests.test_output import IS_ROOT, USER, UserTest
+
+if os.name == "posix":
+    from fcntl import LOCK_NB, LOCK_SH, flock
 
 
 class CopyTest(UserTest):
@@ -278,11 +281,11 @@ class LeaseTest(CopyTest):
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_who_has_lost_the_lease_may_still_be_right(self) -> None:
-        before = threading.active_count()
+        before = set(threading.enumerate())
         with edit(self.file, ttl=SHORT) as held:
             with later(hours=1):
                 enter(edit(self.file))
-            self.wait_until(lambda: threading.active_count() == before)  # it knows of its loss
+            self.wait_until(lambda: set(threading.enumerate()) <= before)  # the loss was noticed
             self.assertFalse(held.lost.is_set())
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
@@ -331,8 +334,13 @@ class LeaseTest(CopyTest):
                 self.fail("it began")
 
         def in_vain(error: type[Exception]) -> None:
-            late = main(coroutines.edit(self.file, wait=0.2))
-            self.assertRaises(error, asyncio.run, asyncio.wait_for(late, 5))
+            clock = Time()  # advances only during sleeps, however long an attempt takes
+            with (
+                mock.patch("leasekit.coroutines.time", clock),
+                mock.patch("asyncio.sleep", side_effect=clock.sleep),
+            ):
+                self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))
+            self.assertEqual(clock.slept, [0.25])
 
         with mock.patch("leasekit.coroutines.POLL", 99.0):  # and no longer than that
             with edit(self.file):

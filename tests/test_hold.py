@@ -12,7 +12,6 @@ import stat
 import subprocess
 import sys
 import threading
-import time
 import unittest
 import warnings
 from collections.abc import Callable, Iterator
@@ -25,9 +24,9 @@ from unittest import mock
 
 from leasekit import Done, Taken, hold
 from leasekit.holding.keeping import Alarm, Kept, Watch, me
-from leasekit.stores.database import BUSY
 from leases import FencedSink, Lease, LeaseLost, LeaseTable, reconcile
 from tests.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
+from tests.support import Time, waiting
 
 PROTOTYPE: Final = """
 from leasekit import Done, Taken, hold           # export LEASES_DB=$PWD/jobs.db
@@ -105,9 +104,9 @@ class UseTest(HoldTest):
             with self.assertRaises(Taken) as caught, hold("tuesday", output=self.file):
                 self.fail("two write it")
             write(held, "monday")
-        self.assertEqual(caught.exception.name, f"file://{self.file}")
+        self.assertEqual(caught.exception.name, self.file_resource)
         self.assertEqual(self.file.read_text(), "monday")
-        self.assert_given_back("monday", "tuesday", f"file://{self.file}")
+        self.assert_given_back("monday", "tuesday", self.file_resource)
 
     def test_who_waits_is_next(self) -> None:
         with ThreadPoolExecutor() as pool, hold("job") as first:
@@ -162,7 +161,9 @@ class ArgumentsTest(HoldTest):
         with mock.patch.dict(os.environ):
             del os.environ["LEASES_DB"]
             self.assertRaisesRegex(ValueError, "--db.*LEASES_DB", hold, "job")
-            enter(hold("job", db=os.path.relpath(self.db)))  # which only the variable can't be
+            self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(self.folder)  # on Windows, no relative path leads to another drive
+        enter(hold("job", db=os.path.relpath(self.db)))  # which only the variable can't be
         self.assert_given_back("job")
 
     def test_a_database_that_is_made_meanwhile_is_nobody_elses(self) -> None:
@@ -178,7 +179,7 @@ class ArgumentsTest(HoldTest):
         self.assert_given_back("job")
 
     def test_a_database_in_no_folder_is_told_by_the_folder(self) -> None:
-        with self.assertRaisesRegex(FileNotFoundError, "no such folder: '.*/none'"):
+        with self.assertRaisesRegex(FileNotFoundError, r"no such folder: '.*\Wnone'"):
             enter(hold("job", db=self.folder / "none" / "jobs.db"))
 
 
@@ -191,7 +192,7 @@ class EndTest(HoldTest):
             write(held, "half")
             raise ZeroDivisionError
         self.assertEqual(self.file.read_text(), "old")
-        self.assert_given_back("job", f"file://{self.file}")
+        self.assert_given_back("job", self.file_resource)
 
     def test_work_that_wrote_nothing_is_told_so(self) -> None:
         with self.assertRaisesRegex(FileNotFoundError, "nothing was written to.*report.md"):
@@ -266,9 +267,10 @@ class EndTest(HoldTest):
 
     def test_a_lease_that_cannot_be_given_back_ends_by_itself(self) -> None:
         with mock.patch.object(LeaseTable, "release", side_effect=sqlite3.OperationalError):
-            enter(hold("job", ttl=SHORT))
+            enter(hold("job", ttl=1800))
         self.assertRaises(Taken, enter, hold("job"))
-        enter(hold("job", wait=LIMIT))
+        with later(hours=1):
+            enter(hold("job"))
 
     def test_the_run_is_done_once_its_file_is_on_disk(self) -> None:
         steps = list[str]()
@@ -290,15 +292,16 @@ class EndTest(HoldTest):
             hold("run", output=self.file, once=True) as held,
         ):
             write(held, "new")
-        self.assertEqual(steps, ["file", "replace", "folder", "done"])
+        directory_sync = [] if os.name == "nt" else ["folder"]  # Windows cannot sync a directory
+        self.assertEqual(steps, ["file", "replace", *directory_sync, "done"])
 
     def test_nothing_goes_on_after_the_end(self) -> None:
-        before = threading.active_count()
+        before = set(threading.enumerate())
         enter(hold("job"))
-        self.assertEqual(threading.active_count(), before)
+        self.assertLessEqual(set(threading.enumerate()), before)
         with mock.patch("threading.excepthook") as failed:
             enter(_still_there := hold("job", limit=1e300))
-            self.wait_until(lambda: threading.active_count() == before)
+            self.wait_until(lambda: set(threading.enumerate()) <= before)
         failed.assert_not_called()
         self.assertEqual([*self.folder.glob("jobs.db-*")], [])  # as nobody has it open
 
@@ -307,7 +310,7 @@ class EndTest(HoldTest):
             thread.start()
             raise KeyboardInterrupt
 
-        before = threading.active_count()
+        before = set(threading.enumerate())
         for module, then in (
             ("holding.keeping", KeyboardInterrupt),
             ("holding.keeping", start),
@@ -320,7 +323,7 @@ class EndTest(HoldTest):
                 holding = hold("job", output=self.file, limit=LIMIT)
                 self.assertRaises(KeyboardInterrupt, enter, holding)
                 self.assert_given_back("job")
-                self.wait_until(lambda: threading.active_count() == before)
+                self.wait_until(lambda: set(threading.enumerate()) <= before)
 
     def test_c23_a_heartbeat_that_meets_the_completion_is_no_loss(self) -> None:
         with (holding := hold("run", output=self.file, once=True, ttl=SHORT)) as held:
@@ -348,9 +351,9 @@ class EndTest(HoldTest):
         enter(hold("job"))
         with closing(sqlite3.connect(self.db, isolation_level=None)) as other:
             other.execute("BEGIN IMMEDIATE")
-            began = time.monotonic()
-            self.assertRaises(sqlite3.Error, enter, hold("job", ttl=SHORT))
-            self.assertLess(time.monotonic() - began, BUSY)
+            with waiting(Time()) as clock:
+                self.assertRaises(sqlite3.Error, enter, hold("job", ttl=SHORT))
+            self.assertTrue(0 < sum(clock.slept) < SHORT, clock.slept)
 
     def test_a_lease_that_is_over_is_watched_no_more(self) -> None:
         watch = Watch(60)

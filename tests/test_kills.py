@@ -40,16 +40,18 @@ class KillTest(DatabaseTest):
 
     def hear(self, pipe: Connection) -> Any:
         """Return what it tells next, or None after its end."""
-        self.assertTrue(pipe.poll(FOREVER), "the worker said nothing in time")
         try:
+            self.assertTrue(pipe.poll(FOREVER), "the worker said nothing in time")
             return pipe.recv()
-        except EOFError:
+        except (EOFError, BrokenPipeError):  # on Windows, poll() raises the latter
             return None
 
     def end(self, process: Any) -> None:
         process.kill()
         process.join(FOREVER)
-        self.assertEqual(process.exitcode, -signal.SIGKILL if os.name == "posix" else 1)
+        self.assertEqual(
+            process.exitcode, -signal.SIGKILL if os.name == "posix" else -signal.SIGTERM
+        )
 
     def check(self, reports: list[Any], epochs: dict[str, int]) -> None:
         """Hold what a killed process had reported against the tables."""

@@ -54,11 +54,13 @@ except LeaseLost:
 class LossTest(HoldTest):
     """Pauses with a rival and without, and the limit."""
 
-    def test_a_pause_without_a_rival_is_no_loss(self) -> None:
+    @mock.patch("leasekit.stores.database.time")
+    def test_a_pause_without_a_rival_is_no_loss(self, clock: mock.Mock) -> None:
+        clock.time_ns.return_value = 10**18  # frozen, so that the lease expires exactly once
         with hold("run", output=self.file, once=True, ttl=SHORT) as held:
             write(held, "new")
-            with later(hours=1, for_all=True):
-                self.wait_until(lambda: self.rows("SELECT min(epoch) FROM lease") == [(2,)])
+            clock.time_ns.return_value += 3600 * 10**9
+            self.wait_until(lambda: self.rows("SELECT min(epoch) FROM lease") == [(2,)])
             self.assertFalse(held.lost.is_set())
             with FencedSink(self.db) as sink:  # what it writes elsewhere is as good as before
                 self.assertEqual(sink.write("run", held.epoch, "42"), "written")
@@ -156,7 +158,7 @@ class LossTest(HoldTest):
             with later(hours=1), hold("tuesday", output=self.file) as rival:
                 write(rival, "new")
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("monday", "tuesday", f"file://{self.file}")
+        self.assert_given_back("monday", "tuesday", self.file_resource)
 
     def test_work_that_meets_its_loss_first_is_lost(self) -> None:
         with self.assertRaises(LeaseLost), hold("monday", output=self.file) as held:
@@ -176,7 +178,7 @@ class LossTest(HoldTest):
         making.start()
         self.assertRaises(LeaseLost, enter, hold("monday", output=self.file))
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("monday", f"file://{self.file}")
+        self.assert_given_back("monday", self.file_resource)
 
     def test_the_work_is_told_of_its_loss(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", ttl=SHORT) as held:

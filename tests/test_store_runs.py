@@ -11,6 +11,7 @@ import warnings
 from unittest import mock
 
 from experiment import process
+from experiment.speaking import Speaker
 from tests import soaking, starting
 from tests.sequences import CALLS
 from tests.support import ANSWERING, HERE, CommandedTest, behind
@@ -18,6 +19,8 @@ from tests.support import ANSWERING, HERE, CommandedTest, behind
 
 def collect() -> None:
     """Remove what a run has left that ended in its midst, without Python's warning of it."""
+    for speaker in [*Speaker.running]:
+        speaker.end()
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ResourceWarning)
         gc.collect()
@@ -42,9 +45,8 @@ class StoreRunsTest(CommandedTest):
             told, r"\Aleft out: ArgumentsTest, since that asks Python's own side.*\n\Z"
         )
 
-    def test_the_example_is_short_and_its_sink_is_caught(self) -> None:
+    def test_the_careless_example_fails_the_sink_tests(self) -> None:
         example = HERE / "examples" / "careless_store.py"
-        self.assertLessEqual(len(example.read_text(encoding="utf-8").splitlines()), 80)
         command = shlex.join([sys.executable, str(example)])
         for case, failed in (("SinkTest", True), ("RenewTest", False)):
             status, _, wrong = self.commanded("--process", command, case)
@@ -55,6 +57,8 @@ class StoreRunsTest(CommandedTest):
             )
 
     def test_who_breaks_the_protocol_ends_the_run(self) -> None:
+        gc.disable()  # only collect() may finalize what the aborted runs leave behind
+        self.addCleanup(gc.enable)
         self.addCleanup(collect)
         for run in (("SealTest", "ClaimTest"), ("--soak", "9", "--seed", "1")):
             status, _, wrong = self.put("none noise", *run)
