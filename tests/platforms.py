@@ -17,6 +17,9 @@ from types import ModuleType
 
 POSIX_ONLY = {
     "`leases run` and `leases work` require POSIX": """
+        test_check.DamageTest.test_lost_attempt_is_repaired_by_reconcile
+        test_check.DamageTest.test_output_is_bounded_and_escaped
+        test_check.HealthyTest.test_passes_after_each_subcommand_and_changes_no_file
         test_command_line.ArgumentsTest.test_a_database_is_never_guessed
         test_command_line.ArgumentsTest.test_a_reader_may_stop_reading
         test_command_line.ArgumentsTest.test_each_verb_explains_itself
@@ -57,6 +60,8 @@ POSIX_ONLY = {
         test_work.AddTest.test_on_a_terminal_it_says_that_it_reads
     """,
     "it requires a POSIX shell": """
+        test_check.DamageTest.test_printed_steps_work_with_a_backup
+        test_check.DamageTest.test_printed_steps_work_without_a_backup
         test_process.ProtocolTest.test_a_line_has_an_end
         test_process.ProtocolTest.test_an_answer_is_what_the_contract_has
         test_process.ProtocolTest.test_an_error_says_whether_anything_was_done
@@ -68,6 +73,7 @@ POSIX_ONLY = {
         test_process.ProtocolTest.test_who_has_died_before_a_call_is_told_with_it
     """,
     "it requires POSIX file permissions": """
+        test_check.SalvageTest.test_queue_application_data_and_settings_are_kept
         test_output.KeptTest.test_a_mode_that_forbids_reading_stays
         test_output.KeptTest.test_the_mode_stays
         test_output.RefusedTest.test_a_folder_that_may_not_be_written_is_refused_before_the_work
