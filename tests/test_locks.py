@@ -230,26 +230,29 @@ class GateTest(LockTest):
         self.assertIn("locked", self.open_during("PRAGMA journal_mode", "WAL"))
 
     def test_a_plain_client_that_closes_during_the_first_open_keeps_the_wal(self):
-        client = """
-import sqlite3
-connection = sqlite3.connect(sys.argv[1])
-connection.execute("SELECT * FROM lease").fetchall()
-print(flush=True)
-sys.stdin.read()
-connection.close()"""
+        outcomes = []
 
         def compete(sql):
             if sql.startswith("PRAGMA schema_version"):
                 copy_folder(self.path)
-                stack.close()
+                outcomes.append(self.elsewhere(f"{PLAIN_WRITER}connection.close()"))
 
         self.create("WAL")
-        with ExitStack() as stack:
-            process = stack.enter_context(self.started(client))
-            with before_each_statement(compete), self.table() as table:
-                self.assertEqual(process.returncode, 0)
-                table.claim("r", "A", now=0, ttl=9)
-        self.assertEqual(self.names(), ["q", "r"])
+        with before_each_statement(compete), self.table() as table:
+            table.claim("s", "A", now=0, ttl=9)
+        self.assertEqual((outcomes, self.names()), (["committed"], ["q", "r", "s"]))
+
+    def test_a_crash_during_the_switch_to_wal_mode_is_recovered(self):
+        self.create("DELETE")
+        self.elsewhere("""
+import os, sqlite3
+connection = sqlite3.connect(sys.argv[1])
+connection.execute("PRAGMA synchronous = OFF")  # makes the journal valid at once
+connection.execute("BEGIN")
+connection.execute("PRAGMA user_version = 1")
+os.pwrite(os.open(sys.argv[1], os.O_RDWR), bytes([2, 2]), 18)
+os._exit(0)""")
+        self.assert_usable(self.table(timeout=0))
 
     def test_the_last_close_excludes_other_processes(self):
         self.assertIn("locked", self.open_during("close", "WAL"))
