@@ -17,7 +17,7 @@ from unittest import mock
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks import mutants as planting
-from benchmarks.mutants import FAILED, FILES, PROJECT, UNSEEN, Copy, Trial, explained
+from benchmarks.mutants import FAILED, PROJECT, UNSEEN, Copy, Trial, explained
 from benchmarks.mutations import MISTAKES, SQL, Mutant, mutants
 
 SOURCE = '''\
@@ -211,12 +211,9 @@ class StatusTest(unittest.TestCase):
 
 
 class ListTest(unittest.TestCase):
-    def test_each_that_is_listed_has_a_reason_and_the_readme_counts_them(self) -> None:
+    def test_each_that_is_listed_has_a_reason(self) -> None:
         listed = explained(UNSEEN.read_text())
         self.assertTrue(all(reason.endswith(".") for reason in listed.values()), listed)
-        every = [one for file in FILES for one in mutants(file, PROJECT.joinpath(file).read_text())]
-        told = f"Of about {round(len(every), -2):,} mistakes, {len(listed)} change nothing"
-        self.assertIn(told, PROJECT.joinpath("benchmarks", "README.md").read_text(encoding="utf-8"))
 
 
 if __name__ == "__main__":

@@ -79,7 +79,6 @@ POSIX_ONLY = {
         test_output.RefusedTest.test_a_folder_that_may_not_be_written_is_refused_before_the_work
     """,
     "it uses fork, fcntl, pread or fsync on a directory": """
-        test_beside.CheckpointTest
         test_beside.WindowsTest
         test_readme.ReadmeTest.test_a_files_pointer_never_goes_back
         test_trouble.TroubleTest.test_a_fork_inside_a_block_commits_once
