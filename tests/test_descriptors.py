@@ -43,6 +43,14 @@ class DescriptorTest(BesideTest):
                 LeaseTable(self.folder / "other.db").close()
             self.assertEqual(self.descriptors(), 0)
 
+    def test_closing_after_a_busy_timeout_really_closes_the_connection(self):
+        table, other = self.table(timeout=0), self.plain()
+        other.execute("BEGIN IMMEDIATE")
+        self.assertRaises(sqlite3.OperationalError, table.claim, "r", "A", now=0, ttl=9)
+        other.close()
+        table.close()
+        self.assertEqual((self.descriptors(), self.has_wal()), (0, False))
+
     def test_a_table_in_a_reference_cycle_is_unpinned_when_it_is_collected(self):
         table = LeaseTable(self.path)
         table.cycle = table

@@ -242,6 +242,24 @@ class GateTest(LockTest):
             table.claim("s", "A", now=0, ttl=9)
         self.assertEqual((outcomes, self.names()), (["committed"], ["q", "r", "s"]))
 
+    def test_the_wal_is_kept_while_the_first_open_waits_to_retry(self):
+        failures, real_fcntl = [OSError(errno.EAGAIN, "busy")], leases.fcntl.fcntl
+        pin_shm = leases._flock(leases.fcntl.F_RDLCK, leases.SHM_IN_USE_LOCK)
+
+        def busy_once(*arguments):
+            if pin_shm in arguments and failures:
+                raise failures.pop()
+            return real_fcntl(*arguments)
+
+        def compete():
+            copy_folder(self.path)
+            self.open_elsewhere()
+
+        self.create("WAL")
+        with mock.patch("fcntl.fcntl", busy_once), waiting(Time(compete)) as time:
+            self.assert_usable(self.table())
+        self.assertEqual(time.sleeps, 1)
+
     def test_a_crash_during_the_switch_to_wal_mode_is_recovered(self):
         self.create("DELETE")
         self.elsewhere("""
