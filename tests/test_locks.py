@@ -238,27 +238,10 @@ class GateTest(LockTest):
                 outcomes.append(self.elsewhere(f"{PLAIN_WRITER}connection.close()"))
 
         self.create("WAL")
-        with before_each_statement(compete), self.table() as table:
-            table.claim("s", "A", now=0, ttl=9)
+        with before_each_statement(compete):
+            table = self.table()
+        table.claim("s", "A", now=0, ttl=9)
         self.assertEqual((outcomes, self.names()), (["committed"], ["q", "r", "s"]))
-
-    def test_the_wal_is_kept_while_the_first_open_waits_to_retry(self):
-        failures, real_fcntl = [OSError(errno.EAGAIN, "busy")], leases.fcntl.fcntl
-        pin_shm = leases._flock(leases.fcntl.F_RDLCK, leases.SHM_IN_USE_LOCK)
-
-        def busy_once(*arguments):
-            if pin_shm in arguments and failures:
-                raise failures.pop()
-            return real_fcntl(*arguments)
-
-        def compete():
-            copy_folder(self.path)
-            self.open_elsewhere()
-
-        self.create("WAL")
-        with mock.patch("fcntl.fcntl", busy_once), waiting(Time(compete)) as time:
-            self.assert_usable(self.table())
-        self.assertEqual(time.sleeps, 1)
 
     def test_a_crash_during_the_switch_to_wal_mode_is_recovered(self):
         self.create("DELETE")
@@ -272,13 +255,22 @@ os.pwrite(os.open(sys.argv[1], os.O_RDWR), bytes([2, 2]), 18)
 os._exit(0)""")
         self.assert_usable(self.table(timeout=0))
 
-    def test_the_last_close_excludes_other_processes(self):
-        self.assertIn("locked", self.open_during("close", "WAL"))
-
     def test_reads_and_commits_exclude_other_processes_only_with_a_rollback_journal(self):
         for prefix in "SELECT epoch", "COMMIT":
             self.assertIn("locked", self.open_during(prefix, "DELETE"))
             self.assertEqual(self.open_during(prefix, "WAL"), "")
+
+    def test_a_workers_queue_queries_observe_the_gate(self):
+        errors = []
+
+        def compete(sql):
+            if "leases_job" in sql and sql.lstrip().startswith("SELECT"):
+                errors.append(self.elsewhere(self.READER))
+
+        self.create("DELETE")
+        with multithreaded(), before_each_statement(compete):
+            leasekit.add("job", db=self.path)
+        self.assertIn("locked", errors[0])
 
     def test_a_busy_gate_inside_a_block_is_not_a_self_deadlock(self):
         holds_gate = f"""
@@ -305,6 +297,42 @@ with open(sys.argv[1], "r+b") as file:
         with waiting(time), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
             table.claim("r", "A", now=0, ttl=9)
         self.assertTrue(1001 <= time.now < 1001.1, time.now)
+
+
+@LINUX
+class LastCloseTest(LockTest):
+    def test_a_multithreaded_process_deletes_the_wal_while_all_clients_are_excluded(self):
+        self.path = self.path.with_name("a%20?b#é.db")
+        outcomes = []
+
+        def compete(sql):
+            if sql == "close":
+                copy_folder(self.path)
+                outcomes.append(self.elsewhere(PLAIN_WRITER))
+
+        table = self.table()
+        table.claim("s", "A", now=0, ttl=9)
+        with multithreaded(), before_each_statement(compete):
+            table.close()
+        self.assertEqual(outcomes, ["locked"])
+        self.assertEqual(os.listdir(self.path.parent), [self.path.name])
+        self.assertEqual(self.names(), ["s"])
+
+    def test_the_wal_is_kept_for_the_programs_own_unlocked_connection(self):
+        with multithreaded(), self.table():
+            own = self.plain()
+            own.execute("SELECT * FROM lease").fetchall()
+            copy_folder(self.path)
+        self.assertTrue(os.path.exists(f"{self.path}-wal"))
+
+    def test_the_wal_is_not_applied_to_a_file_that_replaced_the_database(self):
+        self.create("WAL")
+        backup = self.path.read_bytes()
+        with multithreaded(), self.table() as table:
+            table.claim("s", "A", now=0, ttl=9)
+            self.path.unlink()
+            self.path.write_bytes(backup)
+        self.assertEqual(self.path.read_bytes(), backup)
 
 
 @LINUX

@@ -7,6 +7,7 @@ import os
 import sqlite3
 import stat
 import threading
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from functools import cache
@@ -45,6 +46,16 @@ class _Leases(LeaseTable):
         """Renew, and be stopped only before or after."""
         with unstopped():
             return super().renew(lease, now=now, ttl=ttl)
+
+    def query(self, statement: str, values: Mapping[str, Any]) -> list[tuple[Any, ...]]:
+        """Return a query's rows. Wait BUSY seconds for a lock, even if the timeout is shorter."""
+        deadline = time.monotonic() + BUSY
+        while True:
+            try:
+                return self._db.query(statement, **values)
+            except sqlite3.OperationalError as error:
+                if "is locked" not in str(error) or time.monotonic() >= deadline:
+                    raise
 
     def execute_batch(self, statements: Iterable[str], rows: list[dict[str, str]]) -> list[int]:
         """Run each statement for all rows in one transaction; return the changed row counts.
@@ -127,7 +138,14 @@ class FileSession:
             raise
         self._thread, self._file = threading.get_ident(), _identity(database.address)
         self.close = self.leases.close
-        self.look = database.look
+
+    def look(self, *questions: Question) -> Seen:
+        """Run queries on one snapshot; if possible on this connection, which keeps its locks."""
+        if len(questions) != 1 or not self.is_usable():
+            return self.database.look(*questions)
+        ((statement, values),) = questions
+        now = clock()
+        return Seen(now, [self.leases.query(_said(statement), {**values, "now": now})])
 
     def is_usable(self) -> bool:
         """Tell whether it belongs to this thread, and to the file that is there now."""

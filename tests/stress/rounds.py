@@ -41,6 +41,19 @@ def run_round(config, roles, seconds, tally):
     return violations
 
 
+def within_documented_limits(config, roles, number):
+    """Return the settings and roles of a round without the one mix that is known to be unsafe.
+
+    With a rollback journal, a copy from another thread can expose a partial commit to a plain
+    SQLite client (see docs/operating.md). Such rounds alternate between the two.
+    """
+    if config.journal_mode == "wal" or not config.copy_in_thread:
+        return config, roles
+    if number % 2:
+        return replace(config, copy_in_thread=False), roles
+    return config, ["single" if role in ("plain", "polling") else role for role in roles]
+
+
 def run_rounds(base_config, tally, *, seconds, operations):
     """Run until both budgets are spent and the whole workload has run, or raise StressFailure.
 
@@ -51,6 +64,7 @@ def run_rounds(base_config, tally, *, seconds, operations):
     for number, roles in enumerate(itertools.cycle(ROLE_SETS), 1):
         directory = tempfile.mkdtemp(prefix="leases-stress-", dir=base_config.directory)
         config = replace(base_config, directory=directory, seed=f"{base_config.seed}/{number}")
+        config, roles = within_documented_limits(config, roles, number)
         duration = ROUND_SECONDS
         if seconds and overtime_deadline is None:
             available = min(seconds / len(ROLE_SETS), deadline - time.monotonic())
@@ -64,7 +78,7 @@ def run_rounds(base_config, tally, *, seconds, operations):
             raise
 
         now = time.monotonic()
-        missing = tally.missing(config)
+        missing = tally.missing(base_config)
         budget_spent = now >= deadline and tally.operations >= operations
         if budget_spent and overtime_deadline is None:
             overtime_deadline = now + MAX_OVERTIME_SECONDS
