@@ -12,7 +12,7 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from tests.stress.config import PROJECT_ROOT, RoundConfig
+from tests.stress.config import PROJECT_ROOT, ROLE_SETS, RoundConfig
 from tests.stress.rounds import StressFailure, run_rounds
 from tests.stress.tally import Tally
 
@@ -53,6 +53,13 @@ def parse_arguments():
         choices=("all", "block", "thread", "none"),
         default="all",
         help="copy the database files inside blocks, from a separate thread, or both (default)",
+    )
+    parser.add_argument(
+        "--roles",
+        nargs="+",
+        choices=sorted({role for roles in ROLE_SETS for role in roles}),
+        metavar="ROLE",
+        help="run one worker per ROLE instead of the full mix (%(choices)s)",
     )
     for option, default, description in (
         ("--library", PROJECT_ROOT, "checkout to test (default: this one)"),
@@ -120,6 +127,7 @@ def main():
                 tally,
                 seconds=(options.seconds or 0) / len(combinations),
                 operations=(options.operations or 0) / len(combinations),
+                only_roles=options.roles,
             )
         except StressFailure as failure:
             failed = True

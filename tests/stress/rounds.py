@@ -54,20 +54,22 @@ def within_documented_limits(config, roles, number):
     return config, ["single" if role in ("plain", "polling") else role for role in roles]
 
 
-def run_rounds(base_config, tally, *, seconds, operations):
+def run_rounds(base_config, tally, *, seconds, operations, only_roles=None):
     """Run until both budgets are spent and the whole workload has run, or raise StressFailure.
 
-    Each round gets its own subdirectory of `base_config.directory`.
+    Each round gets its own subdirectory of `base_config.directory`. With `only_roles`, every round
+    has those workers, and only they are required to have run.
     """
+    role_sets = [only_roles] if only_roles else ROLE_SETS
     deadline = time.monotonic() + seconds
     overtime_deadline = None
-    for number, roles in enumerate(itertools.cycle(ROLE_SETS), 1):
+    for number, roles in enumerate(itertools.cycle(role_sets), 1):
         directory = tempfile.mkdtemp(prefix="leases-stress-", dir=base_config.directory)
         config = replace(base_config, directory=directory, seed=f"{base_config.seed}/{number}")
         config, roles = within_documented_limits(config, roles, number)
         duration = ROUND_SECONDS
         if seconds and overtime_deadline is None:
-            available = min(seconds / len(ROLE_SETS), deadline - time.monotonic())
+            available = min(seconds / len(role_sets), deadline - time.monotonic())
             duration = max(MIN_ROUND_SECONDS, min(duration, available))
         elif "delayed" in roles:
             duration = MIN_ROUND_SECONDS  # These rounds add little to an operation count.
@@ -78,7 +80,7 @@ def run_rounds(base_config, tally, *, seconds, operations):
             raise
 
         now = time.monotonic()
-        missing = tally.missing(base_config)
+        missing = tally.missing(base_config, only_roles)
         budget_spent = now >= deadline and tally.operations >= operations
         if budget_spent and overtime_deadline is None:
             overtime_deadline = now + MAX_OVERTIME_SECONDS

@@ -32,8 +32,11 @@ class Tally:
     def operations(self):
         return sum(self.outcomes[outcome] for outcome in OPERATION_OUTCOMES)
 
-    def missing(self, config):
+    def missing(self, config, only_roles=None):
         """Return the required parts of the workload that have not succeeded at least once."""
+        if only_roles:
+            required = {f"writes by {role} workers" for role in only_roles}
+            return sorted(required - self.successes.keys())
         required = set(REQUIRED)
         if config.copy_in_block:
             required.add("copy in block")
