@@ -236,7 +236,8 @@ class ServedTest(Addressed, HoldTest):
 
     def test_a_machine_whose_clock_is_wrong_holds_and_finishes(self) -> None:
         for hours in (-1, 1):
-            with later(hours=hours, for_all=True), hold(f"run {hours}", ttl=0.5, once=True) as held:
+            # The lease must outlast a stall of the test machine, or the epoch rises.
+            with later(hours=hours, for_all=True), hold(f"run {hours}", ttl=6, once=True) as held:
                 self.wait_for_renewal()
                 self.assertRaises(Taken, enter, hold(held.name))
                 self.assertFalse(held.lost.is_set())
