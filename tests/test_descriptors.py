@@ -51,6 +51,18 @@ class DescriptorTest(BesideTest):
         table.close()
         self.assertEqual((self.descriptors(), self.has_wal()), (0, False))
 
+    def test_a_kept_descriptor_whose_number_the_program_reused_is_not_closed(self):
+        with self.started(STAYS):
+            output = self.elsewhere("""
+import os, threading
+threading.Thread(target=threading.Event().wait, daemon=True).start()
+LeaseTable(sys.argv[1]).close()
+os.closerange(3, 20)
+reused = [os.open(f"{sys.argv[1]}.{n}", os.O_CREAT | os.O_RDWR) for n in range(17)]
+LeaseTable(sys.argv[1] + "2").close()
+print(sum(os.write(fd, b"x") for fd in reused))""")
+        self.assertEqual(output, "17")
+
     def test_a_table_in_a_reference_cycle_is_unpinned_when_it_is_collected(self):
         table = LeaseTable(self.path)
         table.cycle = table

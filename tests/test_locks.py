@@ -7,11 +7,12 @@ import errno
 import itertools
 import os
 import sqlite3
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from unittest import mock
 
 import leasekit
 import leases
+from leasekit.stores.address import locate
 from leases import LeaseTable
 from tests import test_beside
 from tests.support import Time, waiting
@@ -271,6 +272,29 @@ os._exit(0)""")
         with multithreaded(), before_each_statement(compete):
             leasekit.add("job", db=self.path)
         self.assertIn("locked", errors[0])
+
+    def test_a_switch_to_a_rollback_journal_during_the_first_open_leaves_no_pin(self):
+        switches, pread = ["PRAGMA journal_mode = DELETE"], os.pread
+
+        def read_then_switch(*arguments):
+            header = pread(*arguments)
+            if switches:
+                self.stored(switches.pop())
+            return header
+
+        self.create("WAL")
+        with mock.patch.object(os, "pread", read_then_switch):
+            table = self.table(timeout=0)
+        self.assertEqual(self.stored("PRAGMA journal_mode"), [("delete",)])
+        self.assert_usable(table)
+
+    def test_a_queue_query_waits_longer_than_a_short_session_timeout(self):
+        self.create("DELETE")
+        writer = self.plain()
+        time = Time(lambda: time.now > 1000.5 and writer.rollback())
+        with closing(locate(self.path).session(0.1)) as session, waiting(time):
+            writer.execute("BEGIN EXCLUSIVE")
+            self.assertEqual(session.look(("SELECT owner FROM lease", {})).found, [[("A",)]])
 
     def test_a_busy_gate_inside_a_block_is_not_a_self_deadlock(self):
         holds_gate = f"""
