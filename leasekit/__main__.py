@@ -76,6 +76,8 @@ def _do(verb: str = "", *words: str) -> int:
 
 
 def _find(verb: str) -> Callable[[Sequence[str]], int]:
+    if not verb:
+        return lambda _: print(USAGE) or Status.WRONG
     if verb in ("-h", "--help"):
         return lambda _: print(USAGE) or 0
     if verb == "--version":

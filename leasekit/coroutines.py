@@ -21,6 +21,7 @@ import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
+from datetime import timedelta
 from functools import cache, partial, wraps
 from inspect import iscoroutinefunction
 from itertools import count
@@ -28,10 +29,11 @@ from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, TypeVar
 
 from leasekit.holding import edit as editing
-from leasekit.holding import hold as blocking
 from leasekit.holding.hold import Done, Held, Taken
+from leasekit.holding.hold import hold as blocking_hold
 from leasekit.holding.keeping import POLL, Closed
-from leasekit.queue.attempt import Attempt, Over
+from leasekit.queue import handlers
+from leasekit.queue.attempt import Attempt, FatalFailure, Over, Unable
 from leasekit.queue.worker import Worker, log
 from leasekit.stores.database import is_busy
 
@@ -128,7 +130,7 @@ def _awaited(
 ) -> Callable[_Options, _Block[_Given]]:
     """Return the same for coroutines, with all errors raised as the block is entered or left."""
 
-    @wraps(opens)
+    @wraps(opens, updated=())
     def _made(*names: _Options.args, **options: _Options.kwargs) -> _Block[_Given]:
         return _Block(partial(opens, *names, **options))
 
@@ -136,7 +138,7 @@ def _awaited(
     return _made
 
 
-hold = _awaited(blocking.hold)
+hold = _awaited(blocking_hold)
 edit = _awaited(editing.edit)
 
 
@@ -145,8 +147,8 @@ async def work(
     *,
     output: str | os.PathLike[str] | None = None,
     attempts: int = 5,
-    ttl: float = 30.0,
-    limit: float | None = None,
+    ttl: float | timedelta = 30.0,
+    limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
     together: int = 10,
 ) -> list[str]:
@@ -190,7 +192,7 @@ async def work(
             try:
                 while not ended.is_set() and await find(place):
                     try:
-                        await function(place.held)
+                        await _run_handler(function, place.held, ended)
                     except Exception as error:
                         await _do(thread, partial(place.leave, error))
                 await _do(thread, place.end)
@@ -202,6 +204,8 @@ async def work(
         try:
             for one in asyncio.as_completed(following):
                 await one
+        except Unable as error:
+            raise TypeError(*error.args) from None
         finally:
             ended.set()
             for task in following:
@@ -211,6 +215,26 @@ async def work(
             finally:
                 await _do(thread, worker.close)
     return worker.given_up
+
+
+async def _run_handler(
+    function: Callable[[Held], Awaitable[object]], held: Held, stopping: threading.Event
+) -> None:
+    """Await a handler, and raise each failure of its own as an ordinary Exception."""
+    try:
+        result = await function(held)
+    except Exception:
+        raise
+    except asyncio.CancelledError as error:
+        await asyncio.sleep(0)  # if all tasks were cancelled at once, let `work` notice first
+        if stopping.is_set():
+            raise
+        raise FatalFailure("the handler raised CancelledError") from error
+    except BaseException as error:
+        if failure := handlers.as_failure(error):
+            raise failure from error
+        raise
+    handlers.check_result(result)
 
 
 class _Place:

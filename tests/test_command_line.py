@@ -8,10 +8,8 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from argparse import ArgumentTypeError
 
 from leasekit.__main__ import VERBS
-from leasekit.commands.options import seconds
 from leases import LeaseTable, __version__
 from tests.commands import CHANGED, LIMIT, CommandTest
 
@@ -27,7 +25,6 @@ class ArgumentsTest(CommandTest):
         self.assertFalse(self.db.exists())
 
     def test_wrong_words_change_nothing(self) -> None:
-        self.assert_wrong(told="leases --help")
         self.assert_wrong("lock", told="'lock'")
         self.assert_wrong("run", told="NAME")
         self.assert_wrong("run", "a", told="COMMAND")
@@ -78,11 +75,8 @@ class ArgumentsTest(CommandTest):
         complained = process.communicate(timeout=LIMIT)[1]
         self.assertEqual((process.returncode, complained.count("\n")), (125, 1), complained)
 
-    def test_times_have_units(self) -> None:
-        for text, number in {"90": 90, "30s": 30, "1.5m": 90, "2h": 7200, "1d": 86400}.items():
-            self.assertEqual(seconds(text), number)
-        for text in "", "s", "-1", "1e3", "inf", "nan", "1w", "1 s", "1m30s", "9" * 10, "\u0661":
-            self.assertRaises(ArgumentTypeError, seconds, text)
+    def test_no_arguments_prints_help(self):
+        self.assertEqual(self.here(), (2, self.here("--help")[1], ""))
 
 
 class MessageTest(CommandTest):

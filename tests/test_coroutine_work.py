@@ -282,7 +282,8 @@ class EndTest(CoroutineTest):
 
         with self.assertRaises(asyncio.CancelledError):
             self.run_work(job)
-        self.assert_all_given_back()
+        self.assertEqual(self.jobs(), [("a", "open", 1), ("b", "open", 0)])
+        self.assert_given_back("a", "b")
 
     @unittest.skipUnless(os.name == "posix", "Ctrl-C is sent otherwise there")
     def test_ctrl_c_is_no_attempt(self) -> None:

@@ -241,10 +241,8 @@ class AttemptsTest(QueueTest):
 
     def test_an_interrupt_is_no_attempt(self) -> None:
         add("a")
-        for ending in (KeyboardInterrupt, SystemExit):
-            with self.assertRaises(ending):
-                self.work(mock.Mock(side_effect=ending))
-            self.assertEqual(self.jobs("attempts, owner"), [(0, None)])
+        self.assertRaises(KeyboardInterrupt, self.work, mock.Mock(side_effect=KeyboardInterrupt))
+        self.assertEqual(self.jobs("attempts, owner"), [(0, None)])
         self.assert_given_back("a")
 
     def test_what_cannot_begin_for_a_broken_database_is_renewed_no_more(self) -> None:

@@ -40,7 +40,7 @@ class GivenTest(CommandTest):
 
     def test_words_arrive_as_they_were_typed(self) -> None:
         for name in (*ODD[:3], ODD[5]):
-            status, told, complained = self.leases("run", "--", name, "--", *SHOW, *ODD)
+            status, told, complained = self.leases("run", "-q", "--", name, "--", *SHOW, *ODD)
             self.assertEqual((status, json.loads(told), complained), (0, list(ODD), ""))
 
     def test_placeholders_stand_for_whole_words(self) -> None:

@@ -11,8 +11,8 @@ import unittest
 from typing import Final
 from unittest import mock
 
-from leasekit.commands.child import Signals
 from leasekit.commands.options import Interrupted
+from leasekit.commands.signals import Signals
 from tests.commands import CHANGED, LEASES, LIMIT, LIMIT_AFTER_START, CommandTest, Process
 
 # Ends as a polite program does: a signal's name, then its own exit status.
@@ -141,11 +141,12 @@ class LeftTest(ShellTest):
     """What does not end with COMMAND, or not with `leases`."""
 
     def test_nothing_of_it_works_on_in_the_background(self) -> None:
-        last = """trap 'echo ended > "$LEASE_OUTPUT"; exit' TERM"""
+        last = """trap 'echo ended > report.md; exit' TERM"""
         left = f"({last}; echo > begun; while :; do sleep 0.02; done) & "
-        process = self.begin(left + UNTIL_BEGUN, "--output", "report.md")
+        process = self.begin(left + UNTIL_BEGUN)
         self.assertEqual(process.wait(LIMIT), 0)
         self.assertEqual((self.folder / "report.md").read_text(), "ended\n")
+        self.assertIn("warning: terminated processes", process.stderr.read())
 
     def test_who_ignores_its_end_is_killed(self) -> None:
         stubborn = 'trap "" TERM; echo > begun; while :; do sleep 0.02; done'
@@ -181,7 +182,7 @@ class LeftTest(ShellTest):
     def test_what_cannot_be_ended_is_not_waited_for_for_ever(self) -> None:
         deny = "child.os.kill = child.os.killpg = lambda *_: exec('raise PermissionError')"
         program = sys.executable, "-c", CHANGED.format(f"child.GRACE = 0.1; {deny}")
-        self.assertEqual(self.leases("run", "a", "true", program=program), (0, "", ""))
+        self.assertEqual(self.leases("run", "a", "-q", "true", program=program), (0, "", ""))
 
     def test_after_a_kill_command_works_on_and_cannot_publish(self) -> None:
         write = (

@@ -5,11 +5,12 @@ python3 -m unittest tests.test_status
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import sqlite3
 import unittest
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from pathlib import Path
 from unittest import mock
 
@@ -138,11 +139,28 @@ class WritesNothingTest(QueueTest):
 class ScreenTest(CommandTest):
     """What a person sees, on a terminal of 80 columns and 24 lines."""
 
+    def on_terminal(self, *words):
+        """Run a subcommand whose standard output claims to be a terminal."""
+        with redirect_stdout(io.StringIO()) as screen:
+            screen.isatty = lambda: True
+            exit_status, _, errors = self.here(*words)
+        return exit_status, screen.getvalue(), errors
+
+    def test_nothing_is_truncated_when_piped_or_requested_by_name(self):
+        names = [f"{number}/{'long' * 50}" for number in range(20)]
+        add(*names, db=self.db)
+        with self.assertLogs("leasekit"):
+            work(mock.Mock(side_effect=ValueError("why" * 500)), attempts=1, db=self.db)
+        for _, output, _ in self.here("status"), self.on_terminal("status", *names):
+            rows = [line.split() for line in output.splitlines()[3:]]
+            self.assertCountEqual([row[0] for row in rows], names)
+            self.assertEqual({row[-1] for row in rows}, {"why" * 500})
+
     def show(self, *names: str) -> list[str]:
         """Return the lines for a queue of these names."""
         self.assertEqual(self.here("add", typed="\n".join(names))[0], 0)
         self.environment["COLUMNS"] = "80"
-        found, told, complained = self.here("status")
+        found, told, complained = self.on_terminal("status")
         self.assertEqual((found, complained), (0, ""))
         lines = told.splitlines()
         self.assertLess(len(lines), 24)
@@ -189,7 +207,7 @@ class ScreenTest(CommandTest):
         widths = list[int]()
         for columns in "40", "80", "200":
             self.environment["COLUMNS"] = columns
-            widths.append(max(map(len, self.here("status")[1].splitlines())))
+            widths.append(max(map(len, self.on_terminal("status")[1].splitlines())))
         self.assertEqual(widths[:2], [80, 80])
         self.assertGreater(widths[2], 80)
 

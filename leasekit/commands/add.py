@@ -4,29 +4,49 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from io import BufferedIOBase
+from typing import cast
 
+from leasekit.commands.name_lists import read_exact, read_lines
 from leasekit.commands.options import NameOptions, arguments, parser
 from leasekit.queue import managing
 from leasekit.stores.stopping import stoppable
 
 
+class AddOptions(NameOptions):
+    """The arguments of `leases add`."""
+
+    null: bool
+
+
 def add(words: Sequence[str]) -> int:
     """Do `leases add`, and return its exit status."""
-    made = parser("add", "[--db PATH] [-q] [NAME ...]", "Put names into the queue.")
+    made = parser("add", "[--db PATH] [-q] [-0 | NAME ...]", "Put names into the queue.")
     told = "one run of a job, such as report/2026-12-02; without any, one a line is read"
     made.add_argument("names", metavar="NAME", nargs="*", help=told)
-    options = made.parse_args(words, NameOptions())
-    if not options.names and sys.stdin.isatty():
-        end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
-        options.note(f"one name a line; {end_of_input} ends the list")
-    with stoppable():
-        names = options.names or [line for line in map(_line, sys.stdin) if line]
+    made.add_argument(
+        "--null", action="store_true", help="or -0: read exact, NUL-separated names (find -print0)"
+    )
+    # If argparse knew an option -0, it would no longer accept names such as -1.
+    end = words.index("--") if "--" in words else len(words)
+    expanded = ["--null" if word == "-0" else word for word in words[:end]]
+    options = made.parse_args([*expanded, *words[end:]], AddOptions())
+    if options.null and options.names:
+        made.error("-0 reads standard input, and cannot be combined with NAME")
     with arguments():
+        names = options.names or _read_names(options)
         new = managing.add(*names, db=options.db)
     if new < len(names):
         options.note(f"{len(names) - new} of {len(names)} names were there already")
     return 0
 
 
-def _line(text: str) -> str:
-    return text.rstrip("\r\n")
+def _read_names(options: AddOptions) -> list[str]:
+    if sys.stdin is None:
+        raise ValueError("no NAME was given, and standard input is closed")
+    if sys.stdin.isatty() and not options.null:
+        end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
+        options.note(f"one name a line; {end_of_input} ends the list")
+    read = read_exact if options.null else read_lines
+    with stoppable():
+        return read(cast(BufferedIOBase, sys.stdin.buffer), sys.stdin.encoding)

@@ -10,27 +10,30 @@ from __future__ import annotations
 import errno
 import os
 import signal
-import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from threading import Event
-from types import FrameType
 from typing import Final, NamedTuple
 
 from leasekit.commands.options import Ended, Interrupted, Status
-from leasekit.stores.stopping import deferred, stop, stoppable
+from leasekit.commands.signals import Signals, has_terminal
+from leasekit.holding.block import Held
+from leasekit.stores.stopping import stoppable
 
 GRACE: Final = 10.0  # seconds from SIGTERM to SIGKILL
-SIGNAL_POLL_SECONDS: Final = 0.025  # between checks for signals and for a lost lease
+# How long background processes may outlive a successful COMMAND, with and without an output file.
+WRITER_WAIT_SECONDS: Final = 10.0
+BACKGROUND_WAIT_SECONDS: Final = 1.0
+WAIT_ADVICE: Final = "make COMMAND wait for its background processes, or stop them itself"
+TERMINATED: Final = f"warning: terminated processes that COMMAND left running; {WAIT_ADVICE}"
 EXIT_POLL_SECONDS: Final = 0.01  # between checks for processes that COMMAND left running
-TYPED: Final = "SIGINT", "SIGQUIT"  # by keys, which reach all of the terminal's foreground
-# Each of these would end `leases` alone, and COMMAND would work on without a lease.
-ENDING: Final = *TYPED, "SIGHUP", "SIGTERM"
-PASSED_ON: Final = *ENDING, "SIGALRM", "SIGUSR1", "SIGUSR2"
 
 Identity = tuple[int, str]  # of a process: its number, which another may have later, and its start
+
+
+class InvalidArguments(Ended):
+    """The system cannot pass COMMAND its arguments or environment, which include the name."""
 
 
 class _Process(NamedTuple):
@@ -39,101 +42,17 @@ class _Process(NamedTuple):
     group: int
 
 
-class Signals:
-    """The signals that end a process: they raise Interrupted, or go to COMMAND while it runs.
-
-    From COMMAND's start on they wait, so that none cuts short what is done after its end; one that
-    came then raises Interrupted as the block ends well. What was ignored from the start, as under
-    `nohup`, stays so, for COMMAND too. Where they are waited for, Ctrl-Z stops this process.
-    """
-
-    _asked = 0
-
-    def __enter__(self) -> Signals:
-        numbers = [signal.Signals[name] for name in PASSED_ON]
-        self._heeded = {n for n in numbers if signal.getsignal(n) != signal.SIG_IGN}
-        self._awaited = self._heeded | deferred
-        # With which we were started, and COMMAND is.
-        self.mask = signal.pthread_sigmask(signal.SIG_BLOCK, ()) - deferred
-        # Where whoever started us ignores SIGCHLD, a child's status would be thrown away.
-        self._handlers = {signal.SIGCHLD: signal.signal(signal.SIGCHLD, signal.SIG_DFL)}
-        for number in self._heeded:
-            self._handlers[number] = signal.signal(number, _interrupt)
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self._asked = self.asked()
-        late = [signal.sigwait({n}) for n in signal.sigpending() & self._heeded]
-        for number, handler in self._handlers.items():
-            signal.signal(number, handler)
-        signal.pthread_sigmask(signal.SIG_SETMASK, self.mask)
-        if late and kind is None:
-            raise Interrupted(min(late))
-
-    def asked(self) -> int:
-        """Return a signal that asked for an end since COMMAND began, whatever it did, or 0."""
-        waiting = {
-            n for n in signal.sigpending() & self._heeded if signal.Signals(n).name in ENDING
-        }
-        return self._asked or min(waiting, default=0)
-
-    def sleep(self, seconds: float) -> None:
-        """Wait while there is no COMMAND; raise Interrupted for a signal that comes or has come."""
-        if sys.platform == "linux":
-            deadline = time.monotonic() + seconds
-            while not (found := signal.sigtimedwait(self._awaited, 0)):  # no timeout: see `next`
-                if (remaining := deadline - time.monotonic()) <= 0:
-                    break
-                time.sleep(min(remaining, SIGNAL_POLL_SECONDS))
-            number = found.si_signo if found else 0
-        else:
-            time.sleep(seconds)
-            number = min(signal.sigpending() & self._awaited, default=0)
-        if number in deferred:
-            stop(number)
-        if number in self._heeded or self._asked:
-            raise Interrupted(self._asked or number)
-
-    def defer(self) -> None:
-        """Let signals wait until `next` or `sleep` asks for them, or the block ends."""
-        signal.pthread_sigmask(signal.SIG_BLOCK, {*self._heeded, signal.SIGCHLD})
-
-    def next(self) -> int:
-        """Wait a moment, less if a child ends; return a signal that is to be passed on, or 0."""
-        if sys.platform == "linux":
-            # If the process is stopped during sigtimedwait() and resumed after the timeout, CPython
-            # returns uninitialized memory, which can read as SIGHUP. So use only the result of a
-            # call that does not block.
-            signal.sigtimedwait({signal.SIGCHLD}, SIGNAL_POLL_SECONDS)
-            found = signal.sigtimedwait(self._awaited, 0)
-            number = found.si_signo if found else 0
-            typed = found is not None and found.si_code > 0  # by the kernel: sigaction(2)
-        else:  # macOS neither waits for a time nor says who sent it
-            time.sleep(SIGNAL_POLL_SECONDS)
-            pending = signal.sigpending() & self._awaited
-            number = signal.sigwait(pending) if pending else 0
-            typed = has_terminal()
-        if number in deferred:
-            stop(number)
-        if number not in self._heeded:
-            return 0
-        name = signal.Signals(number).name
-        if name in ENDING:
-            self._asked = self._asked or number
-        return 0 if typed and name in TYPED else number
-
-
 class _Child:
     """COMMAND, or the group that it leads."""
 
     def __init__(self, number: int, *, grouped: bool) -> None:
-        self._number, self._grouped = number, grouped
+        self._number, self.grouped = number, grouped
         self._asked, self._killed = 0.0, 0.0  # when
         self._family = set[Identity]()  # COMMAND and all below it, once it is to end in a terminal
 
     def send(self, number: int) -> None:
         """Send a signal, if that is allowed: `sudo` works as somebody else."""
-        targets = [-self._number if self._grouped else self._number]  # a group's is negative
+        targets = [-self._number if self.grouped else self._number]  # a group's is negative
         if self._family:
             targets = [process for process, _ in self._family & _processes().keys()]
         for target in targets:
@@ -144,7 +63,7 @@ class _Child:
         """Ask it to end; asked again after ten seconds, end it."""
         if not self._asked:
             self._asked = time.monotonic()
-            if not self._grouped:
+            if not self.grouped:
                 self._family = _family(self._number)
             self.send(signal.SIGTERM)
             self.send(signal.SIGCONT)  # what is stopped can't hear
@@ -162,14 +81,24 @@ class _Child:
 
         In a terminal that is what was below it as it was asked to end; else, its group.
         """
-        while self._is_at_work():
+        while self.is_running():
             if self._killed and time.monotonic() > self._killed + GRACE:
                 break
             self.end()
             time.sleep(EXIT_POLL_SECONDS)
 
-    def _is_at_work(self) -> bool:
-        if self._grouped:
+    def group_members(self) -> list[int]:
+        """Return the live processes of COMMAND's group, which in a terminal is also ours."""
+        group = self._number if self.grouped else os.getpgrp()
+        return [
+            pid
+            for (pid, _), process in _processes().items()
+            if process.group == group and process.state != "Z"
+        ]
+
+    def is_running(self) -> bool:
+        """Return whether any process is left that `clear` would terminate."""
+        if self.grouped:
             return _has_living(self._number)
         listed = _processes()
         return any(listed[process].state != "Z" for process in self._family & listed.keys())
@@ -179,15 +108,16 @@ def run_child(
     command: list[str],
     environment: Mapping[str, str],
     signals: Signals,
-    lost: Event,
+    held: Held,
+    warn: Callable[[str], None],
     *,
     reads: bool = True,
 ) -> int:
     """Run COMMAND to its end and return its exit status, or minus the signal that ended it.
 
-    Once `lost` is set, it gets SIGTERM, and SIGKILL ten seconds later. Unless it `reads` our
+    Once `held.lost` is set, it gets SIGTERM, and SIGKILL ten seconds later. Unless it `reads` our
     standard input, it has an empty one; a terminal it has anyway. Raise Ended if it can't be
-    started.
+    started, or if a background process may have left its output incomplete.
     """
     signals.defer()
     grouped, reads = not has_terminal(), reads or os.isatty(0)
@@ -196,25 +126,71 @@ def run_child(
     while (status := child.status()) is None:
         if number := signals.next():
             child.send(number)
-        if lost.is_set():
+        if held.lost.is_set():
             child.end()
-    child.clear()
+    try:
+        if status == 0 and not held.lost.is_set():
+            if held.output:
+                _wait_for_writers(child, signals, held, warn)
+            elif not _wait_while(child.is_running, BACKGROUND_WAIT_SECONDS, signals, held):
+                warn(TERMINATED)
+    finally:
+        child.clear()
     with stoppable():  # COMMAND may have asked for it at its end
         pass
     return status
 
 
-def has_terminal() -> bool:
-    """Tell whether a terminal controls this process, whatever its standard streams are."""
-    try:
-        os.close(os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY))
-    except OSError:
-        return False
+def _wait_for_writers(
+    child: _Child, signals: Signals, held: Held, warn: Callable[[str], None]
+) -> None:
+    """Let background processes finish the output; raise Ended if they may not have.
+
+    A process that outlasts the wait and shows no sign of writing, such as an SSH tunnel, does not
+    fail the run.
+    """
+    from leasekit.commands.writers import OutputMonitor  # slow to import
+
+    output = OutputMonitor(held.output)
+
+    def _background_pids() -> list[int]:
+        members = child.group_members()
+        return members if child.grouped else list(filter(output.was_inherited_by, members))
+
+    def _may_write() -> bool:
+        is_running = child.is_running() if child.grouped else bool(_background_pids())
+        return is_running or output.is_open_for_writing()
+
+    if _wait_while(_may_write, WRITER_WAIT_SECONDS, signals, held) or held.lost.is_set():
+        return
+    was_open = output.is_open_for_writing() or output.may_be_open_in(_background_pids())
+    child.clear()
+    if was_open or not output.was_finished_at_exit():
+        raise Ended(
+            Status.FAILED,
+            f"a background process may still have been writing $LEASE_OUTPUT "
+            f"{WRITER_WAIT_SECONDS:g} s after COMMAND exited, so nothing was published; "
+            f"{WAIT_ADVICE}",
+        )
+    warn(TERMINATED if child.grouped else f"warning: COMMAND left processes running; {WAIT_ADVICE}")
+
+
+def _wait_while(
+    condition: Callable[[], bool], seconds: float, signals: Signals, held: Held
+) -> bool:
+    """Return True once `condition` is false, or False on a timeout or a lost lease.
+
+    Raise Interrupted if a signal requests shutdown during the wait.
+    """
+    deadline = time.monotonic() + seconds
+    earlier_signal = signals.received
+    while condition():
+        if held.lost.is_set() or time.monotonic() > deadline:
+            return False
+        signals.next()
+        if signals.received != earlier_signal:
+            raise Interrupted(signals.received)
     return True
-
-
-def _interrupt(number: int, _: FrameType | None) -> None:
-    raise Interrupted(number)
 
 
 def _start(
@@ -234,6 +210,9 @@ def _start(
     program = command[0]
     try:
         return spawn(program, command, environment)
+    except UnicodeEncodeError as error:
+        problem = f"its arguments or $LEASE_NAME cannot be encoded in {error.encoding}"
+        raise InvalidArguments(Status.REFUSED, f"{program!r} can't be run: {problem}") from None
     except (FileNotFoundError, ValueError):  # the latter if it is empty
         from shlex import quote  # these are slow to import, and rarely needed
         from shutil import which
@@ -251,6 +230,8 @@ def _start(
             script = [which(program) or program, *command[1:]]
             return spawn("/bin/sh", ["sh", *script], environment)
         told = os.strerror(error.errno or 0)
+        if error.errno == errno.E2BIG:
+            raise InvalidArguments(Status.REFUSED, f"{program!r} can't be run: {told}") from None
     raise Ended(Status.REFUSED, f"{program!r} can't be run: {told}")
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from leasekit.commands.options import NameOptions, arguments, each, parser, seconds
+from leasekit.commands.durations import seconds
+from leasekit.commands.options import NameOptions, arguments, each, parser
 from leasekit.queue import managing
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import re
 import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -16,7 +15,6 @@ from typing import Final
 from leasekit.holding.keeping import Done
 from leasekit.stores.blocking import explained
 
-UNITS: Final = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 JOINERS: Final = "\u200c\u200d"  # Persian and Hindi are spelled with them; they steer nothing
 
 
@@ -119,14 +117,6 @@ def arguments() -> Iterator[None]:
         yield
     except ValueError as error:
         raise Ended(Status.WRONG, str(error)) from None
-
-
-def seconds(text: str) -> float:
-    """Return how many seconds "90", "1.5m", "2h" or "1d" are."""
-    found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,9})?)([smhd]?)", text)
-    if not found:
-        raise argparse.ArgumentTypeError(f"{text!r} is no time such as 90, 30s, 1.5m, 2h or 1d")
-    return float(found[1]) * UNITS[found[2]]
 
 
 def say(text: str) -> None:

@@ -6,8 +6,8 @@ from argparse import ArgumentParser
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.commands.child import Signals
-from leasekit.commands.options import Ended, Status, arguments, leading, seconds, told
+from leasekit.commands.durations import seconds_or_forever
+from leasekit.commands.options import Ended, Status, arguments, leading, told
 from leasekit.commands.run_and_work import (
     REFUSALS,
     CommandOptions,
@@ -15,6 +15,7 @@ from leasekit.commands.run_and_work import (
     command_parser,
     read_command,
 )
+from leasekit.commands.signals import Signals
 from leasekit.holding.hold import Done, Holding, Taken, hold
 from leasekit.holding.keeping import AWAY, Cancelled
 from leases import LeaseLost
@@ -63,7 +64,7 @@ def run_held(options: CommandOptions, holding: Holding) -> int:
     try:
         with Signals() as signals:
             holding.sleep, holding.patience = signals.sleep, AWAY
-            carry_out(options.command, holding, holding.confirm, signals)
+            carry_out(options, holding, holding.confirm, signals)
     except Done as done:
         options.note(str(done))
     except Taken as taken:
@@ -89,7 +90,9 @@ def read_held(
     made: ArgumentParser, words: Sequence[str], options: RunOptions, needed: str = ""
 ) -> None:
     """Find the name of what is held, and the COMMAND behind it."""
-    made.add_argument("--wait", type=seconds, help="how long to wait for others")
+    made.add_argument(
+        "--wait", type=seconds_or_forever, help="how long to wait for others, or 'forever'"
+    )
     options.name, *rest = leading(made, words, options) or [""]
     if options.words[:1] == ["--"] and rest[:1] != ["--"]:  # else COMMAND's own name would be held
         made.error(

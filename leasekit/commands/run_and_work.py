@@ -9,15 +9,18 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Final, NoReturn
 
-from leasekit.commands.child import Signals, run_child
-from leasekit.commands.options import Ended, Interrupted, Options, Status, leading, parser, seconds
+from leasekit.commands.child import run_child
+from leasekit.commands.durations import seconds
+from leasekit.commands.options import Ended, Interrupted, Options, Status, leading, parser
+from leasekit.commands.placeholders import fill, literal_placeholder_warning
+from leasekit.commands.signals import Signals
 from leasekit.holding.block import Held
 from leases import LeaseLost
 
 GIVEN: Final = """\
 COMMAND has $LEASE_NAME, $LEASE_EPOCH and, with --output, $LEASE_OUTPUT: the
 path to write to. {name} and {output} stand for them as a whole argument, or
-after its first "=". Times are 90, 30s, 1.5m, 2h or 1d."""
+after its first "=". Durations: 90, 500ms, 30s, 5min, 1h30m, 2d, 1w."""
 REFUSALS: Final = f"""\
   {Status.FAILED:3}  leases failed
   {Status.REFUSED:3}  COMMAND can't be run
@@ -65,10 +68,12 @@ def read_command(
         made.error(f"it needs {needed}")
     if options.output is None and fill(options.command, {"{output}": "-"}) != options.command:
         made.error("{output} stands for the path to write to, and there is no --output")
+    if warning := literal_placeholder_warning(options.command):
+        options.note(warning)
 
 
 def carry_out(
-    command: Sequence[str],
+    options: CommandOptions,
     holding: AbstractContextManager[Held],
     confirm: Callable[[], None],
     signals: Signals,
@@ -84,7 +89,8 @@ def carry_out(
     """
     try:
         with holding as held:
-            status = run_child(*_prepare(command, held), signals, held.lost, reads=reads)
+            command, environment = _prepare(options.command, held)
+            status = run_child(command, environment, signals, held, options.note, reads=reads)
             if held.lost.is_set():
                 return  # and what is held knows why
             if status == -signal.SIGINT:
@@ -119,12 +125,3 @@ def _prepare(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, s
         if path := getattr(held, name, None):
             environment[variable] = values[f"{{{name}}}"] = str(path)
     return fill(command, values), environment
-
-
-def fill(words: Sequence[str], values: dict[str, str]) -> list[str]:
-    """Put values for the placeholders that are a whole word, or all after its first "="."""
-    filled = []
-    for word in words:
-        before, equals, after = word.partition("=")
-        filled.append(values.get(word) or before + equals + values.get(after, after))
-    return filled

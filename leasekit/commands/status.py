@@ -59,25 +59,28 @@ def status(words: Sequence[str]) -> int:
         if count:
             print(f"{count:9,} {state}")
     if found.jobs:
-        print("", *_table(found.jobs), sep="\n")
+        abbreviate = bool(sys.stdout) and sys.stdout.isatty() and not options.names
+        print("", *_table(found.jobs, abbreviate=abbreviate), sep="\n")
     elif not any(found.counts.values()) and not unknown:
         print("the queue is empty")
     return ended
 
 
-def _table(jobs: list[Job]) -> Iterator[str]:
-    """Return a line for each job, or for as many as a person reads: first what goes on or wrong."""
-    shown = sorted(jobs, key=lambda job: ORDER.index(job.state))[:LINES]
+def _table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
+    """Yield a line for each job, active and failed ones first; `abbreviate` fits one screen."""
+    shown = sorted(jobs, key=lambda job: ORDER.index(job.state))[: LINES if abbreviate else None]
     rows = [("name", "state", "attempts", "yet", "worker or error")]
     for job in shown:
         about = job.owner if job.state in ("running", "held") else job.reason
         tried = "" if job.state == "held" else str(job.attempts)
         rows.append((plain(job.name), job.state, tried, _duration(job.seconds), plain(about or "")))
-    names = min(NAMES, max(_width(name) for name, *_ in rows))
+    names = min(NAMES if abbreviate else WIDTH, max(_width(name) for name, *_ in rows))
     width = max(WIDTH, get_terminal_size().columns)
     for name, state, attempts, yet, about in rows if shown else ():
-        row = f"{_fit(name, names)}  {state:10}  {attempts:>8}  {yet:>6}  "
-        yield (row + _cut(about, width - names - 32)).rstrip()
+        if abbreviate:
+            name, about = _shorten(name, names), _cut(about, width - names - 32)
+        padding = " " * (names - _width(name))
+        yield f"{name}{padding}  {state:10}  {attempts:>8}  {yet:>6}  {about}".rstrip()
     if len(jobs) > len(shown):
         yield f"and {len(jobs) - len(shown):,} more, which --json has"
 
@@ -92,12 +95,12 @@ def _duration(seconds: float | None) -> str:
     return f"{seconds:.0f} s"
 
 
-def _fit(name: str, width: int) -> str:
-    """Fill a column with a name; one that is too long loses its middle."""
+def _shorten(name: str, width: int) -> str:
+    """Remove the middle of a name that is wider than its column."""
     if _width(name) > width:
         tail = _cut(name[::-1], width // 2)[::-1]
         name = _cut(name, width - _width(tail) - 3) + "..." + tail
-    return name + " " * (width - _width(name))
+    return name
 
 
 def _cut(text: str, width: int) -> str:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Final
 
-from leasekit.commands.child import Signals
+from leasekit.commands.child import InvalidArguments
 from leasekit.commands.options import Ended, Interrupted, Status, arguments, say
 from leasekit.commands.run_and_work import (
     REFUSALS,
@@ -15,8 +16,10 @@ from leasekit.commands.run_and_work import (
     command_parser,
     read_command,
 )
+from leasekit.commands.signals import Signals
 from leasekit.holding.block import Held
-from leasekit.queue.attempt import Attempt, Failure, Unable
+from leasekit.queue.attempt import Attempt, Failure, Notice, Over, Unable
+from leasekit.queue.names import NAME
 from leasekit.queue.worker import Worker
 
 USAGE: Final = """\
@@ -50,15 +53,15 @@ def work(words: Sequence[str]) -> int:
             ttl=options.ttl,
             limit=options.limit,
             db=options.db,
-            tell=lambda over: say(over.told) if over.told else None,
+            tell=partial(_report, options),
             sleep=signals.sleep,
         )
 
     def run(attempt: Attempt) -> None:
         """Run COMMAND for one job, and end the worker if it was asked to end meanwhile."""
         try:
-            judged = _judge(attempt, signals)
-            carry_out(options.command, judged, attempt.confirm, signals, reads=False)
+            judged = _judge(attempt, signals, options.command[0])
+            carry_out(options, judged, attempt.confirm, signals, reads=False)
         finally:
             if number := signals.asked():
                 raise Interrupted(number)
@@ -86,8 +89,15 @@ def _parse(words: Sequence[str]) -> WorkOptions:
     return options
 
 
+def _report(options: WorkOptions, over: Over) -> None:
+    if isinstance(over, Notice):
+        options.note(over.told)
+    elif over.told:
+        say(over.told)
+
+
 @contextmanager
-def _judge(attempt: Attempt, signals: Signals) -> Iterator[Held]:
+def _judge(attempt: Attempt, signals: Signals, program: str) -> Iterator[Held]:
     """Hold a job, and tell a failure of COMMAND from an end that is no fault of the job."""
     with attempt.hold() as held:
         try:
@@ -95,6 +105,8 @@ def _judge(attempt: Attempt, signals: Signals) -> Iterator[Held]:
         except Ended as ended:
             if number := signals.asked():
                 raise Interrupted(number) from None
-            if ended.status in (Status.MISSING, Status.REFUSED) and ended.text:
+            cannot_start = ended.status in (Status.MISSING, Status.REFUSED) and ended.text
+            depends_on_job = program == NAME or isinstance(ended, InvalidArguments)
+            if cannot_start and not depends_on_job:
                 raise Unable(ended.status, ended.text) from None  # it would be so for every job
             raise Failure(ended.text or f"exit status {ended.status}") from None

@@ -6,6 +6,7 @@ import os
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from leasekit.holding.keeping import Alarm, Kept, start_deaf
@@ -70,19 +71,48 @@ class Block:
         """Record the work as done for ever; False if the lease has run out by now."""
         return self.kept.record(self._epoch)
 
+    def warn_if_discarded(self, error: BaseException, *, once: bool = False) -> None:
+        """Log the work that is lost to an exception for which Python prints no traceback."""
+        if not isinstance(error, (SystemExit, GeneratorExit)):
+            return
+        if self.output and os.path.lexists(self.output.path):
+            consequence = f"its output was not published to {self.output.file!r}"
+        elif once:
+            consequence = "it was not recorded as done"
+        else:
+            return
+        import logging  # slow to import
+
+        logging.getLogger("leasekit").warning(
+            "%r ended with %r, so %s", self._name, error, consequence
+        )
+
     def _expire(self) -> None:
         self._alarm.ring(TimeoutError(f"{self._name!r} has taken longer than {self._limit:g} s"))
 
 
-def check_times(ttl: float, limit: float | None) -> None:
-    """Raise TypeError or ValueError for what can't be a block's times."""
-    check_seconds("ttl", ttl)
-    check_seconds("limit", 1 if limit is None else limit)
+def to_seconds(
+    argument: str, duration: float | timedelta, *, allow_infinity: bool = False
+) -> float:
+    """Return a duration in seconds. Raise TypeError or ValueError if it is invalid."""
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not (allow_infinity and seconds == float("inf")):
+        check_seconds(argument, seconds)
+    return seconds
+
+
+def check_times(
+    ttl: float | timedelta, limit: float | timedelta | None
+) -> tuple[float, float | None]:
+    """Return a block's `ttl` and `limit` in seconds. Raise TypeError or ValueError if invalid."""
+    ttl = to_seconds("ttl", ttl)
+    limit = None if limit is None else to_seconds("limit", limit)
     if limit == 0:
         raise ValueError("limit must be more than 0 seconds")
     if not SHORTEST <= ttl <= threading.TIMEOUT_MAX:
         longest = f"{threading.TIMEOUT_MAX:.0f}"
         raise ValueError(f"ttl must be from {SHORTEST} to {longest} seconds, not {ttl:g}")
+    return ttl, limit
 
 
 def open_output(path: str | os.PathLike[str], database: Database, *, token: str = "") -> Output:

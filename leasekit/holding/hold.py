@@ -7,11 +7,12 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from datetime import timedelta
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
-from leasekit.holding.block import Block, Held, check_times, open_output
+from leasekit.holding.block import Block, Held, check_times, open_output, to_seconds
 from leasekit.holding.keeping import (
     Alarm,
     Closed,
@@ -24,7 +25,7 @@ from leasekit.holding.keeping import (
 )
 from leasekit.stores.address import locate
 from leasekit.stores.database import HAS_QUEUE, SCHEME, Database, Session
-from leases import check_name, check_seconds
+from leases import check_name
 
 if TYPE_CHECKING:  # this takes as long to import as all others, and only files need it
     from leasekit.holding.output import Output
@@ -41,9 +42,9 @@ def hold(
     *,
     output: str | os.PathLike[str] | None = None,
     once: bool = False,
-    ttl: float = 30.0,
-    wait: float = 0.0,
-    limit: float | None = None,
+    ttl: float | timedelta = 30.0,
+    wait: float | timedelta = 0.0,
+    limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
 ) -> Holding:
     """Return a context manager that holds a name while its block works.
@@ -61,9 +62,9 @@ def hold(
     With `once`, a block that ends well is the last: NAME is done for ever. So name one run of a
     job, not the job. One that was cancelled or given up in the queue counts as taken.
 
-    `ttl`, `wait` and `limit` are seconds: how long others wait for a holder that has died; how long
-    to wait for one that lives, or for a database that does not answer; and how long the block may
-    take. `db` is the database's path, by default that in $LEASES_DB.
+    `ttl`, `wait` and `limit` are seconds or timedeltas: how long others wait for a holder that has
+    died; how long to wait for a live holder or an unavailable database (`math.inf` waits forever);
+    and how long the block may take. `db` is a path or URL, by default that in $LEASES_DB.
 
     Raise TypeError and ValueError for wrong arguments, at once. Entering the block, raise Taken
     while somebody else holds the name or the file, and Done once the name is done. Leaving it,
@@ -73,8 +74,8 @@ def hold(
     check_name("name", name)
     if name.startswith(SCHEME):
         raise ValueError(f"a name can't begin with {SCHEME}, as the leases of files do: {name!r}")
-    check_times(ttl, limit)
-    check_seconds("wait", wait)
+    ttl, limit = check_times(ttl, limit)
+    wait = to_seconds("wait", wait, allow_infinity=True)
     database = locate(db)
     file = None if output is None else open_output(output, database)
     return Holding(database, name, file, once=once, ttl=ttl, wait=wait, limit=limit)
@@ -151,6 +152,8 @@ class Holding:
                 self.finish()
             elif isinstance(error, FileNotFoundError) and self.output:
                 self.output.check()  # the work may have met its loss before we did
+            else:
+                self._block.warn_if_discarded(error, once=self._once)
 
     def confirm(self) -> None:
         """Make sure of the name and the file now; raise LeaseLost if somebody else has come."""

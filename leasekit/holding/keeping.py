@@ -10,12 +10,13 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from datetime import datetime, timezone
 from functools import cache, partial
+from types import BuiltinFunctionType
 from typing import Final, TypeVar
 
 from leasekit.stores.blocking import explained
 from leasekit.stores.database import BUSY, Session, clock, is_busy
 from leasekit.stores.stopping import unstopped
-from leases import Lease, LeaseLost, LeaseRow, SinkRow, heartbeat, take_over
+from leases import Lease, LeaseLost, LeaseRow, LeasesError, SinkRow, heartbeat, take_over
 
 POLL: Final = 0.25  # seconds between two looks at a lease that somebody else holds
 AWAY: Final = 3600.0  # seconds, at most, that a command waits for a database that does not answer
@@ -26,7 +27,7 @@ every_signal: Final = cache(signal.valid_signals)  # to list them takes as long 
 _Answer = TypeVar("_Answer")
 
 
-class Taken(Exception):
+class Taken(LeasesError):
     """Somebody else holds `name`: `owner`, until `until` or, if it is renewed, longer."""
 
     def __init__(self, name: str, owner: str, until: datetime) -> None:
@@ -44,11 +45,14 @@ class Closed(Taken):
         super().__init__(name, "", datetime.max.replace(tzinfo=timezone.utc))
         self.state = state
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.name, self.state), vars(self)
+
     def __str__(self) -> str:
         return f"{self.name!r} was {self.state}; `leases retry` opens it again"
 
 
-class Done(Exception):
+class Done(LeasesError):
     """The work on `name` was finished, with `result`, and can't be taken again."""
 
     def __init__(self, name: str, result: str) -> None:
@@ -331,7 +335,9 @@ def wait_for(
 
 def start_deaf(thread: threading.Thread) -> None:
     """Start a thread that gets no signals, so that they reach whoever waits for them."""
-    if os.name != "posix":
+    # gevent and eventlet replace threads with greenlets, which all share one signal mask.
+    is_greenlet = not isinstance(threading.get_ident, BuiltinFunctionType)
+    if os.name != "posix" or is_greenlet:
         thread.start()
         return
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, every_signal())

@@ -23,6 +23,7 @@ from leasekit.holding.keeping import (
     take,
 )
 from leasekit.queue import rules
+from leasekit.queue.names import NAME, output_path, prepare_output_path, quoted
 from leasekit.queue.rules import Job
 from leasekit.queue.table import Jobs
 from leasekit.stores.blocking import explained
@@ -31,10 +32,9 @@ from leases import Lease, LeaseLost, LeasesError
 
 _Answer = TypeVar("_Answer")
 
-NAME: Final = "{name}"
 # What the system says of a name that can't be a file's beside the others.
 UNFIT: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
-LONGEST: Final = 500  # characters of a reason
+MAX_REASON_LENGTH: Final = 4000  # characters
 LATER: Final = 1000  # milliseconds until a job is offered again that can't begin yet
 
 
@@ -57,8 +57,16 @@ class Unbegun(Over):
     """Nothing is wrong with the job, but it can't begin here: a folder is full, or closed to us."""
 
 
+class Notice(Over):
+    """An event to log that is not a failure of this worker, such as a takeover."""
+
+
 class Failure(Exception):
     """An attempt has failed, for a reason that is told as it is."""
+
+
+class FatalFailure(Failure):
+    """A failure after which the worker stops by raising its `__cause__`."""
 
 
 class Unable(BaseException):
@@ -129,7 +137,7 @@ class Settings(NamedTuple):
             return None
         from leasekit.holding.output import new_token, place_of  # only files need them
 
-        return place_of(self.pattern.replace(NAME, name), new_token())
+        return place_of(output_path(self.pattern, name), new_token())
 
 
 class Attempt:
@@ -155,7 +163,7 @@ class Attempt:
             try:
                 held = self._begin(leaving)
             except (Taken, LeaseLost):  # its file
-                self.give_back(after=LATER)
+                self.settle(lambda job, now: rules.give_back(job, due=now + LATER))
                 raise Over from None
             except (OSError, ValueError) as error:
                 raise self._refuse(error) from error
@@ -173,14 +181,17 @@ class Attempt:
                 self.is_done = True
             except Exception as error:
                 raise self._fail(error) from error
-            except BaseException:
+            except BaseException as error:
+                self._block.warn_if_discarded(error)
                 self._leave()
                 raise
 
     def _begin(self, leaving: ExitStack) -> Held:
         output = None
         place = self.job.place or ""
-        if place and (path := _path(self._given.pattern, self.name)):
+        if place and (pattern := self._given.pattern):
+            self._skip_if_directory(pattern)
+            path = prepare_output_path(pattern, self.name)
             token = place.rpartition("-")[2]
             output = open_output(path, self._jobs.session.database, token=token)
         self._block = Block(self._kept, self._alarm, output, self._given.limit)
@@ -189,6 +200,17 @@ class Attempt:
         if output and output.place != os.path.realpath(place):  # behind a link
             self._change(lambda job, _: job._replace(place=output.place))
         return held
+
+    def _skip_if_directory(self, pattern: str) -> None:
+        """Cancel the job if its output file would take the place of other jobs' directory.
+
+        `find` lists each directory before its contents.
+        """
+        is_directory = pattern.endswith(NAME) and os.path.isdir(self.name)
+        if is_directory and self._jobs.has_jobs_under(self.name):
+            reason = "it is a directory that contains other jobs"
+            self.settle(lambda job, _: rules.skip(job, reason))
+            raise Over(f"{quoted(self.name)} was skipped: {reason}")
 
     def _take_file(self, resource: str) -> Kept:
         """Lease the file, for which nobody waits, unless others have come while this one slept.
@@ -216,11 +238,22 @@ class Attempt:
         self._block.check()
         if self._block.output:
             self._given.ask(self._kept.confirm)
+            if self._kept.lease.epoch != self.job.begun:
+                # The lease expired during the attempt, so the job may have been forgotten.
+                job = self._given.ask(lambda: self._jobs.find(self.name))
+                if job is None or not job.can_be_finished_by(self._kept.lease):
+                    raise self._kept.loss()
             self._given.ask(self._block.output.publish)
 
     def confirm(self) -> None:
         """Raise LeaseLost if somebody else has come."""
         self._block.confirm()
+
+    def has_completed(self, job: Job | None) -> bool:
+        """Return whether `job` records the success of this attempt, and not of another."""
+        if job is None or job.state != "done":
+            return False
+        return (job.begun, job.lease.owner) == (self.job.begun, self.job.worker)
 
     def stop(self) -> Lease:
         """Renew the job's lease no more, and return it, to be settled."""
@@ -253,7 +286,7 @@ class Attempt:
         ended = self._alarm.reason
         if ended and is_busy(ended):  # for so long that others may have come
             self.give_back()
-            return Lost(f"{self.name!r} was ended, and will be tried again: {ended}")
+            return Lost(f"{quoted(self.name)} was ended, and will be tried again: {ended}")
         try:
             if self._block.output:
                 self._block.output.check()
@@ -262,14 +295,14 @@ class Attempt:
                 self.settle(rules.give_back)
             except Over as over:  # the job was lost, too
                 return over
-            return Lost(f"{self.name!r} was lost to others")
+            return Lost(f"{quoted(self.name)} was lost to others")
         return self._count(error, self._given.attempts)
 
     def _refuse(self, error: OSError | ValueError) -> Over:
         """Settle what could not begin, for ever if no time or place can mend it."""
         if isinstance(error, OSError) and error.errno not in UNFIT:
             self.give_back(after=LATER)
-            return Unbegun(f"{self.name!r} can't begin here: {_reason(error)}")
+            return Unbegun(f"{quoted(self.name)} can't begin here: {_reason(error)}")
         return self._count(Failure(str(error)), 0)
 
     def _count(self, error: Exception, most: int) -> Over:
@@ -281,30 +314,16 @@ class Attempt:
             return over
         if job.state == "open":
             again = f"again in {rules.delay(job.attempts) / 1000:g} s"
-            told = f"{self.name!r} failed, {job.attempts} of {most} times: {reason}; {again}"
+            told = f"{quoted(self.name)} failed, {job.attempts} of {most} times: {reason}; {again}"
             return Over(told)
-        return Over(f"{self.name!r} is given up: {reason}", given_up=self.name)
+        return Over(f"{quoted(self.name)} is given up: {reason}", given_up=self.name)
 
 
 def lost(lease: Lease, job: Job | None) -> Lost:
     """Return what is to be told of a job that others have, or nobody."""
     if isinstance(loss_of(lease, job and job.lease), Cancelled):
-        return Lost(f"{lease.resource!r} was cancelled")
-    return Lost(f"{lease.resource!r} was lost to others")
-
-
-def _path(pattern: str | None, name: str) -> str | None:
-    """Return the file of a job, and make the folders that its name asks for."""
-    if pattern is None:
-        return None
-    if not {"", ".", ".."}.isdisjoint(name.replace(os.sep, "/").split("/")):
-        raise ValueError(f"{name!r} can't be part of a path: it has '.', '..' or an empty part")
-    from leasekit.holding.output import check_windows_path  # slow to import
-
-    path = pattern.replace(NAME, name)
-    check_windows_path(path)
-    os.makedirs(os.path.dirname(path), exist_ok=True)
-    return path
+        return Lost(f"{quoted(lease.resource)} was cancelled")
+    return Lost(f"{quoted(lease.resource)} was lost to others")
 
 
 def _reason(error: Exception) -> str:
@@ -315,4 +334,6 @@ def _reason(error: Exception) -> str:
         from traceback import format_exception_only  # knows how to tell any error
 
         text = " ".join("".join(format_exception_only(error)).split())
-    return text[:LONGEST].replace("\0", "\\x00").encode(errors="backslashreplace").decode()
+    if len(text) > MAX_REASON_LENGTH:
+        text = f"{text[:MAX_REASON_LENGTH]}... (truncated)"
+    return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()

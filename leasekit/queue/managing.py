@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import os
 from contextlib import closing
+from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
+from leasekit.holding.block import to_seconds
 from leasekit.holding.keeping import CANCELLER, Done
 from leasekit.queue import rules
+from leasekit.queue.names import check_job_name
 from leasekit.queue.table import Jobs
 from leasekit.stores.address import existing, locate
 from leasekit.stores.database import BUSY, HAS_QUEUE, SCHEME, Question, clock
-from leases import LARGEST, check_name, check_seconds
+from leases import LARGEST, check_name
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 CLOCK: Final = 10**12  # a deadline below is no time of our clock's, but another's tick
+_OMITTED: Final[Any] = object()  # not None: a mistaken `retry(name=None)` must not retry every job
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 COUNT_DONE: Final = "SELECT count(*) FROM leases_job WHERE state = 'done'"
@@ -62,13 +66,11 @@ def add(*names: str, db: str | os.PathLike[str] | None = None) -> int:
     One that is there is left as it is, whether it is done or not. So name one run of a job, not
     the job: "report/2026-12-02". `db` is the database's path, by default that in $LEASES_DB.
 
-    Raise TypeError and ValueError for what can't be a name, with nothing added.
+    Raise TypeError and ValueError for an invalid name or one above 16 KiB, with nothing added.
     """
     database = locate(db)
     for name in names:
-        check_name("name", name)
-        if name.startswith(SCHEME):
-            raise ValueError(f"a name can't begin with {SCHEME}: {name!r}")
+        check_job_name(name)
     with closing(Jobs(database.session(BUSY))) as jobs:
         return jobs.add(names)
 
@@ -102,14 +104,17 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
         take_away(place)
 
 
-def retry(*names: str, db: str | os.PathLike[str] | None = None) -> list[str]:
+def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None = None) -> list[str]:
     """Open jobs again that were cancelled or given up; let those that wait be tried at once.
 
     Without a name, open all that were given up. Return the names. Their attempts are counted anew.
+    `retry(name="a")` is the same as `retry("a")`.
 
     Raise Done if one is done, ValueError if it is not in the queue, and FileNotFoundError if there
     is no database.
     """
+    if name is not _OMITTED:
+        names = (*names, name)
     with closing(Jobs(existing(db).session(BUSY))) as jobs:
         opened = [*names] or jobs.given_up()
         for name in opened:
@@ -122,11 +127,11 @@ def retry(*names: str, db: str | os.PathLike[str] | None = None) -> list[str]:
 
 
 def forget(
-    *names: str, before: float | None = None, db: str | os.PathLike[str] | None = None
+    *names: str, before: float | timedelta | None = None, db: str | os.PathLike[str] | None = None
 ) -> int:
     """Make names new whose work is over, so that they can be used again; return how many were.
 
-    Given a number of seconds `before`, forget all that was done longer ago than that, by `hold`
+    Given `before` (seconds or timedelta), forget all that was done longer ago than that, by `hold`
     and `leases run` with `once`, too. What is forgotten is the job, its result and its value. One
     short row a name stays in each of the two tables, so that no epoch comes twice.
 
@@ -134,7 +139,7 @@ def forget(
     is no database.
     """
     if before is not None:
-        check_seconds("before", before)
+        before = to_seconds("before", before)
     if not names and before is None:
         raise ValueError("forget needs names, or how long ago they were done")
     with closing(Jobs(existing(db).session(BUSY))) as jobs:

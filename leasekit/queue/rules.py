@@ -36,6 +36,15 @@ class Job(NamedTuple):
         """Tell whether nobody has come since; the lease may have run out."""
         return self.lease[:3] == lease[:3]
 
+    def can_be_finished_by(self, lease: Lease) -> bool:
+        """Return whether to record the success of the attempt that holds `lease`.
+
+        This includes a stalled attempt whose job was given up in the meantime. It may have
+        published its file before it stalled, and only "done" agrees with that.
+        """
+        was_started = self.begun > 0  # not so if the job was forgotten and added again
+        return was_started and self.is_held_by(lease) and not self.is_done()
+
     def is_done(self) -> bool:
         """Tell whether its work is done; `hold` records that without the queue."""
         return self.state == "done" or self.lease.result is not None
@@ -54,7 +63,8 @@ def begin(job: Job, worker: str, *, now: int, most: int, ttl: int, place: str | 
     shut_out = job.worker is not None and (job.lease.owner, job.lease.deadline) == (job.worker, 0)
     attempts = job.attempts - shut_out
     if attempts >= most:
-        return _give_up(job, attempts, "its worker died", now)
+        # The worker may only be stalled, so `cancel` still needs to find its staging directory.
+        return _give_up(job, attempts, "its worker died", now)._replace(place=job.place)
     epoch, wait = 1 + max(job.lease.epoch, job.sink.fence), delay(attempts + 1)
     # Its lease keeps it from others; if it kills its workers, they wait for longer than that.
     return job._replace(
@@ -111,6 +121,11 @@ def cancel(job: Job, _: int = 0) -> Job:
         state="cancelled", attempts=job.attempts - (job.worker is not None), worker=None
     )
     return take_away(job) if job.lease.epoch else job
+
+
+def skip(job: Job, reason: str) -> Job:
+    """Cancel a claimed job that cannot have an output file, without counting the attempt."""
+    return give_back(job)._replace(state="cancelled", reason=reason)
 
 
 def take_away(job: Job) -> Job:

@@ -73,6 +73,7 @@ AND attempts = {had}
 """
 MOVE: Final = CHANGE.replace("SET", "SET state = {state}, due = {due},")
 GIVEN_UP: Final = "SELECT name FROM leases_job WHERE state = 'given up' ORDER BY number"
+ANY_BETWEEN: Final = "SELECT 1 FROM leases_job WHERE name > {low} AND name < {high} LIMIT 1"
 OLD: Final = """
 SELECT resource FROM lease WHERE resource > {after} AND result IS NOT NULL
 AND deadline BETWEEN {first} AND {last} ORDER BY resource LIMIT 10000
@@ -103,6 +104,9 @@ class Jobs:
     def __init__(self, session: Session, away: Callable[[], int] = lambda: 0) -> None:
         self.session, self.close, self._away = session, session.close, away
         self.begun: Lease | None = None  # until somebody works on it
+        # What the latest call of `next` found, for the worker's log.
+        self.previous_worker: str | None = None  # had an unsettled attempt at the claimed job
+        self.was_given_up = False  # the job to be recorded as done
         try:
             if not session.look((HAS_QUEUE, {})).found[0]:
                 with session.turn() as turn:
@@ -144,6 +148,12 @@ class Jobs:
         """Tell whether any job is left that is neither done nor given up nor cancelled."""
         return bool(self.session.look((IS_OPEN, {})).found[0])
 
+    def has_jobs_under(self, directory: str) -> bool:
+        """Return whether any job's name is a path inside `directory`."""
+        prefix = directory.rstrip("/")
+        bounds: dict[str, Value] = {"low": f"{prefix}/", "high": f"{prefix}0"}  # "0" follows "/"
+        return bool(self.session.look((ANY_BETWEEN, bounds)).found[0])
+
     def next(
         self,
         ended: Lease | None,
@@ -162,16 +172,18 @@ class Jobs:
         """
         before = clock()  # so that a slow call makes the lease seem to end sooner, never later
         if self.begun and (job := self.find(self.begun.resource)) and job.is_held_by(self.begun):
-            return None, job  # the answer was lost
+            return ended and self.find(ended.resource), job  # the answer was lost
         name = ended.resource if ended else ""
         pick: Question = (PICK, {"ended": name, "away": self._away()})
 
         def decide(turn: Turn, old: Job | None) -> tuple[Job | None, Job | None]:
             """Have both on record."""
             self.begun = new = None
+            self.was_given_up = old is not None and old.state == "given up"
             done = old and _settle(turn, old, rules.finish, ended)
             for row in turn.found[0]:
                 old = _made(row[:8], row[8:13], row[13:])
+                self.previous_worker = old.worker
                 written = place(old.name)
                 new = rules.begin(old, worker, now=turn.now, most=most, ttl=ttl, place=written)
                 _save(turn, old, new)
@@ -259,7 +271,10 @@ def _made(job: Row, lease: Row, sink: Row) -> Job:
 
 def _settle(turn: Turn, old: Job, rule: Callable[[Job, int], Job], lease: Lease | None) -> Job:
     """Change a job by a rule. If the lease on it is over, or was settled before, leave it."""
-    if lease and (old.worker is None or old.is_over() or not old.is_held_by(lease)):
+    if lease and rule is rules.finish:
+        if not old.can_be_finished_by(lease):
+            return old
+    elif lease and (old.worker is None or old.is_over() or not old.is_held_by(lease)):
         return old
     new = rule(old, turn.now)
     _save(turn, old, new)

@@ -8,6 +8,7 @@ import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
+from datetime import timedelta
 from functools import partial
 from typing import Final
 
@@ -15,15 +16,18 @@ from leasekit.holding.block import Held, check_times
 from leasekit.holding.keeping import POLL, Watch, me, patience
 from leasekit.queue import rules
 from leasekit.queue.attempt import (
-    NAME,
     Asking,
     Attempt,
+    FatalFailure,
     Lost,
+    Notice,
     Over,
     Settings,
+    Unable,
     Unbegun,
     lost,
 )
+from leasekit.queue.names import NAME, quoted
 from leasekit.queue.rules import Job
 from leasekit.queue.table import Jobs
 from leasekit.stores.address import locate
@@ -38,8 +42,8 @@ def work(
     *,
     output: str | os.PathLike[str] | None = None,
     attempts: int = 5,
-    ttl: float = 30.0,
-    limit: float | None = None,
+    ttl: float | timedelta = 30.0,
+    limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
 ) -> list[str]:
     """Call `function` for one job after the other, until all are done, given up or cancelled.
@@ -53,6 +57,7 @@ def work(
     exception, that is logged, and the job is tried again: after a second, then after 4, 16 and so
     on, by whichever worker is free, up to `attempts` times in all. A worker that dies has made an
     attempt. One that is interrupted has not: let SIGTERM raise SystemExit, where it ends workers.
+    A function that calls sys.exit() itself has failed; status 0, 130 or 143 also stops the worker.
 
     While others work on the last jobs this waits, since they may fail. A busy database is waited
     for, too, and a job that was lost to others is theirs.
@@ -60,23 +65,33 @@ def work(
     `output` is a path with {name} in it, so that each job has a file of its own. A "/" in a name
     makes folders. A name that would lead elsewhere, by ".." or an empty part, is given up at once.
 
-    `ttl` and `limit` are seconds, as in `hold`, and `db` is the database's path.
+    `ttl` and `limit` are seconds or timedeltas, as in `hold`, and `db` is a path or URL.
 
     Return the names that were given up here. Raise TypeError and ValueError for wrong arguments.
+    If `function` returns an unstarted coroutine or generator, requeue the job and raise TypeError.
     """
-    from inspect import iscoroutinefunction  # slow to import, and the command has no use for it
+    from leasekit.queue import handlers  # slow to import, and the command has no use for it
 
-    if iscoroutinefunction(function):  # nothing would be done, and every job marked as done
-        raise TypeError("coroutines need leasekit.coroutines.work")
+    handlers.check_handler(function)
 
     def carry_out(attempt: Attempt) -> None:
         """Hold a job while the function works."""
         with attempt.hold() as held:
-            function(held)
+            try:
+                result = function(held)
+            except Exception:
+                raise
+            except BaseException as error:
+                if failure := handlers.as_failure(error):
+                    raise failure from error
+                raise
+            handlers.check_result(result)
 
-    return Worker(output=output, attempts=attempts, ttl=ttl, limit=limit, db=db, tell=log).work(
-        carry_out
-    )
+    worker = Worker(output=output, attempts=attempts, ttl=ttl, limit=limit, db=db, tell=log)
+    try:
+        return worker.work(carry_out)
+    except Unable as error:
+        raise TypeError(*error.args) from None
 
 
 class Worker:
@@ -91,8 +106,8 @@ class Worker:
         *,
         output: str | os.PathLike[str] | None,
         attempts: int,
-        ttl: float,
-        limit: float | None,
+        ttl: float | timedelta,
+        limit: float | timedelta | None,
         db: str | os.PathLike[str] | None,
         tell: Callable[[Over], None],
         sleep: Callable[[float], object] | None = None,
@@ -102,7 +117,7 @@ class Worker:
         if attempts < 1:
             raise ValueError(f"attempts must be at least 1, not {attempts}")
         self.database = locate(db)
-        check_times(ttl, limit)
+        ttl, limit = check_times(ttl, limit)
         pattern = None if output is None else _pattern(output)
         self._sleep, self._tell = sleep or time.sleep, tell
         self.ask = Asking(self._sleep, tell, ttl)
@@ -143,13 +158,19 @@ class Worker:
         # Who only looks takes no lock.
         while lease or jobs.begun or self.ask(jobs.is_any):
             done, job = self.ask(partial(self._take, jobs, lease, known))
-            if lease and done and done.state != "done":
-                self.settle(lost(lease, done))
+            if lease and ended:
+                if not ended.has_completed(done):
+                    self.settle(lost(lease, done))
+                elif jobs.was_given_up:
+                    self._tell(Notice(f"{quoted(ended.name)} is done, although it was given up"))
             lease = None
             if job and jobs.begun:
+                if jobs.previous_worker:
+                    previous = f"{jobs.previous_worker}, whose lease has ended"
+                    self._tell(Notice(f"{quoted(job.name)} was taken over from {previous}"))
                 return Attempt(self._settings, jobs, jobs.begun, job)
             if job and job.state == "given up":
-                told = f"{job.name!r} is given up: {job.reason}"
+                told = f"{quoted(job.name)} is given up: {job.reason}"
                 self.settle(Over(told, given_up=job.name))
         return None
 
@@ -177,11 +198,17 @@ class Worker:
         self._tell(over)
         if over.given_up:
             self.given_up.append(over.given_up)
+        failure = over.__cause__
+        if isinstance(failure, FatalFailure) and failure.__cause__:
+            raise failure.__cause__
 
     def record(self, ended: Attempt) -> None:
         """Record an attempt that has succeeded, if none comes after it."""
         if ended.is_done:
-            self._open().change(ended.name, rules.finish, ended.stop())
+            lease = ended.stop()
+            job = self._open().change(ended.name, rules.finish, lease)
+            if not ended.has_completed(job):
+                self._tell(lost(lease, job))
 
     def close(self) -> None:
         """Leave nothing begun, nor done and not on record, in the thread that looks for jobs."""

@@ -26,7 +26,15 @@ from leasekit.stores.address import locate
 from leasekit.stores.database import clock, is_busy
 from leasekit.stores.server import Server, ServerError, ServerLeases, ServerSession, ServerTurn
 from leases import OutcomeUnknown
-from tests import test_coroutine_work, test_queue, test_status, test_work
+from tests import (
+    test_coroutine_work,
+    test_handlers,
+    test_job_names,
+    test_queue,
+    test_stalled_workers,
+    test_status,
+    test_work,
+)
 from tests.commands import CommandTest
 from tests.holds import LIMIT, enter, later
 from tests.queues import QueueTest
@@ -92,6 +100,26 @@ class TogetherTest(Queued, test_coroutine_work.TogetherTest):
 
 class CancelTest(Queued, test_queue.CancelTest):
     """A job is ended until it is opened again."""
+
+
+class HandlerTest(Queued, test_handlers.HandlerTest):
+    pass
+
+
+class AsyncHandlerTest(Queued, test_handlers.AsyncHandlerTest):
+    pass
+
+
+class StalledWorkerTest(Queued, test_stalled_workers.StalledWorkerTest):
+    pass
+
+
+class StoppedProcessTest(Addressed, test_stalled_workers.StoppedProcessTest):
+    pass
+
+
+class FindTest(Addressed, test_job_names.FindTest):
+    pass
 
 
 class StateTest(Queued, test_status.StateTest):

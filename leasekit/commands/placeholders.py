@@ -1,0 +1,37 @@
+"""Substitute {name}, {output} and {input} in COMMAND, and detect those that stay literal."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from typing import Final
+
+PLACEHOLDERS: Final = "{name}", "{output}", "{input}"
+EMBEDDED: Final = r"(?<![$%{])\{(name|output|input)\}"  # but not ${name}, %{name} or {{name}}
+CODE_CHARACTERS: Final = frozenset("\"'|;\n")  # braces have their own meaning in Python, jq or awk
+SHELLS: Final = "sh", "ash", "bash", "dash", "ksh", "zsh"
+
+
+def fill(words: Sequence[str], values: dict[str, str]) -> list[str]:
+    """Substitute each placeholder that is a whole argument, or all that follows its first "="."""
+    filled = []
+    for word in words:
+        before, equals, after = word.partition("=")
+        filled.append(values.get(word) or before + equals + values.get(after, after))
+    return filled
+
+
+def literal_placeholder_warning(command: Sequence[str]) -> str | None:
+    """Return a warning if a path or a shell script has a placeholder that `fill` would leave."""
+    for word in fill(command, dict.fromkeys(PLACEHOLDERS, "...")):
+        if "{" not in word or not (match := re.search(EMBEDDED, word)):
+            continue
+        is_shell = os.path.basename(command[0]) in SHELLS
+        if is_shell or CODE_CHARACTERS.isdisjoint(word):
+            variable = f'"$LEASE_{match[1].upper()}"'
+            return (
+                f"warning: {match[0]} is not substituted inside {word!r}; "
+                f"use {variable} in a shell, as in: sh -c 'cp {variable} {variable}.bak'"
+            )
+    return None

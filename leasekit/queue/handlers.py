@@ -1,0 +1,110 @@
+"""Decide what a Python handler's return value or exception means for its job."""
+
+from __future__ import annotations
+
+import inspect
+import signal
+import sys
+from collections.abc import Coroutine
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from traceback import walk_tb
+from types import FrameType
+from typing import Final
+
+from leasekit.queue.attempt import Failure, FatalFailure, Unable
+
+# With these statuses, a handler is probably stopping its worker on purpose. If the worker
+# continued, every remaining job would fail in the same way.
+STOP_STATUSES: Final = None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM
+COROUTINE_ADVICE: Final = (
+    "await it in an `async def` handler, and pass that to leasekit.coroutines.work"
+)
+
+
+def check_handler(function: object) -> None:
+    """Raise TypeError if calling `function` would not run its body."""
+    if not callable(function):
+        raise TypeError(f"function must be callable, not {type(function).__name__}")
+    if inspect.iscoroutinefunction(function):
+        raise TypeError("coroutines need leasekit.coroutines.work")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError("function must not be a generator function: its body would never run")
+
+
+def check_result(result: object) -> None:
+    """Raise Unable if a handler returned a call that has not started."""
+    if result is None:
+        return
+    if _discard_unstarted_coroutine(result):
+        raise Unable(f"the handler returned a coroutine that never ran; {COROUTINE_ADVICE}")
+    if isinstance(result, (AbstractContextManager, AbstractAsyncContextManager)):
+        result = inspect.getattr_static(result, "gen", None)  # set by @contextmanager
+    if inspect.isasyncgen(result) or _is_unstarted_generator(result):
+        raise Unable("the handler returned a generator that never ran; consume it in the handler")
+
+
+def _discard_unstarted_coroutine(result: object) -> bool:
+    """Return whether `result` is an unstarted coroutine or task, and if so keep it from running."""
+    asyncio = sys.modules.get("asyncio")  # slow to import, and no task exists without it
+    if asyncio and isinstance(result, asyncio.Task):
+        return _is_unstarted_coroutine(result.get_coro()) and bool(result.cancel())
+    if isinstance(result, Coroutine) and _is_unstarted_coroutine(result):
+        result.close()
+        return True
+    return False
+
+
+def _is_unstarted_coroutine(coroutine: object) -> bool:
+    if inspect.iscoroutine(coroutine):
+        return inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
+    return True  # a compiled or wrapped coroutine does not expose its state
+
+
+def _is_unstarted_generator(result: object) -> bool:
+    return (
+        inspect.isgenerator(result)
+        and result.gi_code.co_name != "<genexpr>"  # a value from a body that did run
+        and inspect.getgeneratorstate(result) == inspect.GEN_CREATED
+    )
+
+
+def as_failure(error: BaseException) -> Failure | None:
+    """Return the failure to record for a handler's BaseException, or None if it means shutdown."""
+    if _is_shutdown(error):
+        return None
+    reason = f"the handler raised {error!r}"
+    if not isinstance(error, SystemExit):
+        return FatalFailure(reason)
+    if error.code in STOP_STATUSES:
+        return FatalFailure(f"{reason}; it must return to complete its job")
+    return Failure(reason)
+
+
+def _is_shutdown(error: BaseException | None) -> bool:
+    """Return whether `error`, or an exception that it replaced, came from outside the job."""
+    while error is not None:
+        if isinstance(error, (KeyboardInterrupt, GeneratorExit)):
+            return True
+        if type(error).__name__ == "GreenletExit":  # how gevent kills a worker
+            return True
+        frames = (frame for frame, _ in walk_tb(error.__traceback__))
+        if not isinstance(error, Exception) and any(map(_is_signal_handler, frames)):
+            return True
+        error = error.__context__
+    return False
+
+
+def _is_signal_handler(frame: FrameType) -> bool:
+    """Return whether `frame` is a call of a signal handler.
+
+    Python passes the interrupted frame to a handler, which identifies even one that has uninstalled
+    itself. A handler that has deleted its arguments is recognized by its code.
+    """
+    names, varargs, _, variables = inspect.getargvalues(frame)
+    arguments = [variables.get(name) for name in names]
+    if varargs and isinstance(variables.get(varargs), tuple):
+        arguments.extend(variables[varargs])
+    if frame.f_back and any(argument is frame.f_back for argument in arguments):
+        return True
+    handlers = map(signal.getsignal, signal.valid_signals())
+    return any(getattr(handler, "__code__", None) is frame.f_code for handler in handlers)
