@@ -6,13 +6,16 @@ python3 -m unittest tests.test_edit
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import errno
 import os
+import pickle
 import shutil
 import signal
 import sqlite3
 import stat
 import subprocess
+import sys
 import threading
 import unittest
 from contextlib import suppress
@@ -26,7 +29,7 @@ from leasekit.holding.edit import Editing
 from leasekit.holding.keeping import Cancelled, Closed
 from leasekit.holding.output import place_of
 from leasekit.stores.address import locate
-from leases import LeaseLost
+from leases import LeaseLost, LeasesError
 from tests.holds import LIMIT, SHORT, enter, later, write
 from tests.support import Time
 from tests.test_output import IS_ROOT, USER, UserTest
@@ -126,12 +129,9 @@ class EditTest(CopyTest):
             self.save("new")
             self.save("old")
         self.assertEqual(self.file.read_text(), "ours")
-        for ours in "old", "new":  # nothing of ours, or what others have written, too
-            self.file.write_text("old")
-            with edit(self.file) as held:
-                write(held, ours)
-                self.save("new")
-            self.assertEqual(self.file.read_text(), "new")
+        with edit(self.file):  # an edit that changes nothing cannot conflict
+            self.save("new")
+        self.assertEqual(self.file.read_text(), "new")
 
     def test_a_file_that_is_not_there_is_made_once(self) -> None:
         self.file.unlink()
@@ -241,6 +241,130 @@ class EditTest(CopyTest):
         with without, mock.patch.object(self, "during", lambda: self.save("new")):
             self.refused("others have changed it")
         self.assertEqual(self.file.read_text(), "new")
+
+
+class ConflictTest(CopyTest):
+    """Overlapping edits without a database."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        del os.environ["LEASES_DB"]
+
+    def conflict(self, ours: str, theirs: str) -> Changed:
+        with self.assertRaises(Changed) as caught, edit(self.file) as held:
+            write(held, ours)
+            with edit(self.file) as other:
+                write(other, theirs)
+        return caught.exception
+
+    def test_identical_change_is_refused_and_a_retry_leaves_nothing(self) -> None:
+        changed = self.conflict("1", "1")
+        self.assertTrue(changed.identical)
+        self.assertEqual((changed.input.read_text(), changed.output.read_text()), ("old", "1"))
+        with edit(self.file) as held:
+            write(held, "2")
+        self.assertEqual((self.told, os.listdir(self.folder)), ([], ["report.md"]))
+
+    def test_identical_creation_is_refused(self) -> None:
+        self.file.unlink()
+        self.assertTrue(self.conflict("1", "1").identical)
+
+    def test_identical_async_change_is_refused(self) -> None:
+        async def main() -> None:
+            async with coroutines.edit(self.file) as one, coroutines.edit(self.file) as other:
+                write(one, "1")
+                write(other, "1")
+
+        self.assertRaisesRegex(Changed, "repeat the edit", asyncio.run, main())
+
+    def test_named_copy_exists_when_a_newer_leftover_equals_it(self) -> None:
+        with mock.patch("leasekit.holding.output.new_token", side_effect="abc"):
+            with self.assertRaises(Changed) as caught, edit(self.file) as held:
+                write(held, "ours")
+                self.conflict("ours", "theirs")
+        self.assertEqual(caught.exception.output.read_text(), "ours")
+
+    def test_reused_context_manager_removes_its_redundant_copy(self) -> None:
+        editing = edit(self.file)
+        with self.assertRaises(Changed), editing as held:
+            write(held, "1")
+            self.save("1")
+        enter(editing)
+        self.assertEqual(os.listdir(self.folder), ["report.md"])
+
+    def test_changed_is_a_picklable_leases_error(self) -> None:
+        for changed in self.conflict("1", "1"), self.conflict("2", "3"):
+            restored = pickle.loads(pickle.dumps(changed))
+            self.assertIsInstance(restored, LeasesError)
+            self.assertEqual((str(restored), vars(restored)), (str(changed), vars(changed)))
+
+    def test_leftover_copy_leaks_no_descriptors(self) -> None:
+        self.conflict("ours", "theirs")
+        before = len(os.listdir("/dev/fd"))
+        for _ in range(5):
+            enter(edit(self.file))
+        self.assertLessEqual(len(os.listdir("/dev/fd")), before)
+
+
+@unittest.skipUnless(sys.platform == "linux", "it models variants of Linux")
+class LinuxVariantTest(CopyTest):
+    def test_eagain_means_an_open_writer_only_on_a_local_file_system(self) -> None:
+        device, mounts = self.file.stat().st_dev, self.folder / "mountinfo"
+        for file_system in "", "ext4", "nfs4", "cifs":  # the first has no mount table
+            if file_system:
+                mounts.write_text(
+                    "1 1 999:9 / /other rw - nfs4 server:/ rw\n"
+                    f"2 1 {os.major(device)}:{os.minor(device)} / / rw - {file_system} x rw\n"
+                )
+            self.file.write_text("old")
+            with (
+                mock.patch.object(exchange, "MOUNTINFO", mounts),
+                mock.patch("fcntl.fcntl", side_effect=OSError(errno.EAGAIN, "no delegation")),
+                suppress(Changed),
+                edit(self.file) as held,
+            ):
+                write(held, "ours")
+            expected = "ours" if file_system in ("nfs4", "cifs") else "old"
+            self.assertEqual(self.file.read_text(), expected, file_system)
+        self.assert_given_back(str(self.file))
+
+    def test_racing_write_survives_without_a_renameat2_wrapper(self) -> None:
+        libc = mock.Mock(spec=["syscall"], syscall=ctypes.CDLL(None, use_errno=True).syscall)
+
+        def write_before_exchange(*_: object, **__: object) -> object:
+            if self.file.read_text() == "old":
+                self.save("theirs")
+            return libc
+
+        with mock.patch("ctypes.CDLL", write_before_exchange):
+            with self.assertRaises(Changed), edit(self.file) as held:
+                write(held, "ours")
+        self.assertEqual(self.file.read_text(), "theirs")
+
+    def test_unknown_architecture_makes_no_raw_system_call(self) -> None:
+        libc = mock.Mock(spec=["syscall"])
+        with (
+            mock.patch("ctypes.CDLL", return_value=libc),
+            mock.patch("os.uname", return_value=mock.Mock(machine="unknown", nodename="host")),
+            edit(self.file) as held,
+        ):
+            write(held, "ours")
+        libc.syscall.assert_not_called()
+        self.assertEqual(self.file.read_text(), "ours")
+
+    def test_plain_rename_warns(self) -> None:
+        with mock.patch.object(exchange, "SWAP", 99), edit(self.file) as held:  # gives EINVAL
+            write(held, "ours")
+        self.assertEqual(self.file.read_text(), "ours")
+        (warning,) = self.told
+        self.assertIn("atomic exchange is unavailable", warning)
+
+    def test_modified_input_keeps_its_base_without_an_exchange(self) -> None:
+        with mock.patch.object(exchange, "SWAP", 99):
+            with self.assertRaises(ValueError), edit(self.file) as held:
+                held.input.chmod(0o600)
+                held.input.write_text("ours")
+        self.assertEqual((held.input.read_text(), held.output.read_text()), ("old", "ours"))
 
 
 class LeaseTest(CopyTest):

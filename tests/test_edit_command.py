@@ -9,6 +9,8 @@ import errno
 import os
 import shutil
 import stat
+import subprocess
+import sys
 import time
 import unittest
 from pathlib import Path
@@ -77,6 +79,22 @@ class OneStepTest(EditCommandTest):
         self.assertEqual(self.file.read_text(), "new\nours\n")
         self.edit("--", "true")
         self.assertEqual(self.names(), {"plan.md"})
+
+    def test_second_identical_increment_exits_76_and_can_be_repeated(self) -> None:
+        self.file.write_text("0\n")
+        increment = 'echo $(($(cat "$LEASE_INPUT") + 1)) > "$LEASE_OUTPUT"'
+        paused = f"echo > begun; until [ -e resume ]; do sleep 0.01; done; {increment}"
+        second = self.start("edit", "plan.md", "--", "sh", "-c", paused)
+        self.read("begun")
+        self.edit("--", "sh", "-c", increment)
+        (self.folder / "resume").touch()
+        _, stderr = second.communicate(timeout=LIMIT)
+        self.assertEqual(second.returncode, 76)
+        self.assertIn("repeat the edit", stderr)
+        self.assertNotRegex(stderr, r"--end|\.edit-")
+        self.edit("--", "sh", "-c", increment)
+        self.assertEqual(self.file.read_text(), "2\n")
+        self.assertEqual(self.names(), {"plan.md", "begun", "resume"})
 
     def test_what_a_command_wrote_before_it_failed_is_named(self) -> None:
         status, _, told = self.here(
@@ -340,6 +358,71 @@ class StepsTest(EditCommandTest):
             self.edit("--end", "mine.md", "--wait", "0", status=76, told=f"'mine.md' {told}")
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"0\n{OLD}ours\n")
+
+
+@unittest.skipUnless(shutil.which("git"), "merging requires git")
+class MergeResultTest(EditCommandTest):
+    """The result of --end depends only on the three versions."""
+
+    def merge(self, base: str, theirs: str, ours: str, *options: str) -> tuple[int, str]:
+        """Return the exit status and the merged text, which is in the copy after a conflict."""
+        (copy := self.folder / "mine.md").unlink(missing_ok=True)
+        self.file.write_text(base)
+        self.edit("--begin", str(copy))
+        self.file.write_text(theirs)
+        copy.write_text(ours)
+        status = self.here("edit", "plan.md", "--end", str(copy), *options)[0]
+        return status, (copy if status else self.file).read_text()
+
+    def assert_default_merge(self) -> None:
+        versions = OLD, f"{OLD}a\ndone\n", f"{OLD}b\ndone\n"
+        self.assertEqual(self.merge(*versions, "--union"), (0, f"{OLD}a\ndone\nb\ndone\n"))
+        conflict = f"{OLD}<<<<<<< others\na\n=======\nb\n>>>>>>> yours\ndone\n"
+        self.assertEqual(self.merge(*versions), (76, conflict))
+
+    def test_union_keeps_entries_with_shared_lines_whole(self) -> None:
+        for entry in "{0}\nstatus: done\n", "entry:\n{0}\n", "{0}\nw\nx\ny\nz\nend {0}\n":
+            base, theirs, ours = map(entry.format, "abc")
+            merged = self.merge(base, base + theirs, base + ours, "--union")
+            self.assertEqual(merged, (0, base + theirs + ours))
+
+    def test_union_does_not_repeat_an_unterminated_last_line(self) -> None:
+        merged = self.merge("a", "a\nb\ndone", "a\nc\ndone\n", "--union")
+        self.assertEqual(merged, (0, "a\nb\ndone\nc\ndone\n"))
+
+    def test_union_without_a_conflict_adds_no_newline(self) -> None:
+        self.assertEqual(self.merge("a\nb\nc", "A\nb\nc", "a\nb\nC", "--union"), (0, "A\nb\nC"))
+
+    def test_identical_changes_merge_into_one(self) -> None:
+        for options in (), ("--union",):
+            self.assertEqual(self.merge("0\n", "1\n", "1\n", *options), (0, "1\n"))
+
+    def test_identical_change_during_the_merge_needs_no_retry(self) -> None:
+        with mock.patch("leasekit.holding.edit.Editing.confirm") as confirm:
+            confirm.side_effect = lambda: self.file.write_text("1\n")
+            self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (0, "1\n"))
+
+    def test_git_configuration_is_ignored(self) -> None:
+        self.environment["HOME"] = str(self.folder)
+        subprocess.run(["git", "init", "-q", self.folder], env=self.environment, check=True)
+        for name in ".git/config", ".gitconfig":
+            for config in "[merge]\nconflictStyle = diff3\n", "[invalid":
+                with self.subTest(name=name, config=config):
+                    (self.folder / name).write_text(config)
+                    self.assert_default_merge()
+
+    def test_git_environment_is_ignored(self) -> None:
+        self.environment.update(GIT_CONFIG_COUNT="1", GIT_CONFIG_PARAMETERS="invalid")
+        self.assert_default_merge()
+
+    def test_working_directory_may_be_deleted(self) -> None:
+        self.edit("--begin", "mine.md")
+        (copy := self.folder / "mine.md").write_text(f"{OLD}four\n")
+        self.file.write_text(f"zero\n{OLD}")
+        script = 'mkdir gone; cd gone; rmdir ../gone; exec "$0" -m leasekit "$@"'
+        program = "sh", "-c", script, sys.executable
+        status, _, stderr = self.leases("edit", str(self.file), "--end", str(copy), program=program)
+        self.assertEqual((status, self.file.read_text()), (0, f"zero\n{OLD}four\n"), stderr)
 
 
 if __name__ == "__main__":

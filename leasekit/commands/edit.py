@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import time
 from collections.abc import Sequence
@@ -29,10 +30,11 @@ that, and reads $LEASE_INPUT. {{output}} and {{input}} stand for them.
 
 To change FILE in several steps, --begin a COPY, change it, and --end it: git
 merges what others have changed. If that is in the same lines, COPY gets both.
+--end merges identical changes into one, even with --union.
 
 exit status: COMMAND's, or 128 + n where signal n ended it; and of leases itself
   {Status.TAKEN:3}  others held FILE for all of --wait
-  {Status.LOST:3}  others have changed it; a line says where your version is
+  {Status.LOST:3}  others have changed it; the message says how to continue
   {Status.LATE:3}  COMMAND took longer than --limit
 {REFUSALS}"""
 
@@ -40,11 +42,25 @@ MARKS: Final = b"<<<<<<< others", b">>>>>>> yours"  # around lines that both hav
 # It is given what a copy began as, the copy, and an option. After a conflict the copy has both
 # versions, and counts as begun from what is new; first the copy, or others' changes could be undone
 # by the next merge. Whoever mends it from memory has only what it began as at first: $1.old.
+# The fourth argument lists variables to unset: git must see no configuration and no repository.
+# With --diff3, a union keeps the lines that both sides share in each. It would also repeat an
+# unterminated last line of the base, so that line is terminated first if there is a conflict.
 MERGE: Final = r"""
+cd /; unset GIT_DIR $4
+export GIT_DIR=/dev/null GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1
+unterminated() { [ -n "$(tail -c 1 "$1")" ]; }
+terminate() { cat "$1" && if unterminated "$1"; then echo; fi; }
 mine=$2; git merge-file -p --theirs "$1" "$1.old" "$2" > "$1.mine" 2> /dev/null && mine=$1.mine
 if cmp -s "$LEASE_INPUT" "$1"; then exec cat "$mine" > "$LEASE_OUTPUT"; fi
 command -v git > /dev/null || exec git
-git merge-file -L others -L before -L yours "$3" "$LEASE_OUTPUT" "$1" "$mine" && exit
+base=$1
+if [ "$3" != -q ] && unterminated "$1" &&
+    ! git merge-file -p -q "$LEASE_INPUT" "$1" "$mine" > /dev/null; then
+    terminate "$1" > "$1.base" && terminate "$mine" > "$1.yours" &&
+        terminate "$LEASE_INPUT" > "$LEASE_OUTPUT" || exit 125
+    base=$1.base mine=$1.yours
+fi
+git merge-file -L others -L before -L yours $3 "$LEASE_OUTPUT" "$base" "$mine" && exit
 if [ $? -lt 128 ]; then
     [ -e "$1.old" ] || cp "$1" "$1.old"
     cp "$LEASE_OUTPUT" "$1.$$" && mv "$1.$$" "$2" &&
@@ -85,6 +101,8 @@ def edit(words: Sequence[str]) -> int:
             return 0
         return run_held(options, editing)
     except Changed as changed:
+        if changed.identical:  # --end would report success and change nothing
+            raise Ended(Status.LOST, str(changed)) from None
         merging = f"leases edit {quote(options.name)} --end {quote(str(changed.output))}"
         raise Ended(Status.LOST, f"{changed}; to merge both: {merging}") from None
     except FileExistsError:
@@ -97,8 +115,9 @@ def _end(options: EditOptions, editing: Editing) -> int:
     begun, until = copies.begun_of(copy, output.file), time.monotonic() + options.wait
     if not (copy.exists() and begun.exists()):
         raise Ended(Status.WRONG, f"{options.end!r} is ended, or began as another file")
-    how = "--union" if options.union else "-q"
-    options.command = ["sh", "-c", MERGE, "sh", str(begun), str(copy), how]
+    how = "--union --diff3" if options.union else "-q"
+    git_variables = " ".join(name for name in os.environ if re.fullmatch("GIT_[A-Z0-9_]+", name))
+    options.command = ["sh", "-c", MERGE, "sh", str(begun), str(copy), how, git_variables]
     told = "has both versions of some lines; read it anew, mend that, and --end it again"
     while _marks(copy) <= _marks(begun):
         try:

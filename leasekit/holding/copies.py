@@ -80,6 +80,15 @@ def start(copy: Path, file: str) -> Path:
     return begun
 
 
+def mark_redundant(copy: Path, file: str) -> None:
+    """Record that the file has had this copy's content, so `unpublished` never reports it."""
+    begun = begun_of(copy, file)
+    directory = begun.parent.with_name("published")  # counts as a second base version
+    with suppress(OSError):  # at worst, later edits report the copy
+        directory.mkdir()
+        shutil.copyfile(copy, directory / begun.name)
+
+
 def unpublished(place: str, file: str) -> dict[bytes, Path]:
     """Return what is in a place, and neither in the file nor what a copy began as.
 
@@ -95,10 +104,10 @@ def unpublished(place: str, file: str) -> dict[bytes, Path]:
     return {has: path for path, has in found.items() if has not in known and path not in begun}
 
 
-def left_over(file: str) -> list[Path]:
+def left_over(file: str, *, keep: Path | None = None) -> list[Path]:
     """Return what nobody has published, from the newest; clear away the rest.
 
-    Equal ones stay once, and more than ten for a month.
+    Equal ones stay once, and more than ten for a month. The copy `keep` is never removed.
     """
     left = dict[bytes, Path]()
     for place in sorted(places_of(file, "edit"), reverse=True):
@@ -111,7 +120,8 @@ def left_over(file: str) -> list[Path]:
                     continue
                 found = unpublished(place, file)
                 is_old = len(left) >= MOST and os.path.getmtime(place) < time.time() - MONTH
-                if is_old or found.keys() <= left.keys():
+                is_kept = keep is not None and keep.parent == Path(place)
+                if not is_kept and (is_old or found.keys() <= left.keys()):
                     shutil.rmtree(place)
                 else:
                     left |= found

@@ -12,13 +12,13 @@ from typing import IO, Any
 from leasekit.holding import copies
 from leasekit.holding.access import adopt
 from leasekit.holding.block import Held, check_times
-from leasekit.holding.exchange import EMPTY, content, exchange, replace
+from leasekit.holding.exchange import EMPTY, content, replace
 from leasekit.holding.hold import Holding
 from leasekit.holding.keeping import Alarm, Cancelled, Kept, me
 from leasekit.holding.output import Output, syncing
 from leasekit.stores.address import VARIABLE, locate
 from leasekit.stores.database import SCHEME
-from leases import Lease, check_seconds
+from leases import Lease, LeasesError, check_seconds
 
 
 def edit(
@@ -36,7 +36,8 @@ def edit(
 
     `held.output` begins as a copy, and `held.input` stays one. As the block ends well, the first
     replaces the file, unless others have changed that, with a lease or without. Then it stays as
-    they left it, and Changed is raised, which says where the copy is.
+    they left it, and Changed is raised, which says where the copy is. An identical change is a
+    conflict too: two increments from 0 to 1 must not both succeed.
 
     Where a database is named, others who edit or replace the file wait. Without one nobody waits,
     and nothing is lost either. Arguments and errors are those of `hold`, but to lose the lease is
@@ -52,8 +53,14 @@ def edit(
     return Editing(database, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
 
 
-class Changed(Exception):
-    """Others have changed `file`, and it stays so; `output` is our version, begun as `input`."""
+class Changed(LeasesError):
+    """Others have changed `file`, and it stays so; `output` is our version, begun as `input`.
+
+    If `identical` is true, the file already has our version's content. There is nothing to merge,
+    and the next edit removes both copies.
+    """
+
+    identical = False
 
     def __init__(self, file: str, output: Path, input: Path, reason: str) -> None:  # noqa: A002
         super().__init__(file, output, input, reason)
@@ -61,6 +68,8 @@ class Changed(Exception):
 
     def __str__(self) -> str:
         ours = f"yours is {str(self.output)!r}, and began as {str(self.input)!r}"
+        if self.identical:
+            ours = "it already matches your version, so repeat the edit if both changes must count"
         return f"{self.file!r} stays as it is, since {self.reason}; {ours}"
 
 
@@ -81,6 +90,7 @@ class Edited(Output):
 
     def begin(self, take: Callable[[str], Kept]) -> Path:
         """Copy the file, and shut out whoever may replace it by a lease that is over."""
+        self._told = None
         path = super().begin(take)
         self._sign = copies.hide(self.place)
         self.input = copies.start(path, self.file)
@@ -92,12 +102,15 @@ class Edited(Output):
         written, begun = content(self.path), self._begun
         told = "read $LEASE_INPUT or {input}, and write $LEASE_OUTPUT or {output}"
         if content(self.input) != begun:
-            if written == begun:
-                exchange(str(self.input), str(self.path))  # so that it can be taken up
+            if written == begun:  # swap the copies, so that --end can publish the change
+                original = self.path.rename(f"{self.path}.new")
+                self.input.rename(self.path)
+                original.rename(self.input)
             raise ValueError(f"what was only to be read has changed; {told}")
         if written == EMPTY != begun:
             raise ValueError(f"{self.file!r} would be empty, which no edit may do; {told}")
-        if written == begun or written == content(self.file):
+        # Only --end, which sets `is_copied`, merges identical changes into one.
+        if written == begun or (self.is_copied and written == content(self.file)):
             return
         # Nobody else has this one open, and the copy stays, whatever becomes of it.
         new = shutil.copyfile(self.path, f"{self.path}.new")
@@ -106,8 +119,18 @@ class Edited(Output):
         with syncing(self._folder):
             refused = replace(new, self.file, begun)
         if refused:
-            self._told = self.path
-            raise Changed(self.file, self.path, self.input, refused)
+            changed = Changed(self.file, self.path, self.input, refused)
+            if not self.is_copied:
+                self._told = self.path
+                if written == content(self.file):
+                    changed.identical = True
+                    copies.mark_redundant(self.path, self.file)
+            raise changed
+        if not os.path.exists(new):  # an exchange would have left the old file there
+            self.warn(
+                f"published {self.file!r} with a plain rename because atomic exchange is "
+                "unavailable; a simultaneous write by a process without the lease could be lost"
+            )
 
     def check(self) -> None:
         """Do nothing: nobody takes the place away."""
@@ -124,7 +147,8 @@ class Edited(Output):
 
     def name_left(self) -> None:
         """Say where there is what was written to copies, by whomever, and never published."""
-        left = [repr(str(path)) for path in copies.left_over(self.file) if path != self._told]
+        paths = copies.left_over(self.file, keep=self._told)
+        left = [repr(str(path)) for path in paths if path != self._told]
         if left:
             self.warn(f"written and not published: {', '.join(left[: copies.MOST])}")
 

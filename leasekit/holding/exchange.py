@@ -21,6 +21,23 @@ from typing import IO, Final
 EMPTY: Final = sha256().digest()
 OPEN: Final = b"open to write"
 SWAP: Final = 2  # RENAME_EXCHANGE of Linux, and RENAME_SWAP of macOS
+# Linux system call numbers, by machine and by the pointer width of this process.
+SYS_RENAMEAT2: Final = {
+    ("x86_64", 64): 316,
+    ("x86_64", 32): 353,
+    ("i686", 32): 353,
+    ("aarch64", 64): 276,
+    ("aarch64", 32): 382,
+    ("armv6l", 32): 382,
+    ("armv7l", 32): 382,
+    ("armv8l", 32): 382,
+    ("loongarch64", 64): 276,
+    ("riscv64", 64): 276,
+    ("ppc64le", 64): 357,
+    ("s390x", 64): 347,
+}
+MOUNTINFO: Final = Path("/proc/self/mountinfo")
+NETWORK_FILE_SYSTEMS: Final = b"nfs", b"nfs4", b"cifs", b"smb3"
 
 
 def replace(new: str, file: str, begun: bytes) -> str:
@@ -53,7 +70,8 @@ def content(path: str | Path, *, alone: bool = False) -> bytes:
     """
     digest, itself = sha256(), os.O_NOFOLLOW | os.O_NONBLOCK  # no link, and no pipe is waited for
     try:
-        with open(os.open(path, itself), "rb") as file:
+        # With an opener, open() closes the descriptor when it rejects a directory.
+        with open(path, "rb", opener=lambda name, _: os.open(name, itself)) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 return b""
             if alone and _is_open(file):
@@ -72,10 +90,14 @@ def exchange(new: str, file: str) -> bool:
 
     What others write between the last look and that is lost then.
     """
-    from ctypes import CDLL, get_errno  # slow to import
+    from ctypes import CDLL, c_long, get_errno  # slow to import
 
     system = CDLL(None, use_errno=True)
     call = getattr(system, "renameat2", None) or getattr(system, "renameatx_np", None)
+    if not call and sys.platform == "linux" and hasattr(system, "syscall"):  # older musl or glibc
+        bits = sys.maxsize.bit_length() + 1
+        if number := SYS_RENAMEAT2.get((os.uname().machine, bits)):
+            call = partial(system.syscall, c_long(number))
     if call and call(0, os.fsencode(new), 0, os.fsencode(file), SWAP) == 0:
         return True
     if call and get_errno() == errno.ENOENT:  # it may be there again by now
@@ -96,5 +118,17 @@ def _is_open(file: IO[bytes]) -> bool:
             fcntl(file, F_SETSIG, signal.SIGURG)  # the usual signal would end this process
             fcntl(file, F_SETLEASE, F_RDLCK)
         except OSError as error:
-            return error.errno == errno.EAGAIN
+            # NFSv4 and SMB also return EAGAIN whenever the server has not delegated the file.
+            return error.errno == errno.EAGAIN and not _is_remote(file)
+    return False
+
+
+def _is_remote(file: IO[bytes]) -> bool:
+    """Return whether Linux lists the file's device as an NFS or SMB mount."""
+    device = os.fstat(file.fileno()).st_dev
+    with suppress(OSError):
+        for line in MOUNTINFO.read_bytes().split(b"\n"):
+            mount, _, file_system = line.partition(b" - ")
+            if mount.split()[2:3] == [b"%d:%d" % (os.major(device), os.minor(device))]:
+                return file_system.split()[0] in NETWORK_FILE_SYSTEMS
     return False
