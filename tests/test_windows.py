@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sys
+import time
 import unittest
+from unittest import mock
 
 from experiment.speaking import split_command
 from leasekit import add, edit, hold
@@ -38,10 +41,25 @@ class WindowsOutputTest(QueueTest):
 
     def test_an_open_output_file_is_kept_and_the_job_can_be_retried(self) -> None:
         self.file.write_text("old")
-        with self.file.open(), self.assertRaises(PermissionError):
+        with self.file.open(), self.assertRaises(PermissionError) as caught:
             with hold("job", output=self.file, once=True) as held:
                 write(held, "new")
         self.assertEqual(self.file.read_text(), "old")
+        (kept,) = self.folder.glob(".*/report.md")
+        self.assertEqual(kept.read_text(), "new")
+        self.assertIn(repr(str(kept)), str(caught.exception))
+        self.assertIn(caught.exception.winerror, (5, 32))
+        shutil.rmtree(kept.parent)
+        self.assert_given_back("job", self.file_resource)
+
+    def test_publishing_succeeds_once_the_reader_closes_the_file(self) -> None:
+        self.file.write_text("old")
+        with self.file.open() as reader:
+            clock = mock.Mock(wraps=time, sleep=lambda _: reader.close())
+            with mock.patch("leasekit.holding.output.time", clock):
+                with hold("job", output=self.file) as held:
+                    write(held, "new")
+        self.assertEqual(self.file.read_text(), "new")
         self.assert_given_back("job", self.file_resource)
 
     def test_edit_is_unsupported(self) -> None:

@@ -18,6 +18,8 @@ def adopt(path: str | Path, file: str) -> None:
     The user's attributes stay, too, but for those that the writer has set. Capabilities vouch for
     a content, and each write into a file drops them. A folder for new files is given owner, group
     and label, which shows what can't be kept before there is anything to lose.
+
+    ACLs, labels and extended attributes are copied on Linux only.
     """
     try:
         old = os.stat(file)

@@ -12,6 +12,7 @@ import os
 import re
 import shutil
 import stat
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -22,7 +23,7 @@ from leasekit.holding.access import adopt
 from leasekit.holding.keeping import Kept
 from leasekit.stores.database import SCHEME, Database
 from leasekit.stores.file import files_of
-from leases import check_name, is_mounted
+from leases import LeaseLost, check_name, is_mounted
 
 LONGEST: Final = 230  # bytes of a file's name: beside it stands one of at most 255
 GONE: Final = "-"  # ends the name of a place that was taken away, and no other's
@@ -31,6 +32,9 @@ TOKEN: Final = re.compile(f"[a-z0-9_]+{GONE}?")  # ends the name of each place
 INVALID_ON_WINDOWS: Final = (
     r'(?i)[\x00-\x1f<>:"|?*]|[. ]$|^(CON|CONIN\$|CONOUT\$|PRN|AUX|NUL|(COM|LPT)[1-9¹²³]) *(\.|$)'
 )
+# Windows refuses to replace an open file. On POSIX, a PermissionError is not transient.
+RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
+RENAME_RETRY_SECONDS: Final = 0.1
 
 
 class Output:
@@ -42,6 +46,8 @@ class Output:
 
     called, kind = "output", "leases"  # by its user, and in the name of its place
     kept: Kept | None = None  # the file's own lease
+    retry_guards: tuple[Callable[[], None], ...] = ()  # each raises if the work must not publish
+    _preserved_place = ""  # a staging directory with the only copy of finished work
 
     def __init__(
         self, output: str | os.PathLike[str], database: Database | None, *, token: str = ""
@@ -117,11 +123,53 @@ class Output:
         shutil.rmtree(self.place, ignore_errors=True)
 
     def replace(self) -> None:
-        """Put what was written in the file's place."""
-        with syncing(self.path):
-            adopt(self.path, self.file)
-        with syncing(self._folder):
-            os.replace(self.path, self.file)
+        """Replace the file with the output; on failure, keep the output and name it."""
+        try:
+            with syncing(self.path):
+                adopt(self.path, self.file)
+            with syncing(self._folder):
+                self._rename()
+        except OSError as error:
+            if not os.path.exists(self.path):  # fenced off, or only the directory sync failed
+                raise
+            # The path comes first because a job's stored reason is truncated.
+            message = f"{self._keep_output()}; could not publish: {error.strerror or error}"
+            winerror = getattr(error, "winerror", None)
+            raise type(error)(error.errno, message, self.file, winerror) from error
+
+    def _rename(self) -> None:
+        """Rename the output over the file, retrying only while the leases are still held."""
+        for retries_left in range(RENAME_RETRIES, -1, -1):
+            try:
+                os.replace(self.path, self.file)
+                return
+            except PermissionError as error:
+                if not retries_left:
+                    raise
+                time.sleep(RENAME_RETRY_SECONDS)
+                try:
+                    for guard in (*self.retry_guards, self.confirm):
+                        guard()
+                except LeaseLost:
+                    raise
+                except Exception as reason:  # the time limit or a database error: keep the work
+                    raise error from reason
+
+    def _keep_output(self) -> str:
+        """Save the output where no later holder removes it; return a message with its path."""
+        saved = Path(place_of(self.file, new_token(), "kept"), self._name)
+        try:
+            saved.parent.mkdir(0o700)
+            try:
+                os.link(self.path, saved)
+            except OSError:
+                shutil.copyfile(self.path, saved)
+        except OSError:
+            shutil.rmtree(saved.parent, ignore_errors=True)
+            self.check()
+            self._preserved_place = self.place
+            return f"output kept at {str(self.path)!r} only until the next attempt"
+        return f"output kept at {str(saved)!r}"
 
     def check(self) -> None:
         """Raise LeaseLost if somebody newer has taken the place away before it was of use."""
@@ -132,7 +180,8 @@ class Output:
     def end(self) -> None:
         """Leave nothing beside the file, and give it back."""
         try:
-            shutil.rmtree(self.place, ignore_errors=True)
+            if self.place != self._preserved_place:
+                shutil.rmtree(self.place, ignore_errors=True)
         finally:
             if self.kept:
                 self.kept.release()
@@ -220,5 +269,18 @@ def syncing(path: str | Path) -> Iterator[None]:
     try:
         yield
         os.fsync(file)
+        _flush_drive_cache(file)
     finally:
         os.close(file)
+
+
+def _flush_drive_cache(descriptor: int) -> None:
+    """On macOS, where fsync stops at the drive's cache, flush it if the file system can."""
+    if sys.platform == "darwin":
+        from fcntl import F_FULLFSYNC, fcntl
+
+        try:
+            fcntl(descriptor, F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
+                raise
