@@ -411,6 +411,23 @@ class MergeResultTest(EditCommandTest):
                     (self.folder / name).write_text(config)
                     self.assert_default_merge()
 
+    def test_system_configuration_and_a_repository_at_the_root_are_ignored(self) -> None:
+        subprocess.run(["git", "init", "-q", self.folder], env=self.environment, check=True)
+        (config := self.folder / ".git/config").write_text("[invalid")
+        (wrapper := self.folder / "git").write_text(  # stands in for /etc/gitconfig and /.git
+            f"#!/bin/sh\ncd '{self.folder}'\n"
+            f"GIT_CONFIG_SYSTEM='{config}' exec '{shutil.which('git')}' \"$@\"\n"
+        )
+        wrapper.chmod(0o700)
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        self.assert_default_merge()
+
+    def test_refused_merge_leaves_no_staging_directory(self) -> None:
+        with mock.patch("leasekit.holding.edit.Editing.confirm") as confirm:
+            confirm.side_effect = lambda: self.file.write_text("2\n")
+            self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (76, "1\n"))
+        self.assertEqual(self.names(), {"plan.md", "mine.md", ".mine.md.begun"})
+
     def test_git_environment_is_ignored(self) -> None:
         self.environment.update(GIT_CONFIG_COUNT="1", GIT_CONFIG_PARAMETERS="invalid")
         self.assert_default_merge()
