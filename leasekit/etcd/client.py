@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import socket
 import threading
 import time
+from datetime import timedelta
 from http.client import HTTPConnection, HTTPException
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from leases import check_name, check_seconds
+from leases import LeasesError, check_name, to_seconds
 
 __all__ = ["Client", "Doubt", "EtcdError"]
 
@@ -32,7 +34,7 @@ REFUSED = (3, 7, 12, 16)
 EXHAUSTED = 8
 
 
-class EtcdError(OSError):
+class EtcdError(OSError, LeasesError):
     """No endpoint has answered in time, or etcd has refused the call: nothing has changed."""
 
 
@@ -58,8 +60,8 @@ class _Socket(socket.socket):
 class Client:
     """One kept-alive connection to one endpoint after the other: its waiting, its errors."""
 
-    def __init__(self, database: str, *, timeout: float = 5.0) -> None:
-        check_seconds("timeout", timeout)
+    def __init__(self, database: str, *, timeout: float | timedelta = 5.0) -> None:
+        timeout = to_seconds("timeout", timeout)
         check_name("database", database)
         self._database = database
         self._timeout = min(max(timeout, SHORTEST), LONGEST)
@@ -151,17 +153,22 @@ class Client:
 
 def _endpoints() -> list[tuple[str, int]]:
     """Read ETCDCTL_ENDPOINTS as etcdctl does: host:port or http://host:port, with commas."""
-    named = os.environ.get("ETCDCTL_ENDPOINTS", "").replace(" ", "") or "127.0.0.1:2379"
+    named = os.environ.get("ETCDCTL_ENDPOINTS") or "127.0.0.1:2379"
+    named = re.sub(r"\s*(://|[,:])\s*", r"\1", named.strip())
+    expected = "expected [http://]host:port, separated by commas"
     found = []
     for name in filter(None, named.split(",")):
-        url = urlsplit(name if "://" in name else f"http://{name}")
         try:
+            url = urlsplit(name if "://" in name else f"http://{name}")
             host, port = url.hostname, url.port
         except ValueError:
             host = None
-        if url.scheme != "http" or not host:
-            raise ValueError(f"ETCDCTL_ENDPOINTS: {name!r} is no [http://]host:port")
+        if not host or url.scheme != "http" or re.search(r"\s", name):
+            shown = "(not shown: it may contain a password)" if "@" in named else repr(name)
+            raise ValueError(f"ETCDCTL_ENDPOINTS: invalid endpoint {shown}; {expected}")
         found.append((host, port or 2379))
+    if not found:
+        raise ValueError(f"ETCDCTL_ENDPOINTS lists no endpoints; {expected}")
     return found
 
 

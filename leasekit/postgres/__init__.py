@@ -33,11 +33,13 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from datetime import timedelta
 from typing import TypeVar
 
 import psycopg
@@ -47,7 +49,9 @@ from psycopg.rows import TupleRow
 
 from leasekit.postgres.driver import ENDED, Connection, Unanswered, connect, located, parse
 from leasekit.postgres.tables import LeaseCalls, SinkCalls, Table
+from leasekit.postgres.urls import to_libpq
 from leases import (
+    PASSWORD_PATTERN,
     Lease,
     LeaseRow,
     OutcomeUnknown,
@@ -55,7 +59,7 @@ from leases import (
     check_int,
     check_lease,
     check_name,
-    check_seconds,
+    to_seconds,
 )
 
 __all__ = ["FencedSink", "LeaseTable", "fresh"]
@@ -109,9 +113,14 @@ DROP_SCHEMAS = "SET lock_timeout = '10s'; DROP SCHEMA IF EXISTS {}, {} CASCADE"
 class Schema(Table[_Row]):
     """One connection to one schema: its transactions, its errors, its way back after a loss."""
 
-    def __init__(self, database: str, *, timeout: float = 5.0, server: str = "") -> None:
-        check_seconds("timeout", timeout)
+    def __init__(
+        self, database: str, *, timeout: float | timedelta = 5.0, server: str = ""
+    ) -> None:
+        timeout = to_seconds("timeout", timeout)
         check_name("database", database)
+        if "://" in database or re.search(PASSWORD_PATTERN, database):  # errors quote the schema
+            raise ValueError("database must be a schema name; pass a connection string as server=")
+        server = to_libpq(server)
         parse(server)
         if len(database.encode()) > 63:  # the server would cut it off there
             raise ValueError(f"database must be a schema's name, at most 63 bytes: {database!r}")
@@ -315,8 +324,8 @@ class Schema(Table[_Row]):
 class LeaseTable(LeaseCalls, Schema[LeaseRow]):
     """The authority that says who may work: one row a resource, one epoch a claim.
 
-    `database` is the name of a schema, and `server` a connection string of libpq's without a
-    password; its variables say what that leaves open. A call waits for locks up to `timeout`
+    `database` is the name of a schema, and `server` a URL or libpq connection string;
+    libpq's variables say what that leaves open. A call waits for locks up to `timeout`
     seconds in all (at least a millisecond), then raises psycopg.errors.LockNotAvailable; connecting
     takes up to as many, but two at least, for each server. Without a limit are waited for: a server
     that is stopped without its connection being lost, and synchronous standbys at COMMIT. Use the

@@ -11,6 +11,7 @@ import os
 import re
 import time
 from collections.abc import Generator
+from contextlib import suppress
 from selectors import DefaultSelector
 from typing import Any, TypeVar
 
@@ -18,6 +19,8 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 from psycopg.pq import Conninfo
 from psycopg.rows import TupleRow
+
+from leases import PASSWORD_PATTERN, LeasesError
 
 __all__ = [
     "ENDED", "Connection", "Refused", "Unanswered", "connect", "located", "parse", "psycopg",
@@ -34,11 +37,11 @@ REFUSED = re.compile(
 )
 
 
-class Refused(psycopg.OperationalError):
+class Refused(psycopg.OperationalError, LeasesError):
     """A connection that would be refused again, however long one waits."""
 
 
-class Unanswered(psycopg.OperationalError):
+class Unanswered(psycopg.OperationalError, LeasesError):
     """A server, or a pooler before it, that takes a question and lets us wait."""
 
 
@@ -110,21 +113,25 @@ def located(error: psycopg.Error, server: str, where: str = "") -> psycopg.Error
 
 
 def parse(server: str) -> dict[str, str]:
-    """Return the parts of a connection string; raise ValueError for none, and for a password in it.
-
-    Others can read it in the list of processes and in logs, and so no part of it is in the message.
-    """
-    try:
+    """Return the parts of a connection string; raise ValueError, without quoting it, if invalid."""
+    # These errors can quote the password, so they must not even become the context of ours.
+    with suppress(psycopg.ProgrammingError, UnicodeError):
         found = {name: str(value) for name, value in conninfo_to_dict(server).items()}
-    except psycopg.ProgrammingError:
-        told = "no address that libpq can read, such as postgresql://USER@HOST:5432/DATABASE"
-        raise ValueError(told) from None
-    # An unescaped / or @ in a password makes libpq take what follows for another part.
-    misread = any("@" in found.get(part, "") for part in ("host", "port", "dbname"))
-    if misread or not {"password", "sslpassword"}.isdisjoint(found):
-        told = "a password can't be in the address: put it into PGPASSWORD or ~/.pgpass"
-        raise ValueError(told)
-    return found
+        if not _has_misplaced_password(found):
+            return found
+    raise ValueError(
+        "expected a URL that libpq can read, such as postgresql://USER@HOST:5432/DATABASE; "
+        "percent-encode special characters in a password (@ as %40, / as %2F, % as %25)"
+    )
+
+
+def _has_misplaced_password(parts: dict[str, str]) -> bool:
+    """Return whether a wrong or unescaped delimiter may have moved a password to a printed part."""
+    return (
+        any("@" in parts.get(name, "") for name in ("host", "dbname"))
+        or not re.fullmatch(r"[\d,\s]*", parts.get("port", ""))
+        or any(re.search(PASSWORD_PATTERN, value) for value in parts.values())
+    )
 
 
 def _target(server: str) -> str:

@@ -103,7 +103,7 @@ class Session(Protocol):
 class Database(Protocol):
     """An address, and what can be opened there."""
 
-    address: str
+    address: str  # an absolute path, or a URL with its passwords redacted
     machine: str  # whose files are leased, if others share the lease table; or ""
 
     def is_there(self) -> bool:
@@ -119,8 +119,20 @@ class Database(Protocol):
         """Ask without writing anything, not even a file beside the database."""
 
 
-class Busy(Exception):
+class Busy(LeasesError):
     """A database that is on a server only has to be asked again."""
+
+
+class ServerError(LeasesError):
+    """The database's server can't be reached, or has refused a call; nothing has changed."""
+
+
+class ServerBusy(ServerError, Busy):
+    """It may answer later."""
+
+
+class Unfit(ServerError, ValueError):
+    """It can't hold a value: a text that its encoding lacks, or a name that is too long."""
 
 
 class Changed(LeasesError):

@@ -27,15 +27,18 @@ from typing import Any, Final, TypeVar
 from leasekit.stores.database import (
     BUSY,
     NOTHING,
-    Busy,
     Changed,
     Database,
     Question,
     Seen,
+    ServerBusy,
+    ServerError,
+    Unfit,
     Value,
     Words,
     clock,
 )
+from leasekit.stores.passwords import redact
 from leases import Lease, LeaseRow, LeasesError, OutcomeUnknown, SinkRow
 
 try:
@@ -57,6 +60,7 @@ from leasekit.postgres import (
     Schema,
     limits,
 )
+from leasekit.postgres.urls import to_libpq
 
 _Answer = TypeVar("_Answer")
 _Row = TypeVar("_Row", LeaseRow, SinkRow)
@@ -127,24 +131,13 @@ def _said(statement: str) -> str:
     return statement.format_map(WORDS)
 
 
-class ServerError(LeasesError):
-    """The database's server can't be reached, or has refused a call; nothing has changed."""
-
-
-class ServerBusy(ServerError, Busy):
-    """It may answer later."""
-
-
-class Unfit(ServerError, ValueError):
-    """It can't hold a value: a text that its encoding lacks, or a name that is too long."""
-
-
 class Server:
     """A database on a server; `machine` tells whose file a leased one is."""
 
     def __init__(self, address: str) -> None:
-        self.address, self.machine = address, socket.gethostname()
-        self.schema, self.reached = _schema(address)  # which finds out whether it is an address
+        self.address, self.machine = redact(address), socket.gethostname()
+        # This also validates the URL. `reached` includes the password: never print or store it.
+        self.schema, self.reached = _schema(to_libpq(address))
 
     def is_there(self) -> bool:
         """Tell whether it was ever used, and make no table."""
@@ -291,17 +284,17 @@ class _Line:
 
 
 class _Lines(threading.local):
-    """The lines of a thread, by process and address."""
+    """The lines of a thread, by process, connection string and schema."""
 
     def __init__(self) -> None:
-        self.all: dict[tuple[int, str], _Line] = {}
+        self.all: dict[tuple[int, str, str], _Line] = {}
 
 
 _lines = _Lines()
 
 
 def _line(server: Server) -> _Line:
-    return _lines.all.setdefault((os.getpid(), server.address), _Line(server))
+    return _lines.all.setdefault((os.getpid(), server.reached, server.schema), _Line(server))
 
 
 class ServerSession:
@@ -417,7 +410,7 @@ class _Table(Schema[_Row]):
 
     def __init__(self, server: Server, timeout: float) -> None:
         self._line = _line(server)
-        opens = partial(super().__init__, server.schema, timeout=timeout, server=server.address)
+        opens = partial(super().__init__, server.schema, timeout=timeout, server=server.reached)
         self._line.insist(opens, timeout)
 
     def _connect(self) -> None:

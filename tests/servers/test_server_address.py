@@ -124,13 +124,22 @@ class AddressTest(CommandTest):
         silent.bind(("127.0.0.1", 0))  # and doesn't listen
         self.port = silent.getsockname()[1]
 
-    def test_a_password_is_refused_and_never_shown(self) -> None:
+    def test_a_password_on_the_command_line_is_refused_and_never_shown(self) -> None:
         host = f"127.0.0.1:{self.port}"
         for address in (
             f"postgresql://me:{SECRET}@{host}/jobs",
             f"postgres://me:{SECRET}@{host}/jobs",
             f"postgresql://me@{host}/jobs?password={SECRET}",
             f"postgresql://{host}/jobs?sslpassword={SECRET}",
+        ):
+            status, stdout, stderr = self.leases("run", "a", "--db", address, "true")
+            self.assertEqual((status, stdout, stderr.count("\n")), (2, "", 1), stderr)
+            self.assertIn("PGPASSWORD", stderr)
+            self.assertNotIn(SECRET, stderr)
+
+    def test_a_malformed_url_is_refused_and_its_password_never_shown(self) -> None:
+        host = f"127.0.0.1:{self.port}"
+        for address in (
             f"postgresql://127.0.0.1:{SECRET}/x@{host}/jobs",  # which libpq reads as a host's port
             f"postgresql://{host}/{SECRET}@{host}/jobs",
             f"postgresql://me:{SECRET}@[::1/jobs",  # which libpq would repeat as it is
