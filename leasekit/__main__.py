@@ -11,6 +11,7 @@ from importlib import import_module
 from typing import Final
 
 from leasekit.commands.options import Ended, Interrupted, Status, die, say, told
+from leasekit.stores.passwords import redact
 from leasekit.stores.stopping import stopping_later
 from leases import LeasesError, __version__
 
@@ -84,7 +85,7 @@ def _find(verb: str) -> Callable[[Sequence[str]], int]:
         return lambda _: print(f"leases {__version__}") or 0
     if verb not in VERBS:
         verbs = ", ".join(VERBS)
-        raise Ended(Status.WRONG, f"{verb!r} is no verb; there are {verbs} (leases --help)")
+        raise Ended(Status.WRONG, f"{redact(verb)!r} is no verb; there are {verbs} (leases --help)")
     found: Callable[[Sequence[str]], int] = getattr(
         import_module(f"leasekit.commands.{verb}"), verb
     )

@@ -75,6 +75,19 @@ class ArgumentsTest(CommandTest):
         complained = process.communicate(timeout=LIMIT)[1]
         self.assertEqual((process.returncode, complained.count("\n")), (125, 1), complained)
 
+    def test_usage_errors_never_show_a_password(self):
+        url = "postgresql://me:secret@/app?host=/nonexistent"
+        for words in (
+            ("status", "--db", url),
+            ("add", "a", "--db", "host=db password=secret"),
+            (f"--db={url}", "status"),
+            ("check", url),
+        ):
+            status, output, errors = self.here(*words)
+            self.assertEqual((status, output, os.listdir(self.folder)), (2, "", []))
+            self.assertIn("postgresql://", errors)
+            self.assertNotIn("secret", errors)
+
     def test_no_arguments_prints_help(self):
         self.assertEqual(self.here(), (2, self.here("--help")[1], ""))
 

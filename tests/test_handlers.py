@@ -68,6 +68,11 @@ class HandlerTest(QueueTest):
         self.assertEqual(self.work(lambda held: values[int(held.name)]), [])
         self.assertEqual(self.jobs("state"), [("done",)] * 5)
 
+    def test_stored_reason_has_no_url_password(self):
+        add("a")
+        self.work(mock.Mock(side_effect=OSError("postgresql://me:secret@db/app")), attempts=1)
+        self.assertEqual(self.jobs("reason"), [("OSError: postgresql://me:***@db/app",)])
+
     def test_sys_exit_fails_the_attempt_and_the_worker_continues(self):
         add("a", "b")
         failed = self.work(lambda held: held.name == "a" and sys.exit(2), attempts=1)

@@ -263,6 +263,10 @@ class EndTest(HoldTest):
             with self.assertRaises(OSError), hold("run", output=self.file, once=True) as held:
                 write(held, "new")
         self.assertFalse(self.file.exists())
+        (kept,) = self.folder.glob(".report.md.kept-*/report.md")
+        self.assertEqual(kept.read_text(), "new")
+        kept.unlink()
+        kept.parent.rmdir()
         self.assert_given_back("run")
 
     def test_a_lease_that_cannot_be_given_back_ends_by_itself(self) -> None:

@@ -52,6 +52,13 @@ class ManualTest(CommandTest):
                 shown = re.sub(r"(?m)^\$ .*\n", "", session)
                 self.assertEqual(self.shell("\n".join(typed)), shown)
 
+    @unittest.skipUnless(sys.platform == "linux", "it requires GNU date")
+    def test_crontab_names_stay_distinct_when_daylight_saving_ends(self):
+        (date,) = re.findall(r"\$\((date .*?)\)", WORK.read_text("utf-8"))
+        self.environment["TZ"] = "CET-1CEST,M3.5.0,M10.5.0/3"
+        times = "2026-10-25T00:30", "2026-10-25T01:30"  # both are 02:30 local time
+        self.assertEqual(tuple(self.shell(f"{date} -d {time}Z").strip() for time in times), times)
+
     @unittest.skipUnless(WORK.is_file(), "docs/ is not here: the product stands alone")
     def test_its_python_writes_the_files_that_it_names(self) -> None:
         coroutine, queue = self.blocks("docs/work.md", "python")

@@ -156,6 +156,18 @@ class RetryTest(PublishTest):
             self.publish()
         self.assertEqual(self.file.read_text(), "old")
 
+    def test_cancelled_hold_does_not_publish(self) -> None:
+        with self.reader(lambda: cancel("job")), self.assertRaises(LeaseLost):
+            self.publish()
+        self.assertEqual(self.file.read_text(), "old")
+
+    def test_time_limit_stops_the_retries_and_keeps_the_output(self) -> None:
+        with mock.patch("threading.Timer") as timer, self.reader(lambda: timer.call_args.args[1]()):
+            with self.assertRaises(PermissionError) as caught:
+                with hold("job", output=self.file, limit=1) as held:
+                    write(held, "new")
+        self.assert_kept(caught.exception)
+
     def test_cancelled_job_does_not_publish(self) -> None:
         add("report.md")
         with self.reader(lambda: cancel("report.md")):

@@ -10,10 +10,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from enum import IntEnum
 from functools import partial
-from typing import Final
+from typing import Final, NoReturn
 
 from leasekit.holding.keeping import Done
+from leasekit.stores.address import check_command_line
 from leasekit.stores.blocking import explained
+from leasekit.stores.passwords import redact
 
 JOINERS: Final = "\u200c\u200d"  # Persian and Hindi are spelled with them; they steer nothing
 
@@ -84,9 +86,21 @@ def each(names: list[str], do: Callable[[str], object]) -> int:
     return ended
 
 
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        """Report a usage error, which may quote a misplaced database URL."""
+        super().error(redact(message))
+
+
+def _database(value: str) -> str:
+    with arguments():  # argparse would print the value along with a ValueError
+        check_command_line(value)
+    return value
+
+
 def parser(verb: str, usage: str, description: str, more: str = "") -> argparse.ArgumentParser:
     """Return a verb's parser, with the options that all verbs have."""
-    made = argparse.ArgumentParser(
+    made = _Parser(
         prog=f"leases {verb}",
         usage=f"leases {verb} {usage}",
         description=description,
@@ -95,7 +109,9 @@ def parser(verb: str, usage: str, description: str, more: str = "") -> argparse.
         formatter_class=partial(argparse.RawDescriptionHelpFormatter, width=80),
         allow_abbrev=False,  # a later option could make a short form ambiguous
     )
-    made.add_argument("--db", metavar="PATH", help="the database, if not $LEASES_DB")
+    made.add_argument(
+        "--db", type=_database, metavar="PATH", help="database path or URL (default: $LEASES_DB)"
+    )
     made.add_argument("-q", "--quiet", action="store_true", help="say nothing but errors")
     return made
 

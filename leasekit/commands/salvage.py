@@ -70,6 +70,7 @@ def salvage(argv: Sequence[str]) -> int:
 def _copy_database(
     source: sqlite3.Connection, target: sqlite3.Connection, options: Options
 ) -> None:
+    target.execute("PRAGMA fullfsync = ON")  # on macOS, fsync stops at the drive's cache
     source.execute("PRAGMA writable_schema = ON")  # also makes SQLite accept a truncated file
     source.execute("BEGIN")
     schema = source.execute(SCHEMA).fetchall()

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from leasekit.holding.exchange import _is_open
+from leasekit.holding.exchange import has_writer
 
 
 class OutputMonitor:
@@ -35,7 +35,7 @@ class OutputMonitor:
         with suppress(OSError):
             if self._path.is_file():
                 with open(self._path, "rb") as file:
-                    return _is_open(file)
+                    return has_writer(file)
         return False
 
     def may_be_open_in(self, pids: Collection[int]) -> bool:

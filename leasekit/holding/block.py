@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from leasekit.holding.keeping import Alarm, Kept, start_deaf
 from leasekit.stores.database import Database
-from leases import check_seconds
+from leases import to_seconds
 
 if TYPE_CHECKING:  # these take as long to import as all others, and only files need them
     from pathlib import Path
@@ -47,6 +47,7 @@ class Block:
         """Make a place for the file, which `take` leases; `leaving` ends all that is begun."""
         path = None
         if self.output:
+            self.output.retry_guards = self.check, self.kept.confirm
             leaving.callback(self.output.end)
             path = self.output.begin(take)
         if self._limit is not None:
@@ -91,14 +92,9 @@ class Block:
         self._alarm.ring(TimeoutError(f"{self._name!r} has taken longer than {self._limit:g} s"))
 
 
-def to_seconds(
-    argument: str, duration: float | timedelta, *, allow_infinity: bool = False
-) -> float:
-    """Return a duration in seconds. Raise TypeError or ValueError if it is invalid."""
-    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    if not (allow_infinity and seconds == float("inf")):
-        check_seconds(argument, seconds)
-    return seconds
+def wait_seconds(wait: float | timedelta) -> float:
+    """Return `wait` in seconds. Unlike other durations, it may be infinite."""
+    return float("inf") if wait == float("inf") else to_seconds("wait", wait)
 
 
 def check_times(

@@ -6,27 +6,28 @@ import logging
 import os
 import shutil
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import IO, Any
 
 from leasekit.holding import copies
 from leasekit.holding.access import adopt
-from leasekit.holding.block import Held, check_times
+from leasekit.holding.block import Held, check_times, wait_seconds
 from leasekit.holding.exchange import EMPTY, content, replace
 from leasekit.holding.hold import Holding
 from leasekit.holding.keeping import Alarm, Cancelled, Kept, me
 from leasekit.holding.output import Output, syncing
 from leasekit.stores.address import VARIABLE, locate
 from leasekit.stores.database import SCHEME
-from leases import Lease, LeasesError, check_seconds
+from leases import Lease, LeasesError
 
 
 def edit(
     file: str | os.PathLike[str],
     *,
-    ttl: float = 30.0,
-    wait: float = 10.0,
-    limit: float | None = None,
+    ttl: float | timedelta = 30.0,
+    wait: float | timedelta = 10.0,
+    limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
 ) -> Editing:
     """Return a context manager that lets its block change a copy of a file.
@@ -45,8 +46,8 @@ def edit(
     """
     if os.name != "posix":
         raise NotImplementedError("edit needs a POSIX system")
-    check_times(ttl, limit)
-    check_seconds("wait", wait)
+    ttl, limit = check_times(ttl, limit)
+    wait = wait_seconds(wait)
     database: Any = locate(db) if db is not None or os.environ.get(VARIABLE) else None
     output = Edited(file, database)
     name = output.resource.removeprefix(SCHEME)

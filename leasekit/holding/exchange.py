@@ -74,11 +74,11 @@ def content(path: str | Path, *, alone: bool = False) -> bytes:
         with open(path, "rb", opener=lambda name, _: os.open(name, itself)) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 return b""
-            if alone and _is_open(file):
+            if alone and has_writer(file):
                 return OPEN
             for chunk in iter(partial(file.read, 1 << 20), b""):
                 digest.update(chunk)
-            return OPEN if alone and _is_open(file) else digest.digest()
+            return OPEN if alone and has_writer(file) else digest.digest()
     except FileNotFoundError:
         return EMPTY
     except OSError:
@@ -106,7 +106,7 @@ def exchange(new: str, file: str) -> bool:
     return False
 
 
-def _is_open(file: IO[bytes]) -> bool:
+def has_writer(file: IO[bytes]) -> bool:
     """Tell whether others have a file open to write; from now on, they wait until we close it.
 
     Only Linux knows, and tells only the file's owner. Asked again, it tells whether somebody waits.

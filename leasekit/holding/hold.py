@@ -12,7 +12,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
-from leasekit.holding.block import Block, Held, check_times, open_output, to_seconds
+from leasekit.holding.block import Block, Held, check_times, open_output, wait_seconds
 from leasekit.holding.keeping import (
     Alarm,
     Closed,
@@ -75,7 +75,7 @@ def hold(
     if name.startswith(SCHEME):
         raise ValueError(f"a name can't begin with {SCHEME}, as the leases of files do: {name!r}")
     ttl, limit = check_times(ttl, limit)
-    wait = to_seconds("wait", wait, allow_infinity=True)
+    wait = wait_seconds(wait)
     database = locate(db)
     file = None if output is None else open_output(output, database)
     return Holding(database, name, file, once=once, ttl=ttl, wait=wait, limit=limit)

@@ -28,6 +28,7 @@ from leasekit.queue.rules import Job
 from leasekit.queue.table import Jobs
 from leasekit.stores.blocking import explained
 from leasekit.stores.database import BUSY, clock, is_busy
+from leasekit.stores.passwords import redact
 from leases import Lease, LeaseLost, LeasesError
 
 _Answer = TypeVar("_Answer")
@@ -334,6 +335,7 @@ def _reason(error: Exception) -> str:
         from traceback import format_exception_only  # knows how to tell any error
 
         text = " ".join("".join(format_exception_only(error)).split())
+    text = redact(text[: 2 * MAX_REASON_LENGTH])  # first, or truncation could split a URL
     if len(text) > MAX_REASON_LENGTH:
         text = f"{text[:MAX_REASON_LENGTH]}... (truncated)"
     return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()

@@ -7,14 +7,13 @@ from contextlib import closing
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
-from leasekit.holding.block import to_seconds
 from leasekit.holding.keeping import CANCELLER, Done
 from leasekit.queue import rules
 from leasekit.queue.names import check_job_name
 from leasekit.queue.table import Jobs
 from leasekit.stores.address import existing, locate
 from leasekit.stores.database import BUSY, HAS_QUEUE, SCHEME, Question, clock
-from leases import LARGEST, check_name
+from leases import LARGEST, check_name, to_seconds
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 CLOCK: Final = 10**12  # a deadline below is no time of our clock's, but another's tick

@@ -12,7 +12,15 @@ from typing import Any, Final, TypeVar
 
 from leasekit.queue import rules
 from leasekit.queue.rules import Job
-from leasekit.stores.database import HAS_QUEUE, Changed, Question, Session, Turn, Value, clock
+from leasekit.stores.database import (
+    HAS_QUEUE,
+    Question,
+    Session,
+    TransactionConflict,
+    Turn,
+    Value,
+    clock,
+)
 from leases import Lease, LeaseRow, SinkRow
 
 TRIES: Final = 50  # others are that often faster only if something is wrong
@@ -119,9 +127,9 @@ class Jobs:
     def _decide(self, questions: list[Question], decide: Callable[[Turn], _Answer]) -> _Answer:
         """Ask and decide in one transaction; anew, if others have changed what was found."""
         for _ in range(TRIES):
-            with suppress(Changed), self.session.turn(*questions) as turn:
+            with suppress(TransactionConflict), self.session.turn(*questions) as turn:
                 return decide(turn)
-        raise Changed
+        raise TransactionConflict
 
     def add(self, names: Iterable[str]) -> int:
         """Add names, and return how many are new."""
@@ -195,7 +203,7 @@ class Jobs:
         if not ended:
             return self._decide([pick], lambda turn: decide(turn, None))
         if known and known.is_held_by(ended):
-            with suppress(Changed), self.session.turn(pick) as turn:
+            with suppress(TransactionConflict), self.session.turn(pick) as turn:
                 return decide(turn, known)
         return self._decide(
             [pick, *_find(name)], lambda turn: decide(turn, _job(name, *turn.found[1:]))

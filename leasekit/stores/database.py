@@ -46,8 +46,8 @@ class Seen(NamedTuple):
 class Turn(Protocol):
     """A transaction: what it has found `locked` stays so until it has ended, and been changed.
 
-    Each row is changed only if it is as the caller knows it. Otherwise Changed is raised, at once
-    or at the end, and nothing of the transaction is kept.
+    Each row is changed only if it is as the caller knows it. Otherwise TransactionConflict is
+    raised, at once or at the end, and nothing of the transaction is kept.
     """
 
     now: int
@@ -135,7 +135,7 @@ class Unfit(ServerError, ValueError):
     """It can't hold a value: a text that its encoding lacks, or a name that is too long."""
 
 
-class Changed(LeasesError):
+class TransactionConflict(LeasesError):
     """What a transaction had found was changed before its end, so nothing of it was kept."""
 
     def __str__(self) -> str:

@@ -13,7 +13,16 @@ from contextlib import closing, contextmanager, suppress
 from functools import cache
 from typing import Any, Final
 
-from leasekit.stores.database import BUSY, NOTHING, Changed, Database, Question, Seen, Words, clock
+from leasekit.stores.database import (
+    BUSY,
+    NOTHING,
+    Database,
+    Question,
+    Seen,
+    TransactionConflict,
+    Words,
+    clock,
+)
 from leasekit.stores.stopping import unstopped
 from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseRow, LeaseTable, SinkRow, is_mounted
 
@@ -177,7 +186,7 @@ class FileTurn:
     def tell(self, statement: str, values: Mapping[str, Any] = NOTHING) -> None:
         """Make a table, or change a row."""
         if self._connection.execute(_said(statement), values).rowcount == 0 and values:
-            raise Changed
+            raise TransactionConflict
 
     def lease(self, before: LeaseRow, after: LeaseRow) -> None:
         """Change a row of the lease table."""
@@ -193,7 +202,7 @@ class FileTurn:
         if result is not None:
             made = made and self._leases.complete(lease, result, now=now)
         if not made:
-            raise Changed
+            raise TransactionConflict
 
     def fence(self, before: SinkRow, after: SinkRow) -> None:
         """Change a row of the sink."""
@@ -202,7 +211,7 @@ class FileTurn:
         else:
             made = self._sink.write(after.resource, after.epoch, after.value, seq=after.seq)
         if made not in ("sealed", "written"):
-            raise Changed
+            raise TransactionConflict
 
 
 @contextmanager

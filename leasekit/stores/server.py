@@ -27,12 +27,12 @@ from typing import Any, Final, TypeVar
 from leasekit.stores.database import (
     BUSY,
     NOTHING,
-    Changed,
     Database,
     Question,
     Seen,
     ServerBusy,
     ServerError,
+    TransactionConflict,
     Unfit,
     Value,
     Words,
@@ -381,7 +381,7 @@ class ServerTurn:
         try:
             self._line.go([*self._told, "COMMIT"])
         except psycopg.errors.DivisionByZero:
-            raise Changed from None
+            raise TransactionConflict from None
         except psycopg.errors.IdleInTransactionSessionTimeout:
             raise
         except psycopg.Error as error:

@@ -1,0 +1,1 @@
+"""Import paths that remain for compatibility."""
