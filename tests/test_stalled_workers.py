@@ -7,6 +7,7 @@ from unittest import mock
 
 from leasekit import add, cancel, forget, hold, retry
 from leasekit.holding.output import Output
+from leasekit.queue.table import Jobs
 from tests import test_work
 from tests.holds import LIMIT, enter, write
 from tests.queues import QueueTest
@@ -44,9 +45,9 @@ class StalledWorkerTest(QueueTest):
         self.assertEqual((self.jobs("state"), self.file.read_text()), ([("done",)], "late"))
 
     def test_retry_during_the_stall_keeps_the_finished_work(self):
-        stall = mock.Mock(side_effect=lambda: (self.stall_until_given_up("report"), retry()))
-        self.work_on("report", stall)
-        self.assertEqual((self.jobs("state"), stall.call_count), ([("done",)], 1))
+        stalls = [lambda: (self.stall_until_given_up("report"), retry())]
+        self.work_on("report", lambda: stalls.pop()())  # a second run would fail
+        self.assertEqual(self.jobs("state"), [("done",)])
 
     def test_cancel_just_before_the_rename_publishes_nothing(self):
         def stall_and_publish(output, publish=Output.publish):
@@ -90,6 +91,20 @@ class StalledWorkerTest(QueueTest):
         takeover, loss = logs.output
         self.assertRegex(takeover, f"'a' was taken over from .*:{os.getpid()}")
         self.assertIn("'a' was lost", loss)
+
+    def test_loss_is_logged_during_shutdown(self):
+        interrupt = mock.patch.object(Jobs, "next", side_effect=KeyboardInterrupt)
+        self.addCleanup(interrupt.stop)
+
+        def handler(held):
+            self.clock.sleep(3600)
+            self.work(mock.Mock())
+            interrupt.start()
+
+        add("a")
+        with self.assertLogs("leasekit") as logs:
+            self.assertRaises(KeyboardInterrupt, self.work, handler, ttl=600)
+        self.assertIn("'a' was lost", logs.output[-1])
 
     def test_loss_to_a_hold_is_logged(self):
         def handler(held):

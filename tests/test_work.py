@@ -144,6 +144,12 @@ class WorkTest(QueueTest):
         self.assertEqual(self.here("retry", "a"), (0, "", ""))
         self.assertEqual(self.here("work", "true"), (0, "", ""))
 
+    def test_command_that_interrupts_itself_does_not_block_the_queue(self):
+        self.here("add", "a", "b")
+        words = "work", "--attempts", "1", "sh", "-c", '[ "$LEASE_NAME" = b ] || kill -INT $$'
+        self.assertEqual([self.leases(*words)[0] for _ in range(2)], [-signal.SIGINT, 0])
+        self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
+
     def test_a_command_that_cannot_be_run_ends_the_worker(self) -> None:
         self.here("add", "a", "b")
         (self.folder / "text").touch()

@@ -18,7 +18,7 @@ from leasekit.commands.run_and_work import (
 )
 from leasekit.commands.signals import Signals
 from leasekit.holding.block import Held
-from leasekit.queue.attempt import Attempt, Failure, Notice, Over, Unable
+from leasekit.queue.attempt import Attempt, Failure, FatalFailure, Notice, Over, Unable
 from leasekit.queue.names import NAME
 from leasekit.queue.worker import Worker
 
@@ -102,6 +102,11 @@ def _judge(attempt: Attempt, signals: Signals, program: str) -> Iterator[Held]:
     with attempt.hold() as held:
         try:
             yield held
+        except Interrupted as interrupted:
+            if signals.asked():
+                raise
+            # Only COMMAND received SIGINT, and it could do so again after every restart.
+            raise FatalFailure("killed by SIGINT") from interrupted
         except Ended as ended:
             if number := signals.asked():
                 raise Interrupted(number) from None
