@@ -10,6 +10,7 @@ from pathlib import Path
 
 import leasekit
 import leases
+from tests.exports import describe
 from tests.holds import LIMIT, ROOT
 from tests.queues import QueueTest
 from tests.test_released import released
@@ -30,14 +31,15 @@ def incompatibilities(old, new):
     defaults = {name: default for name, _, default in new}
     positions = [name for name, kind, _ in new if kind in POSITIONAL]
     for index, (name, kind, default) in enumerate(old):
-        if kind in KEYWORD and kinds.get(name) not in KEYWORD:
+        forwarded = name not in kinds and "VAR_KEYWORD" in kinds.values()
+        if kind in KEYWORD and kinds.get(name) not in KEYWORD and not forwarded:
             yield f"{name} is not a keyword"
         absorbed = index >= len(positions) and "VAR_POSITIONAL" in kinds.values()
         if kind in POSITIONAL and positions[index : index + 1] != [name] and not absorbed:
             yield f"{name} has moved"
         if kind.startswith("VAR_") and kind not in kinds.values():
             yield f"*{name} is missing"
-        if default and " at 0x" not in default and defaults.get(name) != default:
+        if default and " at 0x" not in default and defaults.get(name) != default and not forwarded:
             yield f"{name} has another default"
     required = {name for name, _, default in old if default is None}
     for name, kind, default in new:
@@ -49,6 +51,19 @@ class ReleasedExportsTest(unittest.TestCase):
     """Modules that need psycopg are compared only if it is installed, as in `.ci/servers`."""
 
     maxDiff = None
+
+    def test_comparison_tells_breaking_changes_from_compatible_ones(self):
+        old = describe(lambda name, ttl=1: None)
+        for new, breaks in (
+            (lambda *names, ttl=1: None, True),
+            (lambda name, ttl=2: None, True),
+            (lambda name, wait=0, ttl=1: None, True),
+            (lambda name, ttl=1, *, db: None, True),
+            (lambda name, **options: None, True),
+            (lambda name, ttl=1, wait=0: None, False),
+            (lambda name, *arguments, **options: None, False),
+        ):
+            self.assertEqual(any(incompatibilities(old, describe(new))), breaks, describe(new))
 
     def test_every_release_is_compatible(self):
         current = exports(ROOT)
