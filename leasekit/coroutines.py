@@ -223,16 +223,13 @@ async def _run_handler(
     """Await a handler, and raise each failure of its own as an ordinary Exception."""
     try:
         result = await function(held)
-    except Exception:
-        raise
     except asyncio.CancelledError as error:
         await asyncio.sleep(0)  # if all tasks were cancelled at once, let `work` notice first
         if stopping.is_set():
             raise
         raise FatalFailure("the handler raised CancelledError") from error
     except BaseException as error:
-        if failure := handlers.as_failure(error):
-            raise failure from error
+        handlers.raise_if_job_exited(error)
         raise
     handlers.check_result(result)
 

@@ -100,6 +100,8 @@ class _Child:
         """Return whether any process is left that `clear` would terminate."""
         if self.grouped:
             return _has_living(self._number)
+        if not self._family:
+            return False
         listed = _processes()
         return any(listed[process].state != "Z" for process in self._family & listed.keys())
 

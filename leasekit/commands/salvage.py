@@ -18,6 +18,7 @@ from leasekit.holding.access import adopt
 from leasekit.stores.address import existing, locate
 from leasekit.stores.file import connect, files_of
 from leasekit.stores.integrity import is_corruption
+from leases import FULL_FSYNC
 
 SCHEMA: Final = "SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
@@ -70,7 +71,7 @@ def salvage(argv: Sequence[str]) -> int:
 def _copy_database(
     source: sqlite3.Connection, target: sqlite3.Connection, options: Options
 ) -> None:
-    target.execute("PRAGMA fullfsync = ON")  # on macOS, fsync stops at the drive's cache
+    target.execute(FULL_FSYNC)
     source.execute("PRAGMA writable_schema = ON")  # also makes SQLite accept a truncated file
     source.execute("BEGIN")
     schema = source.execute(SCHEMA).fetchall()

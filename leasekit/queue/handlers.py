@@ -68,16 +68,16 @@ def _is_unstarted_generator(result: object) -> bool:
     )
 
 
-def as_failure(error: BaseException) -> Failure | None:
-    """Return the failure to record for a handler's BaseException, or None if it means shutdown."""
-    if _is_shutdown(error):
-        return None
+def raise_if_job_exited(error: BaseException) -> None:
+    """Raise Failure if the handler itself raised an exception that `except Exception` misses."""
+    if isinstance(error, Exception) or _is_shutdown(error):
+        return
     reason = f"the handler raised {error!r}"
     if not isinstance(error, SystemExit):
-        return FatalFailure(reason)
+        raise FatalFailure(reason) from error
     if error.code in STOP_STATUSES:
-        return FatalFailure(f"{reason}; it must return to complete its job")
-    return Failure(reason)
+        raise FatalFailure(f"{reason}; it must return to complete its job") from error
+    raise Failure(reason) from error
 
 
 def _is_shutdown(error: BaseException | None) -> bool:

@@ -79,11 +79,8 @@ def work(
         with attempt.hold() as held:
             try:
                 result = function(held)
-            except Exception:
-                raise
             except BaseException as error:
-                if failure := handlers.as_failure(error):
-                    raise failure from error
+                handlers.raise_if_job_exited(error)
                 raise
             handlers.check_result(result)
 
