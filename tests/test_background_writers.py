@@ -74,6 +74,22 @@ class BackgroundWriterTest(CommandTest):
         self.assertEqual((status, self.output.read_text()), (0, "first\n"))
         self.assertIn("warning", errors)
 
+    def test_process_that_cannot_be_inspected_fails_the_run(self):
+        for patch in (
+            "mock.patch('pathlib.Path.readlink', side_effect=PermissionError).start()",
+            "os.path.isdir = lambda p, real=os.path.isdir: p != '/proc/self/fd' and real(p)",
+        ):
+            setup = f"import os; from unittest import mock; child.WRITER_WAIT_SECONDS = 0; {patch}"
+            program = sys.executable, "-c", CHANGED.format(setup)
+            status, _, errors = self.leases(*RUN, *background(WRITE, IDLE), program=program)
+            self.assertEqual((status, self.output.read_text()), (125, "old\n"))
+            self.assertIn("background process", errors)
+
+    def test_background_process_is_awaited_without_an_output_file(self):
+        program = sys.executable, "-c", CHANGED.format("child.BACKGROUND_WAIT_SECONDS = 1000")
+        command = background(":", "sleep 0.2; echo finished")
+        self.assertEqual(self.leases("run", "a", *command, program=program), (0, "finished\n", ""))
+
     def test_signal_ends_the_wait(self):
         process = self.start(*RUN, *background(OPEN, f"echo > waiting; {IDLE}"), program=PATIENT)
         self.read("waiting")

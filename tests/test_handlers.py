@@ -68,6 +68,11 @@ class HandlerTest(QueueTest):
         self.assertEqual(self.work(lambda held: values[int(held.name)]), [])
         self.assertEqual(self.jobs("state"), [("done",)] * 5)
 
+    def test_long_reason_is_marked_as_truncated(self):
+        add("a")
+        self.work(mock.Mock(side_effect=TimeoutError("x" * 5000)), attempts=1)
+        self.assertEqual(self.jobs("reason"), [("x" * 4000 + "... (truncated)",)])
+
     def test_stored_reason_has_no_url_password(self):
         add("a")
         self.work(mock.Mock(side_effect=OSError("postgresql://me:secret@db/app")), attempts=1)
@@ -153,7 +158,24 @@ class AsyncHandlerTest(HandlerTest):
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
 
+class InvalidHandlerTest(QueueTest):
+    def test_it_is_refused_before_the_database_is_opened(self):
+        for handler in None, generator, async_generator:
+            self.assertRaises(TypeError, self.work, handler)
+        self.assertFalse(self.db.exists())
+
+
 class HoldExitTest(QueueTest):
+    def test_abandoned_generator_logs_the_discarded_output(self):
+        def steps():
+            with hold("a", output=self.file) as held:
+                yield write(held, "partial")
+
+        running = steps()
+        next(running)
+        with self.assertLogs("leasekit"):
+            running.close()
+
     def test_sys_exit_logs_the_discarded_output(self):
         with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
             with hold("a", output=self.file) as held:

@@ -87,6 +87,11 @@ class NameListTest(test_work.QueueTest):
         self.assertEqual(self.here("add", "-0", "b")[0], 2)
         self.assertEqual(self.names(), ["-1", " a ", "-0"])
 
+    @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
+    def test_closed_standard_input_is_a_usage_error(self):
+        program = "sh", "-c", 'exec "$0" -m leasekit "$@" <&-', sys.executable
+        self.assertEqual(self.leases("add", program=program)[0], 2)
+
     def test_limit_is_16_kib_of_utf8(self):
         self.assertRaisesRegex(ValueError, "16384", add, "a", "é" * 8192 + "x", db=self.db)
         status, _, errors = self.here("add", typed="a\n" + "x" * 140_000)

@@ -8,6 +8,7 @@ from unittest import mock
 from leasekit import add, cancel, forget, hold, retry
 from leasekit.holding.output import Output
 from leasekit.queue.table import Jobs
+from leases import OutcomeUnknown
 from tests import test_work
 from tests.holds import LIMIT, enter, write
 from tests.queues import QueueTest
@@ -105,6 +106,29 @@ class StalledWorkerTest(QueueTest):
         with self.assertLogs("leasekit") as logs:
             self.assertRaises(KeyboardInterrupt, self.work, handler, ttl=600)
         self.assertIn("'a' was lost", logs.output[-1])
+
+    def test_loss_before_the_handler_starts_is_logged(self):
+        def stall(*_):
+            self.clock.sleep(3600)
+            self.work(mock.Mock())
+            return str(self.file)
+
+        with mock.patch("leasekit.queue.attempt.prepare_output_path", stall):
+            self.assertIn("was lost", self.work_on("report"))
+
+    def test_lost_commit_reply_is_not_logged_as_a_lost_job(self):
+        errors = [OutcomeUnknown("the reply was lost")]
+
+        def lose_reply(jobs, ended, *arguments, original=Jobs.next, **options):
+            result = original(jobs, ended, *arguments, **options)
+            if ended and errors:
+                raise errors.pop()
+            return result
+
+        add("a", "b")
+        with mock.patch.object(Jobs, "next", lose_reply), self.assertNoLogs("leasekit"):
+            self.work(mock.Mock())
+        self.assertEqual((errors, self.jobs("state")), ([], [("done",)] * 2))
 
     def test_loss_to_a_hold_is_logged(self):
         def handler(held):
