@@ -1,7 +1,6 @@
-"""Write anew all that is generated: python3 -m tests.generated
+"""Regenerate the recorded results and what depends on them: python3 -m tests.generated
 
-That is the archive, the page and its picture, and what stands between marks in the documents.
-The tests only compare it.
+This writes results.json, the interactive demo, the picture and the tables in the documentation.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from experiment.page.making import make, unpacked
 from experiment.page.nights import picture
 from experiment.showing import overview, show_story, show_table, show_tables
 from tests.support import HERE
-from tests.test_rooms import drawn
+from tests.test_architecture import drawn
 from tests.test_showing import printed
 
 RESULTS = HERE / "results.json"
@@ -26,12 +25,14 @@ def blocks() -> dict[str, dict[str, str]]:
     """Make what stands between marks in the documents, by file and name, from what is here."""
     document = json.loads(RESULTS.read_text(encoding="utf-8"))
     return {
-        "docs/guarantees.md": {
+        "docs/concepts/leases-and-fencing.md": {
             "story": block(printed(show_story, document["scenarios"])),
+        },
+        "docs/concepts/model-checker.md": {
             "tables": block(printed(show_tables, document)),
         },
-        "experiment/README.md": {
-            "rooms": drawn(),
+        "experiment/README.md": {"modules": drawn()},
+        "docs/reference/experiment.md": {
             "scenarios": block(printed(show_table, overview(document["scenarios"]))),
         },
     }
@@ -51,14 +52,17 @@ def main() -> int:
         return status
     changed = ["results.json"] * (RESULTS.read_bytes() != before)
     archive = json.loads(RESULTS.read_text(encoding="utf-8"))
-    for name, new in (("schedules.html", make(archive, str)), ("nights.svg", picture(archive))):
+    for name, new in (
+        ("schedules.html", make(archive, str)),
+        ("stale-write.svg", picture(archive)),
+    ):
         page = HERE / "docs" / name
         if unpacked(page.read_text(encoding="utf-8")) != unpacked(new):
             page.write_text(new, encoding="utf-8")
             changed.append(f"docs/{name}")
     figures = json.loads((HERE / "benchmarks" / "measured.json").read_text(encoding="utf-8"))
     changed += put(blocks() | measured(figures))
-    print(*changed or ["all of it stays as it was"], sep="\n")
+    print(*changed or ["no changes"], sep="\n")
     return subprocess.run([sys.executable, HERE / "field" / "table.py"]).returncode
 
 

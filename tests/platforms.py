@@ -30,8 +30,6 @@ POSIX_ONLY = {
         test_command_line.MessageTest.test_it_can_be_told_in_any_encoding
         test_command_line.MessageTest.test_without_a_database_each_verb_says_so_in_one_line
         test_command_line.MessageTest.test_without_streams_it_works
-        test_manual.ManualTest.test_the_sessions_of_the_page_on_work_print_what_stands_there
-        test_manual.ManualTest.test_what_the_readme_begins_with_writes_a_report
         test_outage.WaitingCommandTest
         test_queue_outage.SignalTest
         test_run

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from leases import FencedSink, Lease, LeaseTable, reconcile
-from tests import test_manual
+from tests.documentation import ExampleTest, code_blocks
 from tests.spawned import FOREVER
 from tests.support import HERE, DatabaseTest
 
@@ -52,6 +52,16 @@ with opens() as leases, FencedSink(path, timeout=60) as sink:
             with leases.guard(lease, now=2) as connection:
                 connection.execute("INSERT INTO done VALUES (?, ?)", (name, owner))
                 assert leases.complete(lease, owner, now=2)
+"""
+
+RUN_COROUTINES = """
+import asyncio
+from leasekit import add
+async def summary(): return "All is well."
+async def write(held): held.output.write_text(await summary())
+asyncio.run(report(summary))
+add("report/sunday")
+asyncio.run(reports(write))
 """
 
 # What the first release makes, word for word. It opens no table with other columns.
@@ -203,12 +213,29 @@ class ReleasedProgramsTest(DatabaseTest):
         self.assertEqual(self.stored("SELECT * FROM payment"), [("operation", 7)])
 
 
-class ReleasedManualTest(test_manual.ManualTest):
-    """The sessions and programs of the manual of 9fd2f36, where today's has others."""
+class ReleasedManualTest(ExampleTest):
+    """The examples in the released manuals still work."""
 
-    def setUp(self) -> None:
-        today = [self.blocks(*block) for block in self.SHOWN]
-        self.root = released(self, RELEASES[1])
-        if today == [self.blocks(*block) for block in self.SHOWN]:
-            self.skipTest("today's manual has the same")
-        super().setUp()
+    def manuals(self):
+        for revision in RELEASES[1], UNSAFE_RELEASE:
+            self.setUp()  # each manual starts with an empty directory and database
+            yield released(self, revision)
+
+    @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
+    def test_shell_examples(self):
+        for root in self.manuals():
+            _install, script = code_blocks("README.md", "bash", root)[0].split("\n", 1)
+            self.assertEqual(self.shell(script), "")
+            self.assertRegex((self.folder / "report.md").read_text(), r"\d\d:\d\d:\d\d")
+            for session in code_blocks("docs/work.md", "console", root):
+                actual, documented = self.run_session(session)
+                # One column heading of `leases status` has been reworded.
+                self.assertEqual(actual, documented.replace("    yet", "NEWHEAD"))
+
+    def test_python_examples(self):
+        for root in self.manuals():
+            coroutines, queue = code_blocks("docs/work.md", "python", root)
+            self.check_program(coroutines + RUN_COROUTINES)
+            self.check_program(queue)
+            for name in "report.md", "report/sunday.md", "report/friday.md":
+                self.assertTrue((self.folder / name).read_text().startswith("All is well"), name)

@@ -1,4 +1,4 @@
-"""Pin what stands on what: the folders on the files at the top, the rooms on each other one way."""
+"""Check the repository layout and the direction of imports."""
 
 from __future__ import annotations
 
@@ -84,12 +84,6 @@ class RoomsTest(unittest.TestCase):
             [room for room in circle if room in reaches(circle, room)], ["a", "b", "c"]
         )
 
-    def test_each_module_documents_its_dependencies(self) -> None:
-        for room, path in ROOMS.items():
-            source = path.read_text(encoding="utf-8")
-            told = " ".join((ast.get_docstring(ast.parse(source)) or "").split())
-            self.assertRegex(told, r"Stands? on ", room)
-
 
 class KitTest(unittest.TestCase):
     """The kit's rooms, each on a floor: a module imports from its own and from those below."""
@@ -136,3 +130,13 @@ class ShapeTest(unittest.TestCase):
             self.assert_stands_on(path, "leases", "leasekit", "psycopg")  # a store's driver
         for path in (HERE / "experiment").rglob("*.py"):
             self.assert_stands_on(path, "leases", "run_experiment", "experiment")
+
+    def test_library_imports_neither_logging_nor_datetime(self):
+        self.assertEqual(imported(HERE / "leases.py") & {"logging", "datetime"}, set())
+
+    def test_runtime_checks_survive_python_optimization(self):
+        packages = *HERE.glob("leasekit/**/*.py"), *HERE.glob("experiment/**/*.py")
+        for path in HERE / "leases.py", HERE / "run_experiment.py", *packages:
+            nodes = ast.walk(ast.parse(path.read_text(encoding="utf-8")))
+            lines = [node.lineno for node in nodes if isinstance(node, ast.Assert)]
+            self.assertEqual(lines, [], f"{path} uses assert")

@@ -1,0 +1,145 @@
+"""Render Google-style docstrings as Markdown, and reject incomplete ones."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+import griffe
+
+MAX_SIGNATURE_WIDTH = 88
+# Internal names that appear in public signatures, and what they mean to a caller.
+PUBLIC_SPELLINGS = {
+    "PATIENCE": "5.0",
+    "_OMITTED": "...",
+    "_Duration": "timedelta",
+    "_Path": "str | os.PathLike[str]",
+    "_Row": "LeaseRow | SinkRow",
+    "_Table[Any]": "LeaseTable | FencedSink",
+    "Holding": "AbstractContextManager[Held]",
+    "Editing": "AbstractContextManager[HeldCopy]",
+}
+
+
+class IncompleteDocumentation(Exception):
+    """A public object's docstring is missing or does not match its signature."""
+
+
+def resolve(member: griffe.Object | griffe.Alias) -> griffe.Object:
+    """Return the definition of a name that may be imported or inherited."""
+    return member.final_target if isinstance(member, griffe.Alias) else member
+
+
+def render(item: griffe.Object, title: str, level: int, *, strict: bool = True) -> Iterator[str]:
+    """Yield the Markdown blocks for a function, an attribute, or a class with its methods.
+
+    With `strict`, every parameter and return value must be documented.
+    """
+    yield f"{'#' * level} `{title}`"
+    if signature := _signature(item):
+        yield f"```python\n{signature}\n```"
+    yield from render_docstring(item)
+    if strict:
+        _check_complete(item)
+    if isinstance(item, griffe.Class):
+        strict = strict and "Protocol" not in map(str, item.bases)
+        for name in {**item.members, **item.inherited_members}:
+            member = resolve(item.all_members[name])
+            if not name.startswith("_") and (member.is_function or "property" in member.labels):
+                yield from render(member, f"{title}.{name}", level + 1, strict=strict)
+
+
+def render_docstring(item: griffe.Object) -> Iterator[str]:
+    """Yield one Markdown block for each section of an object's docstring."""
+    for section in _sections(item):
+        match section:
+            case griffe.DocstringSectionText():
+                yield section.value
+            case griffe.DocstringSectionParameters():
+                yield _table("Argument", ((row.name, row.description) for row in section.value))
+            case griffe.DocstringSectionAttributes():
+                yield _table("Attribute", ((row.name, row.description) for row in section.value))
+            case griffe.DocstringSectionRaises():
+                yield _table("Raises", ((row.annotation, row.description) for row in section.value))
+            case griffe.DocstringSectionReturns() | griffe.DocstringSectionYields():
+                yield f"**{section.kind.value.title()}:** {section.value[0].description}"
+            case _:
+                raise IncompleteDocumentation(f"{item.path}: unsupported {section.kind.value}")
+
+
+def _sections(item: griffe.Object) -> list[griffe.DocstringSection]:
+    if item.docstring is None:
+        raise IncompleteDocumentation(f"{item.path} has no docstring")
+    return griffe.parse_google(item.docstring, returns_multiple_items=False, warnings=False)
+
+
+def _table(heading: str, rows: Iterable[tuple[object, str]]) -> str:
+    lines = [f"| {heading} | Description |", "|---|---|"]
+    for name, description in rows:
+        cell = " ".join(description.split()).replace("|", r"\|")
+        lines.append(f"| `{name}` | {cell} |")
+    return "\n".join(lines)
+
+
+def _parameters(item: griffe.Function | griffe.Class) -> list[griffe.Parameter]:
+    return [parameter for parameter in item.parameters if parameter.name != "self"]
+
+
+def _check_complete(item: griffe.Object) -> None:
+    if not isinstance(item, (griffe.Function, griffe.Class)):
+        return
+    sections = {section.kind.value: section.value for section in _sections(item)}
+    arguments = {row.name.lstrip("*") for row in sections.get("parameters", ())}
+    attributes = {row.name for row in sections.get("attributes", ())}
+    actual = {parameter.name for parameter in _parameters(item)}
+    if unknown := arguments - actual:
+        raise IncompleteDocumentation(f"{item.path} has no parameter {min(unknown)!r}")
+    if "NamedTuple" in map(str, getattr(item, "bases", ())):
+        actual |= item.attributes.keys()
+    if missing := actual - arguments - attributes:
+        raise IncompleteDocumentation(f"{item.path} does not document {min(missing)!r}")
+    returns_value = isinstance(item, griffe.Function) and str(item.returns) != "None"
+    if returns_value and not sections.keys() & {"returns", "yields"}:
+        raise IncompleteDocumentation(f"{item.path} does not document its return value")
+
+
+def _signature(item: griffe.Object) -> str:
+    if isinstance(item, griffe.Function):
+        prefix = "async " if "async" in item.labels else ""
+        returns = _public_spelling(item.returns)
+        if any(str(decorator.value) == "contextmanager" for decorator in item.decorators):
+            returns = returns.replace("Iterator", "AbstractContextManager", 1)
+        return _call(prefix + item.name, _parameters(item), f" -> {returns}")
+    if not isinstance(item, griffe.Class):
+        return ""
+    if any(isinstance(section, griffe.DocstringSectionParameters) for section in _sections(item)):
+        return _call(item.name, _parameters(item))
+    bases = ", ".join(map(str, item.bases))
+    return f"class {item.name}({bases})" if bases else f"class {item.name}"
+
+
+def _call(name: str, parameters: list[griffe.Parameter], suffix: str = "") -> str:
+    parts: list[str] = []
+    for parameter in parameters:
+        text = f"{parameter.name}: {_public_spelling(parameter.annotation)}"
+        if parameter.kind is griffe.ParameterKind.var_positional:
+            text = f"*{text}"
+        elif parameter.kind is griffe.ParameterKind.var_keyword:
+            text = f"**{text}"
+        elif parameter.default is not None:
+            text += f" = {_public_spelling(parameter.default)}"
+        has_star = any(part.startswith("*") for part in parts)
+        if parameter.kind is griffe.ParameterKind.keyword_only and not has_star:
+            parts.append("*")
+        parts.append(text)
+    line = f"{name}({', '.join(parts)}){suffix}"
+    if len(line) <= MAX_SIGNATURE_WIDTH:
+        return line
+    return "\n".join([f"{name}(", *(f"    {part}," for part in parts), f"){suffix}"])
+
+
+def _public_spelling(expression: object) -> str:
+    text = str(expression)
+    for internal, public in PUBLIC_SPELLINGS.items():
+        text = re.sub(rf"\b{re.escape(internal)}(?!\w)", public, text)
+    return text
