@@ -24,7 +24,7 @@ class OpeningTest(DatabaseTest):
     def test_run_as_a_program_it_names_the_command(self) -> None:
         done = subprocess.run([sys.executable, HERE / "leases.py"], capture_output=True, text=True)
         self.assertEqual((done.returncode, done.stdout), (2, ""))
-        self.assertRegex(done.stderr, "^This is a library; .*python3 -m leasekit.*\n$")
+        self.assertRegex(done.stderr, r"^leases\.py is a library; .*python3 -m leasekit.*\n$")
 
     def test_odd_characters_are_part_of_the_name(self) -> None:
         for name in ("a b", "a#b", "a?mode=memory", "a%20b", "file:x", "é", ":memory:", "'"):

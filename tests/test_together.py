@@ -50,7 +50,7 @@ class TogetherTest(DatabaseTest):
 
     def test_after_a_call_a_blocks_own_sql_is_as_limited_as_before(self) -> None:
         for sql in ("COMMIT", "ROLLBACK", "DELETE FROM lease", "UPDATE sink SET fence = 9"):
-            with self.assertRaisesRegex(sqlite3.ProgrammingError, "nothing of it was kept"):
+            with self.assertRaisesRegex(sqlite3.ProgrammingError, "block was rolled back"):
                 with self.leases.together() as connection:
                     self.fenced.write("r", 1, "v")
                     self.assertRaises(sqlite3.DatabaseError, connection.execute, sql)
@@ -67,7 +67,7 @@ class TogetherTest(DatabaseTest):
         self.assertEqual((self.work(), self.sunk()), ([1, 2], [("r", 2, 0, 0, None)]))
 
     def test_an_error_that_leaves_an_inner_block_undoes_the_outer_one(self) -> None:
-        with self.assertRaisesRegex(sqlite3.ProgrammingError, "nothing of it was kept"):
+        with self.assertRaisesRegex(sqlite3.ProgrammingError, "block was rolled back"):
             with self.leases.together():
                 self.fenced.write("r", 1, "v")
                 with self.assertRaises(LookupError), self.leases.together():
@@ -149,7 +149,7 @@ class SharedTest(DatabaseTest):
         """Its seal would stand where the block is rolled back, or the other way round."""
         with FencedSink(self.folder / "sink.db") as elsewhere:
             for block in (self.leases.together(), elsewhere.together()):
-                with block, self.assertRaisesRegex(RuntimeError, "opened on its lease table"):
+                with block, self.assertRaisesRegex(RuntimeError, "requires a shared connection"):
                     take_over(self.leases, elsewhere, "r", "A", now=0, ttl=10)
             self.assertIsNone(elsewhere.get("r"))
         self.assertEqual(self.stored(), [])
