@@ -1,9 +1,9 @@
-"""Programs of calls: written out in full, drawn at random, and shrunk where they fail.
+"""Enumerate, randomly generate and minimize call sequences, called programs here.
 
-A program is a list of steps, each a call and a few small numbers: which resource, which tick. What
-they stand for depends on what the oracle holds just then ("the tick before the deadline"), so that
-most calls are near an edge, and a step means the same after others before it were taken away. A
-step becomes a line of Python. Stands on the oracle.
+A program is a list of steps. Each step is a call plus small numbers that select its arguments
+relative to the oracle's current state, such as "one tick before the deadline". Most calls are
+therefore near a boundary, and a step keeps its meaning when earlier steps are removed. Each step is
+rendered as a line of Python.
 """
 
 from __future__ import annotations

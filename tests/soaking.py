@@ -1,7 +1,4 @@
-"""Random programs for as long as you like, and of one that differs a short one.
-
-Stands on trials and stores.
-"""
+"""The --soak option: run random call sequences, and minimize the first one that fails."""
 
 from __future__ import annotations
 
@@ -44,7 +41,7 @@ def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time
     """
     store = load_store(name)
     for call, reason in lacking(store).items():
-        print(f"left out: {call} (since {reason})")
+        print(f"skipped: {call} ({reason})")
     print(f"seed {seed}", flush=True)
     began, shown, programs, calls = clock(), 0.0, 0, 0
     with ExitStack() as ending:
@@ -60,7 +57,7 @@ def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time
                 report(name, seed + programs, program, found)
                 return 1
             programs, calls = programs + 1, calls + len(program)
-            told = f"{programs} programs, {calls} calls in {lasted:.0f} s"
+            told = f"{programs} sequences, {calls} calls in {lasted:.0f} s"
             progress(told)
             if lasted - shown >= MINUTE:
                 shown = lasted
@@ -68,8 +65,8 @@ def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time
                 print(told, flush=True)
     progress("")
     print(
-        f"{programs} programs, {calls} calls in {lasted:.1f} s, "
-        f"{programs / lasted:.1f} programs and {calls / lasted:.0f} calls a second: all agree"
+        f"{programs} sequences, {calls} calls in {lasted:.1f} s, "
+        f"{programs / lasted:.1f} sequences and {calls / lasted:.0f} calls per second: passed"
     )
     return 0
 
@@ -83,19 +80,19 @@ def report(name: str, seed: int, program: Program, found: Difference) -> None:
         with Real(store) as real:
             return difference(program, real)
 
-    print(f"seed {seed}: a program differs from the oracle at its call {len(found.lines)}")
+    print(f"seed {seed}: the store differs from the reference model at call {len(found.lines)}")
     if again(program):
         program = shrink(program[: len(found.lines)], lambda program: again(program) is not None)
         found = again(program) or found
-        print(f"shrunk to {len(program)}:\n")
+        print(f"minimized counterexample (length {len(program)}):\n")
     else:
-        print("it does not in new places, and so is not shrunk:\n")
+        print("the failure did not recur on a fresh store, so the sequence was not minimized:\n")
     print(written(name, found))
     print(*last_said(), sep="\n")
     more = f" --store {name}" if name else ""
     if name == process.__name__:
         more = f" --process {shlex.quote(os.environ['LEASES_PROCESS'])}"
-    print(f"\nagain: python3 test_leases.py --soak 1 --seed {seed}{more}")
+    print(f"\nto reproduce: python3 test_leases.py --soak 1 --seed {seed}{more}")
 
 
 def written(name: str, found: Difference) -> str:
@@ -106,4 +103,4 @@ def written(name: str, found: Difference) -> str:
             f"import os; os.environ['LEASES_PROCESS'] = {os.environ['LEASES_PROCESS']!r}\n{start}"
         )
     lines = [f"{line}  # {answer}" for line, answer in zip(found.lines, found.answers, strict=True)]
-    return "\n".join([start, *lines, f"# the oracle: {found.expected}"])
+    return "\n".join([start, *lines, f"# expected: {found.expected}"])

@@ -1,4 +1,4 @@
-"""Pin the signatures, and what the library's values and errors carry."""
+"""Signatures, and the fields of the library's records and exceptions."""
 
 from __future__ import annotations
 

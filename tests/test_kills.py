@@ -1,4 +1,4 @@
-"""Pin that no answer is lost by killing the process that gave it."""
+"""Acknowledged writes survive when the writing process is killed."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class KillTest(DatabaseTest):
     def hear(self, pipe: Connection) -> Any:
         """Return what it tells next, or None after its end."""
         try:
-            self.assertTrue(pipe.poll(FOREVER), "the worker said nothing in time")
+            self.assertTrue(pipe.poll(FOREVER), "timed out waiting for the worker")
             return pipe.recv()
         except (EOFError, BrokenPipeError):  # on Windows, poll() raises the latter
             return None

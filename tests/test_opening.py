@@ -1,4 +1,4 @@
-"""Pin what can be opened, and that a file which was replaced is noticed."""
+"""Opening databases, and detecting that an open file was replaced."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ class OpeningTest(DatabaseTest):
                 (os.listdir(self.folder), "columns" in str(error)), (["leases.db"], True)
             )
         else:
-            self.fail("it was opened")
+            self.fail("opening should have failed")
 
     def test_the_first_of_two_errors_is_told(self) -> None:
         with closing(sqlite3.connect(self.path)) as other:
@@ -288,7 +288,7 @@ class ReplacedTest(DatabaseTest):
         else:
             self.path.replace(aside) if how == "moved" else self.path.unlink()
 
-    @unittest.skipIf(os.name == "nt", "Windows replaces no file that is open")
+    @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
     def test_c28_no_call_that_writes_answers_from_another_file(self) -> None:
         for how, number in itertools.product(("removed", "moved", "by a copy"), range(7)):
             self.setUp()
@@ -310,7 +310,7 @@ class ReplacedTest(DatabaseTest):
                 if how == "by a copy":
                     self.assertEqual([self.stored(), self.sunk()], before)
 
-    @unittest.skipIf(os.name == "nt", "Windows replaces no file that is open")
+    @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
     def test_a_file_replaced_while_a_call_waits_is_noticed(self) -> None:
         table, other = self.table(), self.plain()
         other.execute("BEGIN IMMEDIATE")
@@ -324,7 +324,7 @@ class ReplacedTest(DatabaseTest):
             table.claim("r", "A", now=0, ttl=10)
         self.assertEqual(other.execute("SELECT * FROM lease").fetchall(), [])
 
-    @unittest.skipIf(os.name == "nt", "Windows replaces no file that is open")
+    @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
     def test_nothing_of_a_block_is_kept_in_a_file_that_was_moved(self) -> None:
         table, sink, old = self.table(), self.sink(), self.plain()
         granted = table.claim("r", "A", now=0, ttl=10)

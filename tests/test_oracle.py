@@ -1,4 +1,4 @@
-"""Pin each call on each row, and random programs of calls, beside an independent oracle."""
+"""Single calls and random call sequences match an independent reference model."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class StepsTest(ContractTest):
                     for one in (*paths[reached], call, f"A.{opened}.get('r')"):
                         line = one.replace("'r'", repr(resource))
                         expected, answer = told(line, oracle.names), told(line, real.names)
-                        self.assertEqual(answer, expected, f"{call} at {reached}: {line}")
+                        self.assertEqual(answer, expected, f"{line}, testing {call} on {reached}")
                     row = oracle.databases[opened].rows.get(resource)
                     left = row and row[1:]
                     if left not in paths:
@@ -55,4 +55,4 @@ class ProgramsTest(ContractTest):
         for seed in range(10):
             with Real(self.store) as real:
                 found = difference(drawn(random.Random(seed), calls_of(self.store)), real)
-                self.assertIsNone(found, seed)
+                self.assertIsNone(found, f"mismatch with the reference model (seed {seed})")

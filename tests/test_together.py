@@ -1,4 +1,4 @@
-"""Pin `together`, and what a sink that was opened on a lease table shares with it."""
+"""`together`, and sinks that share a lease table's connection."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ class SharedTest(DatabaseTest):
     def test_the_sink_takes_no_options_of_its_own(self) -> None:
         options: Any
         for options in ({"timeout": 5.0}, {"foreign_keys": True}, {"timeout": 1}):
-            with self.assertRaisesRegex(TypeError, "timeout and foreign_keys"):
+            with self.assertRaisesRegex(TypeError, "timeout or foreign_keys"):
                 FencedSink(self.leases, **options)
 
     def test_the_lease_table_is_what_closes_the_file(self) -> None:
@@ -146,7 +146,7 @@ class SharedTest(DatabaseTest):
         self.assertEqual(self.stored() + self.sunk(), [])
 
     def test_not_with_a_sink_elsewhere(self) -> None:
-        """Its seal would stand where the block is rolled back, or the other way round."""
+        """A rollback would undo the claim but not the seal, or the reverse."""
         with FencedSink(self.folder / "sink.db") as elsewhere:
             for block in (self.leases.together(), elsewhere.together()):
                 with block, self.assertRaisesRegex(RuntimeError, "requires a shared connection"):

@@ -45,7 +45,7 @@ def within_documented_limits(config, roles, number):
     """Return the settings and roles of a round without the one mix that is known to be unsafe.
 
     With a rollback journal, a copy from another thread can expose a partial commit to a plain
-    SQLite client (see docs/operating.md). Such rounds alternate between the two.
+    SQLite client (see docs/operations/sqlite.md). Such rounds alternate between the two.
     """
     if config.journal_mode == "wal" or not config.copy_in_thread:
         return config, roles
