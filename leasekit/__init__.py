@@ -1,6 +1,27 @@
-"""What a job needs around a lease: a name held, a file that no zombie gets at, and a queue.
+"""Automatically renewed leases, fenced file publishing and a job queue, built on `leases`.
 
->>> from leasekit import Done, Taken, hold, work
+`hold` runs a block under a lease, and `edit` changes a shared file. `work` runs the jobs in a
+queue, which `add`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines` has
+asyncio versions of `hold`, `edit` and `work`.
+
+Durations are numbers of seconds or `datetime.timedelta` objects. The database stores deadlines as
+milliseconds of Unix time, so code that uses `leases` directly on the same database must use those
+as its ticks.
+
+Every function takes `db`: the path of a SQLite file, a `sqlite:///` URL or a `postgresql://` URL.
+It defaults to the `LEASES_DB` environment variable, in which a path must be absolute or start with
+`~`. Only `edit` works without a database. Each database contains one queue.
+
+In addition to the exceptions that it lists, every function can raise:
+
+- `TypeError` or `ValueError` if an argument is invalid, or `ValueError` if a database is required
+  and none is specified.
+- On SQLite, `sqlite3.Error` if the database is locked, full or damaged, and `OSError` if its
+  directory is missing or the user cannot write to it.
+- On PostgreSQL, `ServerError` or `OutcomeUnknown`, and `LeasesError` if psycopg is not installed.
+
+Functions that update the queue can also raise `TransactionConflict`. All exceptions that this
+package exports derive from `LeasesError` and can be pickled.
 """
 
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""The command `leases`, which from a checkout is `python3 -m leasekit`."""
+"""Entry point of the `leases` command. In a checkout, run it as `python3 -m leasekit`."""
 
 from __future__ import annotations
 

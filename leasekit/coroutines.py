@@ -1,15 +1,20 @@
-"""`hold`, `edit` and `work` for coroutines: the same answers, by `async with` and `await`.
+"""Versions of `hold`, `edit` and `work` for asyncio.
 
     from leasekit.coroutines import hold, work
 
     async with hold("report/2026-12-02", output="report.md", once=True) as held:
         held.output.write_text(await summary())
 
-    await work(report, output="reports/{name}.md")  # for each job, `async def report(held): …`
+    await work(report, output="reports/{name}.md")  # awaits report(held) for each job
 
-Calls to a database block. So they are made in threads, and the loop goes on, also while the
-database is busy. However a block or a job ends, by Ctrl-C, a timeout or `cancel` too, its
-name is given back before the next line runs.
+Database calls run in threads, so a busy database does not block the event loop. When a block or a
+job ends, even through Ctrl-C, a timeout or task cancellation, its lease is released before control
+returns to the caller. If the database is unavailable then, the lease expires instead.
+
+Losing a lease or exceeding `limit` does not cancel the task. Long-running work should check
+`held.lost.is_set()`. `held.lost` is a `threading.Event`, and cannot be awaited.
+
+`Done`, `Held` and `Taken` are the same classes as in `leasekit`.
 """
 
 from __future__ import annotations
@@ -23,7 +28,7 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
 from datetime import timedelta
 from functools import cache, partial, wraps
-from inspect import iscoroutinefunction
+from inspect import getdoc, iscoroutinefunction
 from itertools import count
 from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, TypeVar
@@ -134,12 +139,27 @@ def _awaited(
     def _made(*names: _Options.args, **options: _Options.kwargs) -> _Block[_Given]:
         return _Block(partial(opens, *names, **options))
 
-    _made.__doc__ = f"For `async with`, and otherwise the same.\n\n    {opens.__doc__}"
+    _made.__doc__ = (
+        f"Asynchronous version of `leasekit.{opens.__name__}`, for use with `async with`.\n\n"
+        "Exceptions that the synchronous version raises from the call itself are raised on\n"
+        f"entering the block instead. Its documentation follows.\n\n{getdoc(opens)}"
+    )
     return _made
 
 
 hold = _awaited(blocking_hold)
+"""Hold a lease while an `async with` block runs.
+
+The arguments, the yielded `Held` and the exceptions are those of `leasekit.hold`, except that the
+arguments are validated on entering the block. Waiting for another holder can be cancelled.
+"""
+
 edit = _awaited(editing.edit)
+"""Change a shared file in an `async with` block, without overwriting concurrent changes.
+
+The arguments, the yielded `HeldCopy` and the exceptions are those of `leasekit.edit`, except that
+the arguments are validated on entering the block. Waiting for another holder can be cancelled.
+"""
 
 
 async def work(
@@ -152,10 +172,32 @@ async def work(
     db: str | os.PathLike[str] | None = None,
     together: int = 10,
 ) -> list[str]:
-    """Await `function` for one job after the other, up to `together` of them side by side.
+    """Await `function` for each job in the queue, running up to `together` jobs concurrently.
 
-    All else is as in `leasekit.work`. Whoever cancels this cancels the jobs under way: they are
-    given back before it ends, and that is no attempt.
+    Retries, publishing and exceptions are as in `leasekit.work`. Execution is at-least-once, and
+    completion is recorded once.
+
+    Cancelling this coroutine cancels the running handlers. Their jobs are requeued, without
+    counting the attempts, before the cancellation propagates.
+
+    Args:
+        function: The handler, a coroutine function that is called with a `Held` for each attempt.
+        output: Path pattern of each job's output file, which must contain `{name}`.
+        attempts: Maximum number of attempts per job, counted across all workers. At least 1.
+        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
+        limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
+            `held.lost` is set and the attempt can no longer succeed. The handler is not cancelled.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        together: Maximum number of concurrent jobs, from 1 to 50.
+
+    Returns:
+        The names of the jobs that this call gave up.
+
+    Raises:
+        TypeError: `function` is not a coroutine function, or returns an unstarted coroutine, task
+            or generator.
+        asyncio.CancelledError: This coroutine was cancelled, or a handler raised `CancelledError`
+            itself. The second case counts as a failed attempt.
     """
     if not iscoroutinefunction(function):
         raise TypeError(f"function must be a coroutine function, not {function!r}")

@@ -1,1 +1,1 @@
-"""What people type: a verb of `leases` a file, and what the verbs share."""
+"""The subcommands of `leases`, one per module, and their shared code."""

@@ -1,4 +1,4 @@
-"""`leases add`: names for the queue."""
+"""`leases add`: add jobs to the queue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`leases backup`: a copy of a database that may be in use."""
+"""`leases backup`: copy a SQLite database, even while it is in use."""
 
 from __future__ import annotations
 

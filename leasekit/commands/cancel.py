@@ -1,4 +1,4 @@
-"""`leases cancel`: names are ended, also while somebody works on them."""
+"""`leases cancel`: cancel jobs and revoke leases."""
 
 from __future__ import annotations
 

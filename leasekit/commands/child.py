@@ -1,8 +1,8 @@
-"""COMMAND as a child process: its terminal, its signals, and its end.
+"""Start COMMAND as a child process, forward signals to it, and terminate it.
 
-Where a terminal controls this process, COMMAND stays in the group that was started there, as under
-a shell: it can read the terminal, and Ctrl-C reaches it directly; where we end it, all that it has
-started ends, too. Without a terminal it has a group of its own, of which nothing is left running.
+With a controlling terminal, COMMAND stays in this process group, so it can read the terminal and
+receives Ctrl-C directly. If `leases` has to terminate it, its descendants are terminated too.
+Without a terminal, COMMAND gets its own process group, which is terminated after COMMAND exits.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`leases edit`: a command changes a file that others change too, and nobody's words are lost."""
+"""`leases edit`: change a shared file without overwriting concurrent changes."""
 
 from __future__ import annotations
 

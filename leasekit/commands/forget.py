@@ -1,4 +1,4 @@
-"""`leases forget`: names whose work is over can be used again."""
+"""`leases forget`: remove the records of finished jobs, so that their names can be reused."""
 
 from __future__ import annotations
 

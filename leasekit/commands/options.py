@@ -1,4 +1,4 @@
-"""What the command's verbs share: options, units, messages, and exit statuses."""
+"""Options, message output and exit statuses shared by all subcommands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`leases reconcile`: the database put right after a backup was put back."""
+"""`leases reconcile`: raise the epochs after a restore, to fence off earlier workers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`leases retry`: names are opened again."""
+"""`leases retry`: requeue jobs and reset their attempt counts."""
 
 from __future__ import annotations
 

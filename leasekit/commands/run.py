@@ -1,4 +1,4 @@
-"""`leases run`: a command that works while its name is held, and whose file is then published."""
+"""`leases run`: run a command under a lease, and publish its output file."""
 
 from __future__ import annotations
 

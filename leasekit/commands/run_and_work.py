@@ -1,4 +1,4 @@
-"""A COMMAND that works while something is held: what `run` and `work` share."""
+"""Argument parsing and command execution shared by `run`, `edit` and `work`."""
 
 from __future__ import annotations
 

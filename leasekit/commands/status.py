@@ -1,4 +1,4 @@
-"""`leases status`: the queue, as its owner sees it."""
+"""`leases status`: show the jobs in the queue and the leases that are held."""
 
 from __future__ import annotations
 

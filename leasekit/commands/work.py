@@ -1,4 +1,4 @@
-"""`leases work`: a command for each name in the queue, by as many workers as are started."""
+"""`leases work`: run a command for each job in the queue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A name that is held while work is done, and the file that the work replaces."""
+"""Hold a lease while work runs, and publish the work's output file."""
 
 from leasekit.holding.hold import Done, Held, Holding, Taken, hold
 

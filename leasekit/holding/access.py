@@ -1,4 +1,4 @@
-"""Who may do what with a file: a new content takes it over from the old one."""
+"""Copy a file's ownership and permissions to the file that replaces it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a block has while its name is held: a file of its own, a time limit, word of its loss."""
+"""The state of work that runs under a lease: output file, time limit and loss notification."""
 
 from __future__ import annotations
 
@@ -22,9 +22,19 @@ SHORTEST: Final = 0.1  # seconds: a lease that ends sooner ends between two rene
 
 
 class Held(NamedTuple):
-    """What a block is given: `lost` is set once its work is to end, as nothing of it will count.
+    """The lease that a `hold` block or a `work` handler runs under. A named tuple.
 
-    `epoch` is the one to write with elsewhere, and `output` the path to write a new file to.
+    Attributes:
+        name: Name of the lease or job.
+        epoch: The fencing token. Send it with each write to another store, so that the store can
+            reject writes from superseded workers. It does not change during the work.
+        lost: A `threading.Event` that is set when the work should stop because its result will be
+            discarded: the lease was taken over or revoked, `limit` has passed, or the database has
+            been unavailable for too long. Detection takes time, so an unset event does not prove
+            that the lease is still held.
+        output: The `pathlib.Path` to write the new file to, or `None` if no `output` was given. It
+            has the target's file name, is in a private staging directory, and does not exist until
+            the work creates it.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Copies of a file that are changed, what each began as, and what was never published."""
+"""Manage the working copies of an edit, their base versions, and unpublished changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A copy of a file is changed, and replaces it unless others have changed it meanwhile."""
+"""`edit`: change a copy of a file, and publish it only if the file is still unchanged."""
 
 from __future__ import annotations
 
@@ -30,19 +30,57 @@ def edit(
     limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
 ) -> Editing:
-    """Return a context manager that lets its block change a copy of a file.
+    """Return a context manager for changing a file without overwriting concurrent changes.
 
         with edit("plan.md") as held:
-            held.output.write_text(held.input.read_text() + "one thing more")
+            held.output.write_text(held.input.read_text() + "one more item")
 
-    `held.output` begins as a copy, and `held.input` stays one. As the block ends well, the first
-    replaces the file, unless others have changed that, with a lease or without. Then it stays as
-    they left it, and Changed is raised, which says where the copy is. An identical change is a
-    conflict too: two increments from 0 to 1 must not both succeed.
+    The block changes `held.output`, a copy of the file. When the block exits without an exception,
+    the copy atomically replaces the file, provided that the file still has its original content.
+    Otherwise the file is left alone and `Changed` is raised. This also detects changes by programs
+    that take no lease; docs/operations/platforms.md lists the limits of that detection. An
+    identical change is a conflict too, because two increments from 0 to 1 must not both succeed. If
+    the block leaves the copy unchanged, nothing is published.
 
-    Where a database is named, others who edit or replace the file wait. Without one nobody waits,
-    and nothing is lost either. Arguments and errors are those of `hold`, but to lose the lease is
-    no error: what counts is the content.
+    A database is optional. With one, the edit holds the file's lease, so it excludes other edits
+    and `hold(output=...)` on the same file. Without one, edits can overlap, and the one that
+    finishes later raises `Changed`. Unlike in `hold`, a takeover during the block is not an error:
+    the file's content decides whether the edit is published.
+
+    Changes that were not published, for example after an exception or a crash, stay in a hidden
+    directory next to the file. Later edits report them as warnings on the `leasekit` logger. Copies
+    beyond the newest ten are removed once they are 30 days old.
+
+    Args:
+        file: File to change. Its directory must exist. A missing file is treated as empty.
+        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
+        wait: Seconds to wait for another holder or an unavailable database. `math.inf` waits
+            forever.
+        limit: Maximum run time of the block in seconds, or `None` for no limit. When it passes,
+            `held.lost` is set; the block is not interrupted.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable. If neither is
+            set, no lease is taken.
+
+    Yields:
+        A `HeldCopy`, whose `output` is the copy to change and whose `input` is a read-only copy of
+        the original content.
+
+    Raises:
+        Taken: On entering, if another worker still holds the file after `wait`.
+        LeaseLost: On entering, if the file is taken over before the block starts.
+        Changed: On leaving, if another process changed the file or has it open for writing.
+        Cancelled: On leaving, if `cancel` was called with the file's path. Nothing is published.
+        TimeoutError: On leaving, if the block ran longer than `limit`. Nothing is published.
+        ValueError: From the call itself, if an argument is invalid or `file` cannot be replaced. On
+            leaving, if the block modified `held.input`, the edit would empty a non-empty file, or
+            `held.output` is no longer a regular file.
+        FileNotFoundError: From the call itself, if the directory of `file` does not exist. On
+            leaving, if the block deleted `held.output`.
+        OSError: On entering or leaving, if the file cannot be copied or replaced, or its ownership
+            and permissions cannot be preserved.
+        RuntimeError: On entering, if this context manager is already in use. On leaving, in a child
+            process that was forked inside the block.
+        NotImplementedError: From the call itself, on Windows.
     """
     if os.name != "posix":
         raise NotImplementedError("edit needs a POSIX system")
@@ -55,10 +93,18 @@ def edit(
 
 
 class Changed(LeasesError):
-    """Others have changed `file`, and it stays so; `output` is our version, begun as `input`.
+    """An edit was not published because another process changed the file or is writing to it.
 
-    If `identical` is true, the file already has our version's content. There is nothing to merge,
-    and the next edit removes both copies.
+    The file keeps the other process's content. Repeat the edit, or merge both changes with `leases
+    edit FILE --end COPY`, where `COPY` is the path in `output`.
+
+    Attributes:
+        file: Real path of the file.
+        output: Path of the edited copy that was not published.
+        input: Path of a copy of the content that the edit started from.
+        reason: Why the edit was refused, as text for display.
+        identical: Whether the file already has the same content as `output`. If so, there is
+            nothing to merge, and the next edit removes both copies.
     """
 
     identical = False
@@ -75,7 +121,16 @@ class Changed(LeasesError):
 
 
 class HeldCopy(Held):
-    """What the block of an edit is given: `input` is what `output` began as."""
+    """The copies of a file that an `edit` block works with.
+
+    Attributes:
+        name: Real path of the file, preceded by the host name on PostgreSQL. `status` lists
+            the edit under this name.
+        epoch: Epoch of the edit's lease, or 0 without a database.
+        lost: A `threading.Event` that is set when the edit is cancelled or `limit` has passed.
+        output: The `pathlib.Path` of the copy to change. It starts with the file's content.
+        input: The `pathlib.Path` of a read-only copy of the file's original content.
+    """
 
     input: Path
 
@@ -173,7 +228,7 @@ class Free(Kept):
 
 
 class Editing(Holding):
-    """What `edit` returns."""
+    """The context manager that `edit` returns. Entering it yields a `HeldCopy`."""
 
     alarm = Unhurried
     output: Edited
@@ -190,7 +245,12 @@ class Editing(Holding):
         return lambda name: Free(nowhere, Lease(name, me(), 0, 0), 0, self._alarm)
 
     def confirm(self) -> None:
-        """Raise Cancelled if somebody has ended this; who else has come does no harm."""
+        """Verify that the edit may continue. A takeover by another worker is not an error.
+
+        Raises:
+            Cancelled: `cancel` revoked the lease.
+            TimeoutError: The block has run longer than `limit`.
+        """
         try:
             super().confirm()
         except Exception as reason:
@@ -198,6 +258,6 @@ class Editing(Holding):
         self._block.check()
 
     def finish(self) -> None:
-        """Publish what the block has written."""
+        """Publish the edited copy. Leaving the block calls this; `edit` lists the exceptions."""
         self.confirm()
         self.output.publish()

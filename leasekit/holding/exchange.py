@@ -1,8 +1,8 @@
-"""The fence of a file that others change too: the content that one has started from.
+"""Replace a file only if it still has the content that an edit started from.
 
-Not all who write it know of leases: a person's editor does not, nor does another tool. So the new
-file and the old one change places in one step, and only then what was replaced is looked at. If
-that is not what one has started from, it is put back.
+Text editors and other tools write the file without taking a lease, so a comparison before the
+rename is not enough. This module atomically exchanges the new file with the old one, and then
+compares the old one again. If its content has changed, the exchange is undone.
 """
 
 from __future__ import annotations

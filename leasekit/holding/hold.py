@@ -1,4 +1,4 @@
-"""Hold a name while a block works, and replace its file as the block ends well."""
+"""`hold`: keep a lease while a block runs, and publish its output if it succeeds."""
 
 from __future__ import annotations
 
@@ -47,29 +47,69 @@ def hold(
     limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
 ) -> Holding:
-    """Return a context manager that holds a name while its block works.
+    """Return a context manager that holds the lease on `name` while its block runs.
 
         with hold("report/2026-12-02", output="report.md", once=True) as held:
             held.output.write_text("All is well.")
 
-    The lease is kept alive until the block is left, and then given back. If a pause was so long
-    that it ran out, and nobody came meanwhile, the work goes on.
+    Entering the block acquires the lease, a background thread renews it, and leaving the block
+    releases it. If the lease expires during a long pause and no other worker takes it, it is
+    reacquired and the work continues. The block is never interrupted: long-running work should
+    check `held.lost.is_set()` and stop early.
 
-    `output` names a file, which others who name it can't write meanwhile. As the block ends well,
-    what it has written to `held.output` replaces the file in one step; whoever has lost it changes
-    nothing. After an exception the file stays as it was.
+    When the block exits without an exception, `hold` verifies that it still has the lease,
+    publishes the output file if there is one, and then records completion if `once` is true. After
+    a crash or a takeover between the last two steps, the file is published but the work can run
+    again.
 
-    With `once`, a block that ends well is the last: NAME is done for ever. So name one run of a
-    job, not the job. One that was cancelled or given up in the queue counts as taken.
+    If the block raises an exception, including `SystemExit`, nothing is published or recorded and
+    the exception propagates. The one special case is `FileNotFoundError`, which becomes `LeaseLost`
+    if a newer holder has removed the directory of `held.output`.
 
-    `ttl`, `wait` and `limit` are seconds or timedeltas: how long others wait for a holder that has
-    died; how long to wait for a live holder or an unavailable database (`math.inf` waits forever);
-    and how long the block may take. `db` is a path or URL, by default that in $LEASES_DB.
+    If the database is locked or unavailable, `hold` retries for `wait` on entering and for `ttl` on
+    leaving, and then raises the database's error. If an outage during the block lasts for `ttl`
+    beyond the lease's expiry, `held.lost` is set, and leaving the block raises that error.
 
-    Raise TypeError and ValueError for wrong arguments, at once. Entering the block, raise Taken
-    while somebody else holds the name or the file, and Done once the name is done. Leaving it,
-    raise leases.LeaseLost if somebody else has come, and TimeoutError past `limit`, with nothing
-    published; FileNotFoundError if nothing was written to `held.output`.
+    Args:
+        name: Name of the lease. It must not be empty, contain NUL or start with `file://`.
+        output: File to replace atomically with what the block writes to `held.output`. Its
+            directory must exist. The file gets a lease of its own, so two holders that name the
+            same file exclude each other even if their names differ.
+        once: Whether to record `name` as done when the block succeeds. Later holds raise `Done`
+            until `forget` is called, so name one run of a job, such as `"report/2026-12-02"`.
+        ttl: Lease duration in seconds, at least 0.1. Another worker can take over this long after
+            the last renewal. It does not limit how long the block can run.
+        wait: Seconds to wait for another holder or an unavailable database. `math.inf` waits
+            forever. Waiters poll, and are not served in order of arrival.
+        limit: Maximum run time of the block in seconds, or `None` for no limit. When it passes,
+            `held.lost` is set and renewal stops.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Yields:
+        A `Held` with the name, the epoch, the `lost` event and the path to write the output to.
+
+    Raises:
+        Taken: On entering, if another worker still holds the name or the output file after `wait`.
+        Closed: On entering with `once=True`, if `name` is a queue job that was cancelled or given
+            up. A subclass of `Taken`.
+        Done: On entering, with or without `once`, if `name` is already recorded as done.
+        LeaseLost: On leaving, if another worker took over the name or the file, or `reconcile`
+            ended the lease. Nothing is published after the loss is detected. Also on entering, if
+            the file is taken over before the block starts.
+        Cancelled: On leaving, if `cancel` revoked the lease. A subclass of `LeaseLost`.
+        TimeoutError: On leaving, if the block ran longer than `limit`. Nothing is published or
+            recorded.
+        FileNotFoundError: From the call itself, if the directory of `output` does not exist. On
+            leaving, if the block did not create `held.output`.
+        OSError: On entering, if the staging directory cannot be created next to `output`, or the
+            file's ownership cannot be preserved. On leaving, if publishing fails; unless the file
+            was already replaced, the message says where the output was kept.
+        TypeError: From the call itself, if an argument has the wrong type.
+        ValueError: From the call itself, if an argument is invalid, no database is specified, or
+            `output` cannot be replaced, for example because it is a directory. On leaving, if
+            `held.output` is not a regular file.
+        RuntimeError: On entering, if this context manager is already in use. On leaving, in a child
+            process that was forked inside the block.
     """
     check_name("name", name)
     if name.startswith(SCHEME):
@@ -82,10 +122,19 @@ def hold(
 
 
 class Holding:
-    """What `hold` returns: a context manager that gives its block a `Held`.
+    """The context manager that `hold` returns. Entering it yields a `Held`.
 
-    `tell` is given the reason if it has to wait, once for its beginning and once for its end, for
-    which it waits for up to `patience` seconds. An interrupt is raised by `sleep`.
+    Create it with `hold`, which describes the arguments and exceptions. It can be reused after its
+    block has ended, but it is not reentrant.
+
+    Attributes:
+        output: The object that publishes the output file, or `None`.
+        wait: Seconds to wait on entering for another holder or an unavailable database.
+        patience: Seconds to wait on leaving for an unavailable database, if longer than `ttl`.
+        tell: Optional callback that receives the exception that causes a wait. It is called at most
+            once on entering and once on leaving.
+        sleep: The function that sleeps between retries. It can raise an exception to end the wait.
+        alarm: The class that notifies the block of a lost lease.
     """
 
     patience = 0.0  # or as long as `ttl`, if that is longer
@@ -156,7 +205,11 @@ class Holding:
                 self._block.warn_if_discarded(error, once=self._once)
 
     def confirm(self) -> None:
-        """Make sure of the name and the file now; raise LeaseLost if somebody else has come."""
+        """Verify that the name and the output file are still held.
+
+        Raises:
+            LeaseLost: Another worker took over, or the lease was revoked.
+        """
         self._block.confirm()
 
     def _tell(self, reason: Exception) -> None:
@@ -165,9 +218,10 @@ class Holding:
             self.tell(reason)
 
     def finish(self) -> None:
-        """Publish and record what the block has done; its end does so if nobody has before.
+        """Publish the output and, with `once`, record completion.
 
-        After an error of the database this can be called again, and goes on where it was.
+        Leaving the block calls this method, and `hold` lists its exceptions. After a database error
+        it can be called again, and skips the steps that have already succeeded.
         """
         if self._finished:
             return

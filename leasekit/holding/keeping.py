@@ -1,4 +1,4 @@
-"""A lease that is waited for, taken, and kept alive until it is given back."""
+"""Acquire a lease, renew it in the background, and release it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,14 @@ _Answer = TypeVar("_Answer")
 
 
 class Taken(LeasesError):
-    """Somebody else holds `name`: `owner`, until `until` or, if it is renewed, longer."""
+    """Another worker holds the name or the output file.
+
+    Attributes:
+        name: The name that is held. For an output file, this is `file://` followed by its real
+            path, with the host name in between on PostgreSQL.
+        owner: The holder. Workers of `leasekit` identify themselves as `HOST:PID`.
+        until: When the lease expires unless it is renewed, as a timezone-aware `datetime`.
+    """
 
     def __init__(self, name: str, owner: str, until: datetime) -> None:
         super().__init__(name, owner, until)
@@ -39,7 +46,16 @@ class Taken(LeasesError):
 
 
 class Closed(Taken):
-    """Nobody is to take `name`: in the queue it was cancelled or given up, as `state` says."""
+    """`hold(once=True)` was refused because the name is a job that was cancelled or given up.
+
+    Waiting does not help. Call `retry` to requeue the job.
+
+    Attributes:
+        name: Name of the job.
+        state: `"cancelled"` or `"given up"`.
+        owner: Always the empty string.
+        until: Always `datetime.max`, in UTC.
+    """
 
     def __init__(self, name: str, state: str) -> None:
         super().__init__(name, "", datetime.max.replace(tzinfo=timezone.utc))
@@ -53,7 +69,15 @@ class Closed(Taken):
 
 
 class Done(LeasesError):
-    """The work on `name` was finished, with `result`, and can't be taken again."""
+    """The name is recorded as done, so it cannot be held, cancelled or retried.
+
+    Use a new name, or call `forget` to make this one available again.
+
+    Attributes:
+        name: The completed name.
+        result: The recorded result. For work that `leasekit` completed, this is the value that the
+            work wrote to the database's sink under this name, or `"done"` if it wrote none.
+    """
 
     def __init__(self, name: str, result: str) -> None:
         super().__init__(name, result)
@@ -64,7 +88,13 @@ class Done(LeasesError):
 
 
 class Cancelled(LeaseLost):
-    """The name was taken from its holder by `leases cancel`."""
+    """The lease was revoked by `cancel` or `leases cancel`.
+
+    Attributes:
+        resource: Name of the lease.
+        epoch: The epoch that this worker held.
+        current: The latest epoch in the lease table.
+    """
 
     def __str__(self) -> str:
         return f"{self.resource!r} was cancelled"

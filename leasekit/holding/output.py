@@ -1,8 +1,9 @@
-"""A file with a fixed name, and its fence: the place where its new content lies.
+"""Publish a file atomically, and prevent stale workers from publishing it.
 
-`rename` compares nothing, and a lock around it is no fence, since it may end while its holder
-sleeps. So whoever is to replace a file writes in a folder of its own beside it, and renames out of
-there. Whoever comes next moves that folder away, and a late rename has no source.
+`rename` is unconditional, and a lock around it is not a fence, because the lock can expire while
+its holder is paused. Each holder therefore writes in its own staging directory next to the target,
+and publishes by renaming the file out of that directory. A new holder removes the staging
+directories of earlier holders, so a stale worker's rename fails because its source is gone.
 """
 
 from __future__ import annotations

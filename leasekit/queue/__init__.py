@@ -1,1 +1,1 @@
-"""A list of jobs: what becomes of each, and the workers that do them."""
+"""The job queue: its state transitions, storage and workers."""

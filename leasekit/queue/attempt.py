@@ -1,4 +1,4 @@
-"""One attempt at one job, whose lease and count are on record before its work begins."""
+"""One attempt at a job. Its lease and attempt count are committed before the work starts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the owner of a queue does: put names into it, end them, open them again, look at them."""
+"""Manage the queue: add, cancel, retry, forget and list jobs."""
 
 from __future__ import annotations
 
@@ -37,11 +37,28 @@ ONE_HOLDER: Final = HOLDERS + "WHERE resource = {name} AND (deadline > {now} OR 
 
 
 class Job(NamedTuple):
-    """A job, or a name that is held beside the queue.
+    """One entry of `Status.jobs`: a job, or a name that is held outside the queue. A named tuple.
 
-    `state` is "running", "free again" (its worker died or failed), "waiting", "given up",
-    "cancelled" or "done"; or "held", by `hold` or `leases run`. `seconds` is how long its lease
-    still lasts or its next attempt waits, and `reason` why the last one failed; both may be None.
+    The states are:
+
+    - `"waiting"`: the job is queued for its first attempt, or its retry delay has not passed.
+    - `"running"`: a worker holds an unexpired lease on the job.
+    - `"free again"`: an attempt failed or its lease expired, and a worker can take the job now.
+    - `"done"`: completion is recorded.
+    - `"given up"`: the job failed permanently, and does not run again until `retry`.
+    - `"cancelled"`: the job was cancelled, and does not run again until `retry`.
+    - `"held"`: the name is not a job, but has an unexpired lease, for example from `hold`.
+
+    Attributes:
+        name: Name of the job or lease. An edit is listed under the path of its file.
+        state: One of the states above.
+        owner: The current holder, as `HOST:PID` for workers of `leasekit`. If a job's lease expired
+            during an attempt, the worker that made the attempt. Otherwise `None`.
+        attempts: Number of attempts counted, including a running one. 0 if the name is not a job.
+        seconds: Seconds until the lease expires (`"running"`, `"held"`) or the retry delay ends
+            (`"waiting"`). Otherwise `None`.
+        reason: The latest error, truncated after 4,000 characters, or why the job was skipped.
+            `None` if there is neither.
     """
 
     name: str
@@ -53,19 +70,38 @@ class Job(NamedTuple):
 
 
 class Status(NamedTuple):
-    """How many names are in which state, and those that are not done."""
+    """The snapshot of the queue that `status` returns. A named tuple.
+
+    Attributes:
+        counts: The number of names in each state. It always has the keys `"done"`, `"running"`,
+            `"free again"`, `"waiting"`, `"given up"`, `"cancelled"` and `"held"`, which `Job`
+            defines. Jobs that are done are counted even if they are not listed.
+        jobs: A `Job` for each listed name: first the jobs in the queue, then other leases.
+    """
 
     counts: dict[str, int]
     jobs: list[Job]
 
 
 def add(*names: str, db: str | os.PathLike[str] | None = None) -> int:
-    """Put names into the queue, and return how many are new.
+    """Add jobs to the queue in one transaction.
 
-    One that is there is left as it is, whether it is done or not. So name one run of a job, not
-    the job: "report/2026-12-02". `db` is the database's path, by default that in $LEASES_DB.
+    A name that is already in the queue is left unchanged, whatever its state. To repeat a job, give
+    each run its own name, such as `"report/2026-12-02"`. The SQLite file and the tables are created
+    if necessary.
 
-    Raise TypeError and ValueError for an invalid name or one above 16 KiB, with nothing added.
+    Args:
+        *names: Job names. A name must not be empty, contain NUL, start with `file://` or exceed 16
+            KiB in UTF-8. PostgreSQL has a lower length limit.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The number of jobs that were added.
+
+    Raises:
+        TypeError: A name is not a string. No job is added.
+        ValueError: A name is invalid. No job is added.
+        Unfit: PostgreSQL cannot store a name. No job is added.
     """
     database = locate(db)
     for name in names:
@@ -75,14 +111,27 @@ def add(*names: str, db: str | os.PathLike[str] | None = None) -> int:
 
 
 def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
-    """End a job, so that nobody takes it until `retry`; or take a name from whoever holds it.
+    """Cancel a job, or revoke a lease that is held outside the queue.
 
-    Whoever works on it is shut out at once: nothing of that is recorded or published any more. A
-    command is ended, and `held.lost` set, within a third of the lease's `ttl`. A name that is no
-    job, but held by `hold` or `leases run`, is free for others then.
+    A cancelled job does not run again until `retry`. A name that is not a job, such as one held by
+    `hold` or `leases run`, becomes available to other workers immediately.
 
-    Raise Done if it is done, ValueError if it is neither in the queue nor held, and
-    FileNotFoundError if there is no database.
+    The current holder can no longer record completion. It notices at its next renewal, within a
+    third of its `ttl`: `held.lost` is set, or its command is terminated. It also verifies its lease
+    just before publishing, and does not publish if it was cancelled by then. For a queue job,
+    `cancel` additionally removes the staging directory if this machine can reach it, which stops a
+    worker that has already passed that check.
+
+    Args:
+        name: Name of the job or lease, or the path of a file that is being edited.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Raises:
+        Done: The name is already done.
+        ValueError: The name is neither in the queue nor held.
+        PermissionError: This user cannot write to the database, or cannot remove the staging
+            directory. In the second case, the job is still cancelled.
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)
     with closing(Jobs(existing(db).session(BUSY))) as jobs:
@@ -104,13 +153,24 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
 
 
 def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None = None) -> list[str]:
-    """Open jobs again that were cancelled or given up; let those that wait be tried at once.
+    """Requeue jobs that were cancelled or given up, and reset their attempt counts.
 
-    Without a name, open all that were given up. Return the names. Their attempts are counted anew.
-    `retry(name="a")` is the same as `retry("a")`.
+    A job that is waiting for its retry delay becomes available immediately. A running job
+    continues, and its current attempt counts as the first. The names are processed in order, so
+    after an exception the earlier ones remain requeued.
 
-    Raise Done if one is done, ValueError if it is not in the queue, and FileNotFoundError if there
-    is no database.
+    Args:
+        *names: Jobs to requeue. The default is all jobs that were given up, but no cancelled ones.
+        name: One more job to requeue: `retry(name="a")` is the same as `retry("a")`.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The names of the requeued jobs.
+
+    Raises:
+        Done: A job is already done. To run it again, call `forget` and then `add`.
+        ValueError: A name is not in the queue.
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     if name is not _OMITTED:
         names = (*names, name)
@@ -128,14 +188,27 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
 def forget(
     *names: str, before: float | timedelta | None = None, db: str | os.PathLike[str] | None = None
 ) -> int:
-    """Make names new whose work is over, so that they can be used again; return how many were.
+    """Remove the records of finished work, so that its names can be used again.
 
-    Given `before` (seconds or timedelta), forget all that was done longer ago than that, by `hold`
-    and `leases run` with `once`, too. What is forgotten is the job, its result and its value. One
-    short row a name stays in each of the two tables, so that no epoch comes twice.
+    This removes each job from the queue and, if the name is done, clears its result and its value
+    in the sink. Output files are not affected. The name's epoch and fence stay in the database, so
+    that no epoch is granted twice. The names are processed in order, so after an exception the
+    earlier ones remain forgotten.
 
-    Raise ValueError if the work on a name is not over, or unknown, and FileNotFoundError if there
-    is no database.
+    Args:
+        *names: Names that are done, given up or cancelled.
+        before: Also forget every name that was completed more than this many seconds ago, including
+            by `hold(once=True)`. Age is measured from the deadline of the last lease, which is up
+            to `ttl` after completion; 0 selects completed names of any age. Jobs that were given up
+            or cancelled are not selected.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The number of names that were forgotten.
+
+    Raises:
+        ValueError: A name is unknown or unfinished, or neither `names` nor `before` was given.
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     if before is not None:
         before = to_seconds("before", before)
@@ -156,11 +229,20 @@ def forget(
 
 
 def status(*names: str, done: bool = False, db: str | os.PathLike[str] | None = None) -> Status:
-    """Return how many names are in which state, and those that are not done. Write nothing.
+    """Return a snapshot of the queue and of other held leases, without modifying the database.
 
-    Given names, tell of these alone, also if they are done; with `done`, list all that is.
+    Args:
+        *names: Count and list only these names, even if they are done. Unknown names are omitted. A
+            name that was completed outside the queue is reported only if it is given here.
+        done: Whether to list the jobs that are done. By default, they are only counted.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
 
-    Raise FileNotFoundError if there is no database.
+    Returns:
+        A `Status`. Its `counts` maps each state to a number of names, and its `jobs` is a list of
+        `Job` tuples with the fields `name`, `state`, `owner`, `attempts`, `seconds` and `reason`.
+
+    Raises:
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     database = existing(db)
     has_queue, has_leases = database.look((HAS_QUEUE, {}), (HAS_LEASES, {})).found

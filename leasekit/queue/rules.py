@@ -1,7 +1,7 @@
-"""What becomes of a job: the queue's rules, each a function from one state to the next.
+"""The state transitions of a job, as pure functions.
 
-No database is here. One transaction reads all that is known of a job, asks one of these what it is
-from then on, and saves that: see `leasekit.queue.table`. All times are milliseconds.
+This module does not access the database. `leasekit.queue.table` reads a job, applies one of these
+functions, and saves the result in one transaction. All times are in milliseconds.
 """
 
 from __future__ import annotations

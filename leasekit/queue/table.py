@@ -1,7 +1,7 @@
-"""The queue in a database: its table and all of its SQL. `leasekit.queue.rules` says what it means.
+"""The queue's table and transactions. `leasekit.queue.rules` defines the state transitions.
 
-A lease says who works on a job, and its result that the job is done. What a lease can't say stands
-in a table beside it: which names are jobs, when each may be tried next, and how often it was.
+A job's lease records which worker runs it, and the lease's result records its completion. The
+`leases_job` table stores the rest: which names are jobs, when each is due, and its attempt count.
 """
 
 from __future__ import annotations

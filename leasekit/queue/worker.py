@@ -1,4 +1,4 @@
-"""A worker that takes one job after the other, until nothing is left for anybody."""
+"""The queue worker, which runs jobs until all are done, given up or cancelled."""
 
 from __future__ import annotations
 
@@ -46,29 +46,61 @@ def work(
     limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
 ) -> list[str]:
-    """Call `function` for one job after the other, until all are done, given up or cancelled.
+    """Call `function` for each job in the queue, until all are done, given up or cancelled.
 
         def report(held):
             held.output.write_text(f"All is well on {held.name}.")
 
         work(report, output="reports/{name}.md")
 
-    It is given what `hold` gives its block, and a job is done once it has returned. If it raises an
-    exception, that is logged, and the job is tried again: after a second, then after 4, 16 and so
-    on, by whichever worker is free, up to `attempts` times in all. A worker that dies has made an
-    attempt. One that is interrupted has not: let SIGTERM raise SystemExit, where it ends workers.
-    A function that calls sys.exit() itself has failed; status 0, 130 or 143 also stops the worker.
+    Any number of workers can share a queue. Each runs one job at a time under a lease, taking new
+    jobs in the order in which they were added, and then retries. When `function` returns, the
+    worker publishes the output file and then records the job as done. An idle worker waits for jobs
+    that other workers are running, because those may fail.
 
-    While others work on the last jobs this waits, since they may fail. A busy database is waited
-    for, too, and a job that was lost to others is theirs.
+    Execution is at-least-once, so side effects should be idempotent or fenced with `held.epoch`.
+    Even with `attempts=1`, a job runs again if its worker is shut down during the attempt.
+    Completion is recorded once, and only the latest worker can publish the file.
 
-    `output` is a path with {name} in it, so that each job has a file of its own. A "/" in a name
-    makes folders. A name that would lead elsewhere, by ".." or an empty part, is given up at once.
+    An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
+    required output, or if its worker dies. The job is retried with exponential backoff (1 s, 4 s,
+    16 s and so on, up to an hour), and is given up when it has no attempts left. Failures and lost
+    leases are logged as warnings on the `leasekit` logger instead of being raised.
 
-    `ttl` and `limit` are seconds or timedeltas, as in `hold`, and `db` is a path or URL.
+    On Ctrl-C, or when a signal handler raises `SystemExit`, the job is requeued without counting
+    the attempt, and the exception propagates. `work` installs no signal handlers, so an unhandled
+    SIGTERM counts as the worker's death. If `function` itself calls `sys.exit()`, the attempt
+    fails.
 
-    Return the names that were given up here. Raise TypeError and ValueError for wrong arguments.
-    If `function` returns an unstarted coroutine or generator, requeue the job and raise TypeError.
+    Database outages do not count against `attempts`. The worker waits up to an hour for a database
+    that is locked, full or unavailable, and then raises the database's error.
+
+    Args:
+        function: The handler, called with a `Held` for each attempt. It must finish its work before
+            it returns, and its return value is not stored. The worker does not interrupt it, so a
+            long-running handler should stop when `held.lost` is set.
+        output: Path pattern of each job's output file, which must contain `{name}`. A `/` in a
+            job's name creates subdirectories. A job is given up immediately if its name is absolute
+            or has an empty, `.` or `..` component, other than a leading `./`.
+        attempts: Maximum number of attempts per job, counted across all workers. At least 1.
+        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
+        limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
+            `held.lost` is set and renewal stops.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The names of the jobs that this call gave up. Jobs that other workers gave up are not
+        included.
+
+    Raises:
+        TypeError: `function` is not callable, or is a coroutine or generator function. Also raised
+            if it returns an unstarted coroutine or generator; the job is then requeued without
+            counting the attempt.
+        FileNotFoundError: The directory before `{name}` in `output` does not exist.
+        OSError: The output could not be set up three times in a row, for example because the disk
+            is full. The jobs stay in the queue.
+        SystemExit: `function` called `sys.exit()` with no status, or with 0, 130 or 143. After any
+            other status, the worker continues.
     """
     from leasekit.queue import handlers  # slow to import, and the command has no use for it
 

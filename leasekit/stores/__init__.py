@@ -1,1 +1,1 @@
-"""What the kit needs of a database, on a file and on a server."""
+"""The SQLite and PostgreSQL backends of leasekit."""

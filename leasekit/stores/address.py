@@ -1,4 +1,4 @@
-"""Which database is meant: the one that is named, or that of $LEASES_DB."""
+"""Select the database from the `db` argument or the LEASES_DB environment variable."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Who keeps a database from all others that want to write, as far as Linux tells.
+"""Identify the process that holds the write lock of a SQLite database. Requires Linux's /proc.
 
-Nothing of the database is opened: to close it again would lose this process's own locks on it.
+This module never opens the database files, because closing one would drop this process's locks.
 """
 
 from __future__ import annotations

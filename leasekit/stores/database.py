@@ -1,4 +1,4 @@
-"""What the kit asks of a database, whatever it is, and the clock that all who share it go by."""
+"""The interface that database backends implement, their errors, and the millisecond clock."""
 
 from __future__ import annotations
 
@@ -120,23 +120,36 @@ class Database(Protocol):
 
 
 class Busy(LeasesError):
-    """A database that is on a server only has to be asked again."""
+    """Base class of transient database server errors. The call can be retried."""
 
 
 class ServerError(LeasesError):
-    """The database's server can't be reached, or has refused a call; nothing has changed."""
+    """The PostgreSQL server is unreachable or rejected an operation.
+
+    The transaction that failed was not committed. `OutcomeUnknown` is raised instead if the reply
+    to a commit was lost.
+    """
 
 
 class ServerBusy(ServerError, Busy):
-    """It may answer later."""
+    """The PostgreSQL server is temporarily unreachable or busy. The call can be retried."""
 
 
 class Unfit(ServerError, ValueError):
-    """It can't hold a value: a text that its encoding lacks, or a name that is too long."""
+    """PostgreSQL cannot store a value.
+
+    Either the text has a character that the database's encoding lacks, or a name is too long for an
+    index. This exception is also a `ValueError`.
+    """
 
 
 class TransactionConflict(LeasesError):
-    """What a transaction had found was changed before its end, so nothing of it was kept."""
+    """A queue transaction was rolled back because it could not update a row that it had read.
+
+    Conflicts between workers are retried automatically. This exception is raised after 50
+    consecutive conflicts, which suggests that a trigger or a row-level security policy is blocking
+    the update.
+    """
 
     def __str__(self) -> str:
         return "a row can't be changed as it was found; does a trigger or row security hide it?"

@@ -1,4 +1,4 @@
-"""A database in a file: each session has one connection, for both tables and the kit's own."""
+"""The SQLite backend. Each session uses one connection for the leases, the sink and the queue."""
 
 from __future__ import annotations
 

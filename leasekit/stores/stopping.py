@@ -1,6 +1,6 @@
-"""What stops a process, as Ctrl-Z does: the command lets it wait until no transaction is open.
+"""Defer job-control stops, such as Ctrl-Z, until the `leases` command has no open transaction.
 
-Whoever is stopped within one keeps SQLite's lock, and with it the database from all others.
+A process that is stopped in a transaction keeps SQLite's write lock and blocks all other writers.
 """
 
 from __future__ import annotations
