@@ -10,35 +10,47 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Final
 
-from leasekit.commands.options import Ended, Interrupted, Status, die, say, told
+from leasekit.commands.options import ENVIRONMENT_HELP, Ended, Interrupted, Status, die, say, told
 from leasekit.stores.passwords import redact
 from leasekit.stores.stopping import stopping_later
 from leases import LeasesError, __version__
 
 # A verb is a function, in a module of its name that is imported only for it.
 VERBS: Final = {
-    "run": "run a command while nobody else holds a name",
-    "edit": "change a file that others change too, and lose no change",
-    "add": "put names into the queue",
-    "work": "run a command for each name in the queue",
-    "status": "show the queue, and what is held",
-    "cancel": "end a name, also while somebody works on it",
-    "retry": "open names again that were cancelled or given up",
-    "forget": "let names be used again whose work is over",
-    "backup": "copy the database, also while it is in use",
+    "run": "run a command while holding a lease",
+    "edit": "change a shared file without overwriting concurrent changes",
+    "add": "add jobs to the queue",
+    "work": "run a command for each job in the queue",
+    "status": "show the jobs in the queue and the leases that are held",
+    "cancel": "cancel jobs or revoke leases",
+    "retry": "requeue jobs that were cancelled or given up",
+    "forget": "remove finished jobs, so that their names can be reused",
+    "backup": "copy a SQLite database, even while it is in use",
     "check": "check the database for damage, without modifying it",
     "salvage": "copy the readable rows of a corrupt database to a new file",
-    "reconcile": "put the database right after a backup was put back",
+    "reconcile": "raise the epochs after a restore, to fence off earlier workers",
 }
-USAGE: Final = "\n".join(
-    [
-        "usage: leases VERB ...",
-        "",
-        *(f"  {verb:10} {does}" for verb, does in VERBS.items()),
-        "",
-        "leases VERB --help says more; leases --version says which one this is.",
-    ]
-)
+SUBCOMMAND_LIST: Final = "\n".join(f"  {name:11} {summary}" for name, summary in VERBS.items())
+USAGE: Final = f"""\
+usage: leases SUBCOMMAND [ARGUMENT ...]
+
+Run commands, publish files and process a job queue under leases with fencing
+tokens. Workers coordinate through a shared SQLite or PostgreSQL database.
+
+subcommands:
+{SUBCOMMAND_LIST}
+
+options:
+  -h, --help  show this help message and exit
+  --version   show the version and exit
+
+{ENVIRONMENT_HELP}
+
+example:
+  export LEASES_DB="$PWD/jobs.db"
+  leases run nightly -- echo "this command holds the lease"
+
+Run `leases SUBCOMMAND --help` for its arguments and exit statuses."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

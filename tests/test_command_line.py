@@ -52,6 +52,17 @@ class ArgumentsTest(CommandTest):
             self.assertIn(f"\n  {verb} ", printed)
             self.assertRegex(self.here(verb, "--help")[1], f"^usage: leases {verb} ")
 
+    def test_help_fits_80_columns(self):
+        for subcommand in [], *([name] for name in VERBS):
+            for line in self.here(*subcommand, "--help")[1].splitlines():
+                self.assertLessEqual(len(line), 80, line)
+
+    def test_help_lists_environment_and_exit_statuses(self):
+        for subcommand in VERBS:
+            output = self.here(subcommand, "--help")[1]
+            self.assertIn("\nenvironment:\n  LEASES_DB ", output)
+            self.assertIn("\nexit status", output)
+
     def test_it_says_its_version(self) -> None:
         """It is the library's, where pyproject.toml finds it too."""
         self.assertEqual(self.here("--version"), (0, f"leases {__version__}\n", ""))

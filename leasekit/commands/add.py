@@ -5,12 +5,25 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from io import BufferedIOBase
-from typing import cast
+from typing import Final, cast
 
 from leasekit.commands.name_lists import read_exact, read_lines
 from leasekit.commands.options import NameOptions, arguments, parser
 from leasekit.queue import managing
 from leasekit.stores.stopping import stoppable
+
+DESCRIPTION: Final = """\
+Add jobs to the queue. A name that is already in the queue is left unchanged,
+even if it is done, so give each run of a recurring job its own name."""
+EPILOG: Final = """\
+exit status:
+    0  all names are in the queue
+    2  invalid arguments or an invalid name; no job was added
+  125  database error
+
+examples:
+  leases add report/2026-12-02 report/2026-12-03
+  find . -name '*.csv' -print0 | leases add -0"""
 
 
 class AddOptions(NameOptions):
@@ -21,11 +34,14 @@ class AddOptions(NameOptions):
 
 def add(words: Sequence[str]) -> int:
     """Do `leases add`, and return its exit status."""
-    made = parser("add", "[--db PATH] [-q] [-0 | NAME ...]", "Put names into the queue.")
-    told = "one run of a job, such as report/2026-12-02; without any, one a line is read"
+    made = parser("add", "[--db PATH] [-q] [-0 | NAME ...]", DESCRIPTION, EPILOG)
+    told = "job name (default: read one name per line from standard input)"
     made.add_argument("names", metavar="NAME", nargs="*", help=told)
     made.add_argument(
-        "--null", action="store_true", help="or -0: read exact, NUL-separated names (find -print0)"
+        "--null",
+        action="store_true",
+        help="read NUL-separated names from standard input, without trimming or unquoting "
+        "them (short form: -0)",
     )
     # If argparse knew an option -0, it would no longer accept names such as -1.
     end = words.index("--") if "--" in words else len(words)

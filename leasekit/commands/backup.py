@@ -8,6 +8,7 @@ import stat
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
+from typing import Final
 
 from leasekit.commands.options import Ended, Options, Status, arguments, parser
 from leasekit.holding.hold import Taken, hold
@@ -15,6 +16,24 @@ from leasekit.stores.address import existing, locate
 from leasekit.stores.file import BESIDE, files_of
 from leasekit.stores.integrity import check_file
 from leases import LeaseLost
+
+DESCRIPTION: Final = """\
+Copy a SQLite database to FILE. Workers can keep running. Both the database and
+the copy are checked for damage before FILE is replaced atomically.
+
+For PostgreSQL, use pg_dump. To restore a backup, see
+docs/operations/backup-and-restore.md."""
+EPILOG: Final = """\
+exit status:
+    0  the backup was written
+    2  invalid arguments, or FILE is the database itself
+   75  another worker, such as another backup, holds the lease on FILE
+   76  the lease on FILE was lost; this backup was discarded
+  125  the database is missing, damaged, locked or not SQLite, or FILE cannot
+       be replaced
+
+example:
+  leases backup copy.db"""
 
 
 class BackupOptions(Options):
@@ -25,8 +44,12 @@ class BackupOptions(Options):
 
 def backup(words: Sequence[str]) -> int:
     """Do `leases backup`, and return its exit status."""
-    made = parser("backup", "[--db PATH] FILE", "Copy the database to FILE, also while it is used.")
-    made.add_argument("file", metavar="FILE", help="is replaced in one step, or stays as it was")
+    made = parser("backup", "[--db PATH] FILE", DESCRIPTION, EPILOG)
+    made.add_argument(
+        "file",
+        metavar="FILE",
+        help="backup file; if it exists, it must be empty or a SQLite database that is not in use",
+    )
     options = made.parse_args(words, BackupOptions())
     with arguments():
         database = locate(options.db)

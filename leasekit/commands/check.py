@@ -37,14 +37,14 @@ To recover (DB is the database file; run these in its directory):
   4. Raise the epochs above any that were lost, and check again:
        leases reconcile --db DB && leases check --db DB
   5. Make a new backup, add any missing jobs, and restart the workers.
-Work whose completion was lost can run again. See docs/operating.md."""
+Work whose completion was lost can run again. See docs/operations/recovery.md."""
 RECONCILE_STEPS: Final = """
 To recover:
   1. Stop all workers, including suspended ones. On SQLite, upgrade any that
      run versions 0.3.0 to 0.7.0.
   2. Run `leases reconcile` on this database, then `leases check` again.
   3. Make a new backup and restart the workers.
-Work whose completion was lost can run again. See docs/operating.md."""
+Work whose completion was lost can run again. See docs/operations/recovery.md."""
 
 
 def check(argv: Sequence[str]) -> int:

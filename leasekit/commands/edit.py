@@ -13,30 +13,61 @@ from typing import Final
 
 from leasekit.commands.options import Ended, Status, arguments, say
 from leasekit.commands.run import RunOptions, read_held, run_held
-from leasekit.commands.run_and_work import REFUSALS, command_parser
+from leasekit.commands.run_and_work import REFUSALS, SYNTAX_HELP, command_parser
 from leasekit.holding import copies
 from leasekit.holding.edit import Changed, Editing
 from leasekit.holding.edit import edit as open_copy
 from leasekit.holding.keeping import POLL
 
 USAGE: Final = """\
-FILE [--ttl 30s] [--wait 10s] [--limit TIME] [--db PATH] [-q]
-                   [--] COMMAND [ARGUMENT ...]
+FILE [--ttl TIME] [--wait TIME] [--limit TIME] [--db PATH]
+                   [-q] [--] COMMAND [ARGUMENT ...]
        leases edit FILE --begin COPY
        leases edit FILE --end COPY [--union]"""
-MORE: Final = f"""
-COMMAND changes $LEASE_OUTPUT, a copy that replaces FILE unless others change
-that, and reads $LEASE_INPUT. {{output}} and {{input}} stand for them.
+DESCRIPTION: Final = """\
+Change a shared file without overwriting concurrent changes.
 
-To change FILE in several steps, --begin a COPY, change it, and --end it: git
-merges what others have changed. If that is in the same lines, COPY gets both.
---end merges identical changes into one, even with --union.
+With COMMAND: copy FILE, and run COMMAND to change the copy. If COMMAND exits
+with status 0 and FILE has not changed, the copy atomically replaces FILE.
 
-exit status: COMMAND's, or 128 + n where signal n ended it; and of leases itself
-  {Status.TAKEN:3}  others held FILE for all of --wait
-  {Status.LOST:3}  others have changed it; the message says how to continue
-  {Status.LATE:3}  COMMAND took longer than --limit
-{REFUSALS}"""
+In separate steps: create a copy with --begin, change it with any tool, and
+publish it with --end. If FILE has changed, --end merges both changes, which
+requires git. If they conflict, FILE is left alone and COPY gets conflict
+markers: resolve them and run --end again. --end merges identical changes into
+one, even with --union.
+
+A database is optional. With one, FILE is leased while COMMAND or --end runs, so
+edits take turns. An edit cannot empty a file. Requires a POSIX system.
+
+positional arguments:
+  FILE          file to change; a missing file is treated as empty
+  COMMAND       program that changes the copy, followed by its arguments"""
+MORE: Final = f"""\
+environment passed to COMMAND:
+  LEASE_OUTPUT  the copy to change; placeholder: {{output}}
+  LEASE_INPUT   a read-only copy of the original; placeholder: {{input}}
+  LEASE_NAME    name of the lease, made from FILE's path; placeholder: {{name}}
+  LEASE_EPOCH   epoch of the lease, or 0 without a database
+
+{SYNTAX_HELP}
+
+exit status: that of COMMAND (128 + N if signal N killed it), or:
+    0  --begin or --end succeeded
+  {Status.WRONG:3}  invalid arguments
+  {Status.TAKEN:3}  another worker still held FILE after --wait
+  {Status.LOST:3}  nothing was published: the edit was cancelled, or it conflicts with
+       another change and the last line printed says how to continue
+  {Status.LATE:3}  COMMAND exceeded --limit; nothing was published
+  {Status.FAILED:3}  database or file error, or the edit would empty FILE, or COMMAND
+       modified $LEASE_INPUT
+{REFUSALS}, or --end needs git and it is not installed
+
+examples:
+  leases edit plan.md -- sh -c 'echo "- call Ann" >> "$LEASE_OUTPUT"'
+
+  leases edit plan.md --begin draft.md
+  echo "- call Bob" >> draft.md
+  leases edit plan.md --end draft.md"""
 
 MARKS: Final = b"<<<<<<< others", b">>>>>>> yours"  # around lines that both have changed
 # It is given what a copy began as, the copy, and an option. After a conflict the copy has both
@@ -145,10 +176,14 @@ def _marks(path: Path) -> int:
 
 
 def _parse(words: Sequence[str]) -> EditOptions:
-    made = command_parser("edit", USAGE, "Let COMMAND change FILE, and lose no change.", MORE)
-    made.add_argument("--begin", metavar="COPY", help="make a copy, to be changed in your time")
-    made.add_argument("--end", metavar="COPY", help="put it back, with what others have changed")
-    made.add_argument("--union", action="store_true", help="keep both versions of the same lines")
+    made = command_parser("edit", USAGE, DESCRIPTION, MORE)
+    made.add_argument("--begin", metavar="COPY", help="copy FILE to COPY, which must not exist")
+    made.add_argument("--end", metavar="COPY", help="merge COPY into FILE, then delete COPY")
+    made.add_argument(
+        "--union",
+        action="store_true",
+        help="with --end, keep both versions of conflicting lines instead of failing",
+    )
     options = EditOptions()
     read_held(made, words, options)
     if sum(map(bool, (options.command, options.begin, options.end))) != 1:

@@ -18,6 +18,10 @@ from leasekit.stores.blocking import explained
 from leasekit.stores.passwords import redact
 
 JOINERS: Final = "\u200c\u200d"  # Persian and Hindi are spelled with them; they steer nothing
+ENVIRONMENT_HELP: Final = """\
+environment:
+  LEASES_DB   database to use without --db: the absolute path of a SQLite file,
+              a sqlite:/// URL or a postgresql:// URL"""
 
 
 class Status(IntEnum):
@@ -104,7 +108,7 @@ def parser(verb: str, usage: str, description: str, more: str = "") -> argparse.
         prog=f"leases {verb}",
         usage=f"leases {verb} {usage}",
         description=description,
-        epilog=more,
+        epilog=f"{ENVIRONMENT_HELP}\n\n{more}",
         # Asked for the terminal's width, it would import more than all the rest of this start.
         formatter_class=partial(argparse.RawDescriptionHelpFormatter, width=80),
         allow_abbrev=False,  # a later option could make a short form ambiguous
@@ -112,7 +116,7 @@ def parser(verb: str, usage: str, description: str, more: str = "") -> argparse.
     made.add_argument(
         "--db", type=_database, metavar="PATH", help="database path or URL (default: $LEASES_DB)"
     )
-    made.add_argument("-q", "--quiet", action="store_true", help="say nothing but errors")
+    made.add_argument("-q", "--quiet", action="store_true", help="suppress informational messages")
     return made
 
 

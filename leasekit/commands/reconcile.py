@@ -13,6 +13,19 @@ from leasekit.stores.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file,
 from leases import check_int
 from leases import reconcile as put_right
 
+DESCRIPTION: Final = """\
+Fence off all earlier workers after a restore or a lost write. This ends the
+lease of every name that is not done, and raises its epoch and fence by --margin
+so that lost epochs are not granted again. It does not recover lost data.
+
+Stop the workers first, and make a new backup afterwards. See
+docs/operations/backup-and-restore.md."""
+EPILOG: Final = """\
+exit status:
+    0  the database was reconciled; the output lists names that need attention
+    2  invalid arguments
+  125  the database is missing, corrupt, locked or unreachable"""
+
 MENDED: Final = {
     "lease": "{!r}: the lease table knew epoch {}, the sink a higher one; both are at {} now",
     "fence": "{!r}: the sink knew epoch {}, the lease table a higher one; both are at {} now",
@@ -34,10 +47,15 @@ class ReconcileOptions(Options):
 
 def reconcile(words: Sequence[str]) -> int:
     """Do `leases reconcile`, and return its exit status."""
-    about = "Put the database right after a backup was put back, before workers go on."
-    made = parser("reconcile", "[--db PATH] [--margin 1000]", about)
-    told = "how often a name may have been taken since the backup"
-    made.add_argument("--margin", type=int, default=DEFAULT_MARGIN, help=told)
+    made = parser("reconcile", "[--db PATH] [--margin N]", DESCRIPTION, EPILOG)
+    made.add_argument(
+        "--margin",
+        type=int,
+        default=DEFAULT_MARGIN,
+        metavar="N",
+        help="number of epochs to skip; must exceed the number that any one name has used since "
+        "the backup, including the margins of earlier runs (default: %(default)s)",
+    )
     options = made.parse_args(words, ReconcileOptions())
     with arguments():
         database = existing(options.db)

@@ -9,7 +9,9 @@ from typing import Final
 from leasekit.commands.durations import seconds_or_forever
 from leasekit.commands.options import Ended, Status, arguments, leading, told
 from leasekit.commands.run_and_work import (
+    COMMAND_ENVIRONMENT_HELP,
     REFUSALS,
+    SYNTAX_HELP,
     CommandOptions,
     carry_out,
     command_parser,
@@ -21,17 +23,36 @@ from leasekit.holding.keeping import AWAY, Cancelled
 from leases import LeaseLost
 
 USAGE: Final = """\
-NAME [--output FILE] [--once] [--ttl 30s] [--wait 0]
+NAME [--output FILE] [--once] [--ttl TIME] [--wait TIME]
                   [--limit TIME] [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
-MORE: Final = f"""
-After "kill -9" of leases itself, COMMAND works on, also beside whoever comes
-next, but can't replace FILE.
+DESCRIPTION: Final = """\
+Acquire the lease on NAME, run COMMAND, and release the lease.
 
-exit status: COMMAND's, or 128 + n where signal n ended it; and of leases itself
-  {Status.TAKEN:3}  others held NAME for all of --wait
-  {Status.LOST:3}  it was lost to others or cancelled, and nothing was published
-  {Status.LATE:3}  COMMAND took longer than --limit, and nothing was published
-{REFUSALS}"""
+If the lease is lost, COMMAND is terminated and its output is not published. If
+leases itself is killed with SIGKILL, COMMAND keeps running, possibly alongside
+the next holder, but its output is never published. Requires a POSIX system.
+
+positional arguments:
+  NAME           name of the lease; one worker at a time can hold it
+  COMMAND        program to run, followed by its arguments"""
+MORE: Final = f"""\
+{COMMAND_ENVIRONMENT_HELP}
+
+{SYNTAX_HELP}
+
+exit status: that of COMMAND (128 + N if signal N killed it), or:
+    0  NAME is already done; COMMAND was not run
+  {Status.WRONG:3}  invalid arguments
+  {Status.TAKEN:3}  COMMAND was not run: another worker still held NAME or FILE after --wait,
+       or --once was given and NAME is a job that was cancelled or given up
+  {Status.LOST:3}  the lease was lost through a takeover, `leases cancel` or
+       `leases reconcile`; COMMAND may have run in part or in full
+  {Status.LATE:3}  COMMAND exceeded --limit; nothing was published
+  {Status.FAILED:3}  database or file error, or COMMAND did not create $LEASE_OUTPUT
+{REFUSALS}
+
+example:
+  leases run report --output report.md -- sh -c 'date > "$LEASE_OUTPUT"'"""
 
 
 class RunOptions(CommandOptions):
@@ -77,10 +98,13 @@ def run_held(options: CommandOptions, holding: Holding) -> int:
 
 
 def _parse(words: Sequence[str]) -> RunOptions:
-    about = "Run COMMAND while nobody else holds NAME."
-    output = "FILE", "replace FILE by what COMMAND has written"
-    made = command_parser("run", USAGE, about, MORE, output=output)
-    made.add_argument("--once", action="store_true", help="never again, once it has succeeded")
+    output = "FILE", "atomically replace FILE with $LEASE_OUTPUT if COMMAND exits with status 0"
+    made = command_parser("run", USAGE, DESCRIPTION, MORE, output=output)
+    made.add_argument(
+        "--once",
+        action="store_true",
+        help="record NAME as done if COMMAND succeeds, so that later runs are skipped",
+    )
     options = RunOptions()
     read_held(made, words, options, "a NAME and a COMMAND")
     return options
@@ -91,7 +115,11 @@ def read_held(
 ) -> None:
     """Find the name of what is held, and the COMMAND behind it."""
     made.add_argument(
-        "--wait", type=seconds_or_forever, help="how long to wait for others, or 'forever'"
+        "--wait",
+        type=seconds_or_forever,
+        metavar="TIME",
+        help="how long to wait for another holder or an unavailable database, or 'forever' "
+        f"(default: {options.wait:g}s)",
     )
     options.name, *rest = leading(made, words, options) or [""]
     if options.words[:1] == ["--"] and rest[:1] != ["--"]:  # else COMMAND's own name would be held

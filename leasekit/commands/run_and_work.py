@@ -17,16 +17,18 @@ from leasekit.commands.signals import Signals
 from leasekit.holding.block import Held
 from leases import LeaseLost
 
-GIVEN: Final = """\
-COMMAND has $LEASE_NAME, $LEASE_EPOCH and, with --output, $LEASE_OUTPUT: the
-path to write to. {name} and {output} stand for them as a whole argument, or
-after its first "=". Durations: 90, 500ms, 30s, 5min, 1h30m, 2d, 1w."""
+COMMAND_ENVIRONMENT_HELP: Final = """\
+environment passed to COMMAND:
+  LEASE_NAME    name of the lease or job; placeholder: {name}
+  LEASE_EPOCH   fencing token to send with writes to other systems
+  LEASE_OUTPUT  with --output, the path to write to; placeholder: {output}"""
+SYNTAX_HELP: Final = """\
+COMMAND runs without a shell. A placeholder is substituted only if it is a whole
+argument or everything after the argument's first "=". In sh -c '...', use the
+variables instead. TIME is seconds or has units: 90, 500ms, 5min, 1h30m, 2d, 1w."""
 REFUSALS: Final = f"""\
-  {Status.FAILED:3}  leases failed
-  {Status.REFUSED:3}  COMMAND can't be run
-  {Status.MISSING:3}  COMMAND was not found
-  {Status.WRONG:3}  wrong arguments
-"""
+  {Status.REFUSED:3}  COMMAND could not be executed
+  {Status.MISSING:3}  COMMAND was not found"""
 UNWRITTEN: Final = """\
 COMMAND ended well but wrote no $LEASE_OUTPUT; a shell does it so: sh -c '... > "$LEASE_OUTPUT"'"""
 
@@ -48,13 +50,24 @@ def command_parser(
         called = {"run": "hold", "work": "work"}.get(verb)
         instead = f"; in Python, leasekit.{called} works here" if called else ""
         raise Ended(Status.FAILED, f"{verb} needs a POSIX system{instead}")
-    made = parser(verb, usage, about, f"\n{GIVEN if output else ''}\n{more}")
+    made = parser(verb, usage, about, more)
     if output:
         made.add_argument("--output", metavar=output[0], help=output[1])
     made.add_argument(
-        "--ttl", type=seconds, default=30.0, help="others take over so long after it died"
+        "--ttl",
+        type=seconds,
+        default=30.0,
+        metavar="TIME",
+        help="lease duration, renewed automatically; another worker can take over this long "
+        "after the last renewal (default: 30s, minimum: 100ms)",
     )
-    made.add_argument("--limit", type=seconds, metavar="TIME", help="how long COMMAND may take")
+    made.add_argument(
+        "--limit",
+        type=seconds,
+        metavar="TIME",
+        help="maximum run time of COMMAND, which then gets SIGTERM, and SIGKILL 10 seconds "
+        "later (default: no limit)",
+    )
     made.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     return made
 

@@ -20,6 +20,20 @@ from leasekit.stores.file import connect, files_of
 from leasekit.stores.integrity import is_corruption
 from leases import FULL_FSYNC
 
+DESCRIPTION: Final = """\
+Copy the readable rows of a corrupt SQLite database to a new FILE. The original
+is not modified. Stop the workers first, and run `leases reconcile` on FILE
+before they use it. `leases check` prints all the recovery steps."""
+EPILOG: Final = """\
+exit status:
+    0  FILE was written; unreadable and invalid rows are missing from it
+    2  invalid arguments, or FILE is the database itself
+  125  the database is missing, empty or not SQLite, or its schema is
+       unreadable, or FILE exists or cannot be written
+
+example:
+  leases salvage --db jobs.db new.db"""
+
 SCHEMA: Final = "SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
 # expression that is greatest for the latest version.
@@ -40,9 +54,7 @@ class SalvageOptions(Options):
 
 def salvage(argv: Sequence[str]) -> int:
     """Run `leases salvage` and return its exit status."""
-    description = "Copy the readable rows of a corrupt SQLite database to a new FILE."
-    epilog = "Stop the workers first. `leases check` prints all the recovery steps."
-    command = parser("salvage", "[--db PATH] FILE", description, epilog)
+    command = parser("salvage", "[--db PATH] FILE", DESCRIPTION, EPILOG)
     command.add_argument("file", metavar="FILE", help="the new database; must not exist")
     options = command.parse_args(argv, SalvageOptions())
     with arguments():

@@ -17,6 +17,28 @@ from leasekit.stores.address import locate
 from leasekit.stores.blocking import blocker
 from leasekit.stores.stopping import stoppable
 
+DESCRIPTION: Final = """\
+Show the number of jobs in each state, the jobs that are not done, and leases
+that are held outside the queue. Does not modify the database. On a terminal,
+the table is shortened to fit one screen unless NAME is given."""
+EPILOG: Final = """\
+states:
+  waiting     queued for its first attempt, or its retry delay has not passed
+  running     a worker holds the job's lease
+  free again  an attempt failed or its lease expired; a worker can take it now
+  done        completion is recorded
+  given up    failed permanently; `leases retry` requeues it
+  cancelled   cancelled or skipped; `leases retry NAME` requeues it
+  held        not a job, but leased, for example by `leases run`
+
+The "time left" column shows when the lease expires unless it is renewed
+(running, held), or when the retry delay ends (waiting).
+
+exit status:
+    0  the status was printed, even if jobs have failed
+    2  invalid arguments, or a NAME is neither in the queue, held nor done
+  125  the database is missing or cannot be read"""
+
 LINES: Final = 15  # of jobs: with the counts, they fit a terminal
 WIDTH: Final = 80  # columns, at least
 NAMES: Final = 30  # columns, at most
@@ -34,12 +56,16 @@ class StatusOptions(NameOptions):
 @stoppable()  # it writes to nothing but a pager, which Ctrl-Z stops too
 def status(words: Sequence[str]) -> int:
     """Do `leases status`, and return its exit status."""
-    about = "Show the queue and what else is held, and write nothing."
-    more = "yet: how long a lease still lasts, or until the next attempt"
-    made = parser("status", "[--db PATH] [--json] [--done] [NAME ...]", about, more)
-    made.add_argument("names", metavar="NAME", nargs="*", help="these alone, also if they are done")
-    made.add_argument("--done", action="store_true", help="list what is done, too")
-    made.add_argument("--json", action="store_true", help="all of it, for programs")
+    made = parser("status", "[--db PATH] [--json] [--done] [NAME ...]", DESCRIPTION, EPILOG)
+    made.add_argument(
+        "names", metavar="NAME", nargs="*", help="show only these names, even if they are done"
+    )
+    made.add_argument("--done", action="store_true", help="also list the jobs that are done")
+    made.add_argument(
+        "--json",
+        action="store_true",
+        help="print an unabridged JSON object with the keys 'counts' and 'jobs'",
+    )
     options = made.parse_args(words, StatusOptions())
     with arguments():
         found = managing.status(*options.names, done=options.done, db=options.db)

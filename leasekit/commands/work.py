@@ -10,7 +10,9 @@ from typing import Final
 from leasekit.commands.child import InvalidArguments
 from leasekit.commands.options import Ended, Interrupted, Status, arguments, say
 from leasekit.commands.run_and_work import (
+    COMMAND_ENVIRONMENT_HELP,
     REFUSALS,
+    SYNTAX_HELP,
     CommandOptions,
     carry_out,
     command_parser,
@@ -23,17 +25,39 @@ from leasekit.queue.names import NAME
 from leasekit.queue.worker import Worker
 
 USAGE: Final = """\
-[--output PATTERN] [--attempts 5] [--ttl 30s] [--limit TIME]
+[--output PATTERN] [--attempts N] [--ttl TIME] [--limit TIME]
                    [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
-MORE: Final = f"""
-A name is done once COMMAND has ended with 0. Otherwise it is tried again after
-1 s, 4 s, 16 s and so on. Start as many workers as you like: each ends when all
-names are done, given up or cancelled. COMMAND reads nothing but a terminal.
+DESCRIPTION: Final = """\
+Run COMMAND for each job in the queue, one job at a time. Start several workers
+to run jobs in parallel. Each exits when all jobs are done, given up or
+cancelled. Requires a POSIX system.
 
-exit status
-    0  nothing was given up here
-  {Status.GIVEN_UP:3}  some names were given up
-{REFUSALS}"""
+A job is done when COMMAND exits with status 0 and its --output, if any, is
+published. If COMMAND fails or exceeds --limit, or the worker dies, the job is
+retried with exponential backoff: 1s, 4s, 16s and so on, up to 1h.
+
+Execution is at-least-once; completion is recorded once. An attempt that is cut
+short by Ctrl-C, SIGTERM to the worker or a database outage is not counted, so
+a job can run again even with --attempts 1.
+
+positional arguments:
+  COMMAND           program to run, followed by its arguments; its standard
+                    input is /dev/null unless the worker's is a terminal"""
+MORE: Final = f"""\
+{COMMAND_ENVIRONMENT_HELP}
+
+{SYNTAX_HELP}
+
+exit status: 128 + N if signal N stopped the worker, or:
+    0  no jobs are left to run, and this worker gave up none
+  {Status.WRONG:3}  invalid arguments
+  {Status.GIVEN_UP:3}  this worker gave up at least one job; see `leases status`
+  {Status.FAILED:3}  database or file error; a database outage is first retried for an hour
+{REFUSALS}
+
+example:
+  leases add monday tuesday
+  leases work --output '{{name}}.md' -- sh -c 'date > "$LEASE_OUTPUT"'"""
 
 
 class WorkOptions(CommandOptions):
@@ -79,11 +103,21 @@ def work(words: Sequence[str]) -> int:
 
 
 def _parse(words: Sequence[str]) -> WorkOptions:
-    about = "Run COMMAND for each name in the queue."
-    output = "PATTERN", "replace this file, with {name} in it, by what COMMAND has written"
-    made = command_parser("work", USAGE, about, MORE, output=output)
-    told = "how often a name is tried, by all workers together"
-    made.add_argument("--attempts", type=int, default=5, help=told)
+    output = (
+        "PATTERN",
+        (
+            "path of each job's output file, which must contain {name}; it is atomically replaced "
+            "with $LEASE_OUTPUT if COMMAND exits with status 0"
+        ),
+    )
+    made = command_parser("work", USAGE, DESCRIPTION, MORE, output=output)
+    made.add_argument(
+        "--attempts",
+        type=int,
+        default=5,
+        metavar="N",
+        help="attempts per job, across all workers, before it is given up (default: %(default)s)",
+    )
     options = WorkOptions()
     read_command(made, words, options, "a COMMAND")
     return options
