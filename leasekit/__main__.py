@@ -97,7 +97,7 @@ def _find(verb: str) -> Callable[[Sequence[str]], int]:
         return lambda _: print(f"leases {__version__}") or 0
     if verb not in VERBS:
         verbs = ", ".join(VERBS)
-        raise Ended(Status.WRONG, f"{redact(verb)!r} is no verb; there are {verbs} (leases --help)")
+        raise Ended(Status.WRONG, f"unknown subcommand {redact(verb)!r} (choose from {verbs})")
     found: Callable[[Sequence[str]], int] = getattr(
         import_module(f"leasekit.commands.{verb}"), verb
     )

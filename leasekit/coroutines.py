@@ -100,7 +100,7 @@ class _Block(Generic[_Given]):
 
     async def _begin(self) -> _Given:
         if self._in_use:
-            raise RuntimeError("this very object holds a name already; call hold() again")
+            raise RuntimeError("this context manager is already in use; create a new one")
         self._in_use = True
         self._thread = _thread(os.getpid(), next(_turns) % THREADS)
         try:

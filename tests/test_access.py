@@ -158,7 +158,9 @@ class AccessTest(UserTest):
             self.give("security.selinux", b"as its folder has\0", held.output)
         self.assertEqual(self.attributes(), before)
         with mock.patch("os.setxattr", side_effect=PermissionError(1, "no")):
-            with self.assertRaisesRegex(PermissionError, "security label can't be kept"):
+            with self.assertRaisesRegex(
+                PermissionError, "no permission to preserve .* security label"
+            ):
                 with hold("job", output=self.file):
                     self.fail("it began")
 

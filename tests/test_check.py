@@ -140,8 +140,8 @@ class HealthyTest(DatabaseTest):
 
 class UnavailableTest(DatabaseTest):
     def test_missing_database_is_not_created(self):
-        self.assert_refused("check", message="there is no database")
-        self.assert_refused("salvage", "new.db", message="there is no database")
+        self.assert_refused("check", message="no such database")
+        self.assert_refused("salvage", "new.db", message="no such database")
 
     def test_unrelated_database_is_not_ok(self):
         self.execute("CREATE TABLE other (x)")

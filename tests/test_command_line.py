@@ -162,9 +162,9 @@ class MessageTest(CommandTest):
         program = sys.executable, "-c", CHANGED.format(change)
         status, _, complained = self.leases("run", "a", "true", program=program)
         self.assertEqual((status, complained.count("\n")), (125, 1))
-        self.assertIn("hold works here", complained)
+        self.assertIn("use leasekit.hold from Python", complained)
         complained = self.leases("edit", "a", "true", program=program)[2]
-        self.assertEqual(complained, "leases: edit needs a POSIX system\n")
+        self.assertEqual(complained, "leases: edit requires a POSIX system\n")
 
     def test_without_streams_it_works(self) -> None:
         for closed in "<&-", ">&-", "2>&-":

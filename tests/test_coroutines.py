@@ -59,7 +59,7 @@ class BlockTest(HoldTest):
             holding = hold("job", output=self.file, wait=LIMIT)
             for text in "new", "newer":
                 async with holding as held:
-                    with self.assertRaisesRegex(RuntimeError, "call hold"):
+                    with self.assertRaisesRegex(RuntimeError, "already in use; create a new one"):
                         async with holding:
                             self.fail("it was entered twice")
                     write(held, text)

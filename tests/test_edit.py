@@ -65,7 +65,7 @@ class EditTest(CopyTest):
             self.during()
         changed = caught.exception
         self.assertEqual((changed.output.read_text(), changed.input.read_text()), ("ours", "old"))
-        self.assertIn(f"yours is {str(changed.output)!r}", str(changed))
+        self.assertIn(f"your version is {str(changed.output)!r}", str(changed))
         return changed
 
     def during(self) -> None:
@@ -89,7 +89,7 @@ class EditTest(CopyTest):
 
         for change in (lambda: self.save("new"), back_in_time):
             with self.subTest(change), mock.patch.object(self, "during", change):
-                self.refused("others have changed it")
+                self.refused("another process changed it")
                 self.assertEqual(self.file.read_text(), "new")
                 self.file.write_text("old")
 
@@ -102,7 +102,7 @@ class EditTest(CopyTest):
             return swap(new, file)
 
         with mock.patch.object(exchange, "exchange", late):
-            changed = self.refused("others have changed it; yours")
+            changed = self.refused("another process changed it; your version")
         self.assertEqual(self.file.read_text(), "new")
         self.assertEqual(
             {one.name for one in changed.output.parent.glob("*.*")},
@@ -112,9 +112,9 @@ class EditTest(CopyTest):
     @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "only Linux tells")
     def test_who_has_the_file_open_to_write_keeps_it(self) -> None:
         with self.file.open("a") as log:
-            self.refused("somebody has it open to write")
+            self.refused("another process has it open for writing")
             with mock.patch("ctypes.CDLL", return_value=mock.Mock(spec=[])):  # no exchange
-                self.refused("somebody has it open to write")
+                self.refused("another process has it open for writing")
             log.write(" and new")
         self.assertEqual(self.file.read_text(), "old and new")
 
@@ -150,7 +150,7 @@ class EditTest(CopyTest):
 
     def test_a_file_that_was_removed_stays_so(self) -> None:
         with mock.patch.object(self, "during", self.file.unlink):
-            self.refused("others have changed it")
+            self.refused("another process changed it")
         self.assertFalse(self.file.exists())
 
     def test_an_empty_file_can_be_filled(self) -> None:
@@ -172,13 +172,13 @@ class EditTest(CopyTest):
             self.assertEqual(held.input.read_text(), held.output.read_text())
 
     def test_a_file_is_not_emptied(self) -> None:
-        with self.assertRaisesRegex(ValueError, "would be empty, .*; read .*{input}"):
+        with self.assertRaisesRegex(ValueError, "with an empty file; read .*{input}"):
             with edit(self.file) as held:
                 write(held, "")
         with self.assertRaisesRegex(FileNotFoundError, "nothing was written"):
             with edit(self.file) as held:
                 shutil.rmtree(held.output.parent)
-        with self.assertRaisesRegex(ValueError, "no regular file"), edit(self.file) as held:
+        with self.assertRaisesRegex(ValueError, "not a regular file"), edit(self.file) as held:
             held.output.unlink()
             held.output.mkdir()
         self.assertEqual((self.file.read_text(), self.told), ("old", []))
@@ -190,7 +190,7 @@ class EditTest(CopyTest):
         self.assertEqual(modes, [0o600, 0o400, 0o700])
 
     def test_what_is_only_to_be_read_was_written_by_mistake(self) -> None:
-        with self.assertRaisesRegex(ValueError, "only to be read has changed; read .* write"):
+        with self.assertRaisesRegex(ValueError, "input copy .* was modified; read .* write"):
             with edit(self.file) as held:
                 held.input.chmod(0o600)
                 held.input.write_text("ours")
@@ -217,7 +217,7 @@ class EditTest(CopyTest):
         for times in {"ttl": 0.0}, {"wait": -1.0}, {"limit": 0.0}:
             self.assertRaises(ValueError, edit, self.file, **times)
         with mock.patch("os.name", "nt"):
-            self.assertRaisesRegex(NotImplementedError, "needs a POSIX", edit, self.file)
+            self.assertRaisesRegex(NotImplementedError, "requires a POSIX", edit, self.file)
 
     def test_the_new_content_is_on_disk_before_its_name(self) -> None:
         steps = list[tuple[str, str]]()
@@ -239,7 +239,7 @@ class EditTest(CopyTest):
         self.assert_given_back(str(self.file))
         self.file.write_text("old")
         with without, mock.patch.object(self, "during", lambda: self.save("new")):
-            self.refused("others have changed it")
+            self.refused("another process changed it")
         self.assertEqual(self.file.read_text(), "new")
 
 
@@ -492,7 +492,7 @@ class LeftTest(CopyTest):
     def test_it_is_named_until_it_is_in_the_file(self) -> None:
         left = self.leave("ours")
         enter(edit(self.file))
-        self.assertEqual(self.told, [f"written and not published: {str(left)!r}"] * 2)
+        self.assertEqual(self.told, [f"unpublished changes are kept in {str(left)!r}"] * 2)
         self.assertEqual((left.parent / ".gitignore").read_text(), "*\n")
         with edit(self.file) as held:
             write(held, "ours")
@@ -540,7 +540,9 @@ class LeftTest(CopyTest):
             other.write_text("other, mended")
         self.told.clear()
         enter(edit(self.file))
-        self.assertEqual(self.told, [f"written and not published: {str(left)!r}, {str(other)!r}"])
+        self.assertEqual(
+            self.told, [f"unpublished changes are kept in {str(left)!r}, {str(other)!r}"]
+        )
 
     def test_where_there_are_no_locks_nothing_is_cleared_away(self) -> None:
         left = self.leave("ours")
@@ -564,7 +566,7 @@ class LeftTest(CopyTest):
         held.output.parent.mkdir()
         write(held, "late")
         enter(edit(self.file))
-        self.assertEqual(self.told, [f"written and not published: {str(held.output)!r}"])
+        self.assertEqual(self.told, [f"unpublished changes are kept in {str(held.output)!r}"])
 
     def test_of_equal_ones_in_a_place_the_one_that_can_be_ended_is_named(self) -> None:
         left = self.leave("ours")

@@ -67,7 +67,7 @@ class OneStepTest(EditCommandTest):
         mistake = 'sort "$LEASE_OUTPUT" > "$LEASE_OUTPUT"'
         status, _, told = self.here("edit", "plan.md", "--", "sh", "-c", mistake)
         self.assertEqual((status, self.file.read_text()), (125, OLD))
-        self.assertRegex(told, "would be empty, .*; read .*LEASE_INPUT")
+        self.assertRegex(told, "with an empty file; read .*LEASE_INPUT")
 
     def test_whoever_has_changed_it_keeps_it_and_one_line_says_where_ours_is(self) -> None:
         script = 'echo new > plan.md; echo ours > "$LEASE_OUTPUT"'
@@ -116,7 +116,7 @@ class OneStepTest(EditCommandTest):
         (place,) = self.folder.glob(".plan.md.edit-*")
         with (place / ".gitignore").open() as sign:
             flock(sign, LOCK_SH)  # once the editor has ended
-        self.edit("--", "true", told=f"written and not published: '{place}/plan.md'")
+        self.edit("--", "true", told=f"unpublished changes are kept in '{place}/plan.md'")
 
     def test_what_was_written_to_the_wrong_copy_can_be_taken_up(self) -> None:
         mistake = 'chmod u+w "$LEASE_INPUT"; echo four >> "$LEASE_INPUT"'
@@ -133,7 +133,7 @@ class OneStepTest(EditCommandTest):
 
     def test_a_command_is_not_given_the_file_itself(self) -> None:
         (self.folder / "link").symlink_to("plan.md")
-        told = "give COMMAND {output}, and not 'plan.md' itself"
+        told = "COMMAND must edit the copy: pass {output} instead of 'plan.md'"
         self.edit("--", "sed", "-i", "s/one/ONE/", "link", status=2, told=told)
         self.edit("--", "cp", "link", "{output}")
         self.assertEqual(self.file.read_text(), OLD)
@@ -142,7 +142,7 @@ class OneStepTest(EditCommandTest):
         with mock.patch("shutil.copyfile", side_effect=OSError(errno.ENOSPC, "full")):
             self.edit("--begin", "mine.md", status=125, told="full")
         self.assertEqual(self.names(), {"plan.md"})
-        told = "'.' is there; take another name"
+        told = "'.' already exists; choose another path for the copy"
         self.edit("--begin", ".", status=2, told=told)
 
     def test_it_needs_one_thing_to_do(self) -> None:
@@ -172,7 +172,7 @@ class StepsTest(EditCommandTest):
     def test_where_both_have_changed_the_same_the_copy_has_both(self) -> None:
         self.copy.write_text(f"{OLD}ours\n")
         self.file.write_text(f"{OLD}theirs\n")
-        told = "has both versions of some lines; read it anew, mend that, and --end it again"
+        told = "has merge conflicts; reread it, resolve the marked conflicts, and run --end again"
         for _ in range(2):  # whoever only tries again changes nothing
             self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
             self.assertEqual(self.file.read_text(), f"{OLD}theirs\n")
@@ -261,13 +261,13 @@ class StepsTest(EditCommandTest):
         self.edit("--begin", "mine.md")
         self.copy.write_bytes(b"\0mine")
         self.file.write_bytes(b"\0theirs")
-        told = "can't be merged by git: --begin another copy, and make your change again"
+        told = "cannot be merged by git; create a new copy with --begin and redo your change"
         self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
         self.assertEqual((self.file.read_bytes(), self.copy.read_bytes()), (b"\0theirs", b"\0mine"))
 
     def test_a_copy_that_is_there_stays_and_can_be_ended(self) -> None:
         self.copy.write_text(f"{OLD}ours\n")
-        told = "'mine.md' is there; take another name"
+        told = "'mine.md' already exists; choose another path for the copy"
         self.edit("--begin", "mine.md", status=2, told=told)
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"{OLD}ours\n")
@@ -279,7 +279,7 @@ class StepsTest(EditCommandTest):
             (other := self.folder / name).write_text("other")
             status, _, told = self.here("edit", name, "--end", "mine.md")
             self.assertEqual((status, other.read_text()), (2, "other"))
-            self.assertIn("'mine.md' is ended, or began as another file", told)
+            self.assertIn("'mine.md' is not an active copy of", told)
         self.copy.unlink()
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 2)
         self.assertEqual(self.here("edit", "sub/plan.md", "--begin", "mine.md")[0], 0)
@@ -326,7 +326,7 @@ class StepsTest(EditCommandTest):
             self.file.write_text(f"{OLD}{theirs}\n")
             self.assertEqual(self.here("edit", "plan.md", "--end", str(left))[0], 76)
             left.write_text(f"{OLD}mended\n")
-        self.edit("--", "true", told=f"written and not published: {str(left)!r}")
+        self.edit("--", "true", told=f"unpublished changes are kept in {str(left)!r}")
         self.assertEqual(left.read_text(), f"{OLD}mended\n")
 
     def test_nobody_clears_a_copy_away_that_is_being_ended(self) -> None:
@@ -353,9 +353,16 @@ class StepsTest(EditCommandTest):
 
         calls, swap = list[str](), exchange.exchange
         self.copy.write_text(f"{OLD}ours\n")
-        told = "must wait: others have changed it"
+        told = "another process changed it; keep 'mine.md', wait a moment, and run --end again"
         with mock.patch.object(exchange, "exchange", late):
-            self.edit("--end", "mine.md", "--wait", "0", status=76, told=f"'mine.md' {told}")
+            self.edit(
+                "--end",
+                "mine.md",
+                "--wait",
+                "0",
+                status=76,
+                told=f"'plan.md' was not replaced because {told}",
+            )
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"0\n{OLD}ours\n")
 

@@ -29,7 +29,7 @@ FILE: Final = "FILE"
 EDITORS: Final = "AB"
 Words = frozenset[str]
 NONE: Final = Words()
-ENDS: Final = {"", "others have changed it", "somebody has it open to write"}
+ENDS: Final = {"", "another process changed it", "another process has it open for writing"}
 
 
 class Unanswered(BaseException):
@@ -222,7 +222,7 @@ class OrderTest(unittest.TestCase):
         self.assertEqual(search.search("old"), set())
         self.assertGreater(search.found, 30_000)
         self.assertEqual({end.partition(",")[0] for end in search.ends}, ENDS)
-        self.assertTrue(any("in that moment" in end for end in search.ends))
+        self.assertTrue(any("a simultaneous write" in end for end in search.ends))
 
     def test_nor_where_there_was_no_file(self) -> None:
         self.assertEqual(Search().search(), set())

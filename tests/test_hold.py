@@ -76,7 +76,7 @@ class UseTest(HoldTest):
     """The manual's lines, and who is refused."""
 
     def test_the_ten_lines_run_as_pasted(self) -> None:
-        for told in ("", "'report/2026-12-02' is done\n"):
+        for told in ("", "'report/2026-12-02' is already done\n"):
             ended = subprocess.run(
                 [sys.executable, "-c", PROTOTYPE],
                 cwd=self.folder,
@@ -179,7 +179,7 @@ class ArgumentsTest(HoldTest):
         self.assert_given_back("job")
 
     def test_a_database_in_no_folder_is_told_by_the_folder(self) -> None:
-        with self.assertRaisesRegex(FileNotFoundError, r"no such folder: '.*\Wnone'"):
+        with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wnone'"):
             enter(hold("job", db=self.folder / "none" / "jobs.db"))
 
 

@@ -175,7 +175,7 @@ class RefusedTest(UserTest):
     @unittest.skipUnless(IS_ROOT, "only root can be somebody else")
     def test_a_colleagues_database_stays_theirs(self) -> None:
         enter(hold("job"))
-        with self.as_user(), self.assertRaisesRegex(PermissionError, "can't write the database"):
+        with self.as_user(), self.assertRaisesRegex(PermissionError, "database is not writable"):
             enter(hold("job"))
         self.assertEqual([path.name for path in self.folder.iterdir()], ["jobs.db"])
 
@@ -184,7 +184,10 @@ class RefusedTest(UserTest):
         (folder := self.folder / "closed").mkdir(mode=0o755)
         enter(hold("job", db=folder / "jobs.db"))
         (folder / "jobs.db").chmod(0o666)
-        with self.as_user(), self.assertRaisesRegex(PermissionError, "write the folder.*closed'"):
+        with (
+            self.as_user(),
+            self.assertRaisesRegex(PermissionError, "directory is not writable.*closed'"),
+        ):
             enter(hold("job", db=folder / "jobs.db"))
         folder.chmod(0o700)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "Permission denied"):
@@ -215,7 +218,7 @@ class RefusedTest(UserTest):
 
     def test_a_folder_that_vanished_is_no_loss(self) -> None:
         (folder := self.folder / "sub").mkdir()
-        with self.assertRaisesRegex(FileNotFoundError, r"there is no such folder: '.*\Wsub'"):
+        with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wsub'"):
             with hold("job", output=folder / "report.md") as held:
                 write(held, "new")
                 folder.rename(self.folder / "moved")
@@ -238,7 +241,7 @@ class RefusedTest(UserTest):
         self.assertFalse(self.db.exists())
 
     def test_a_missing_folder_is_named(self) -> None:
-        with self.assertRaisesRegex(FileNotFoundError, r"there is no such folder: '.*\Wmissing'"):
+        with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wmissing'"):
             hold("job", output=self.folder / "missing" / "report.md")
         self.assertFalse(self.db.exists())
 
@@ -248,7 +251,7 @@ class RefusedTest(UserTest):
     def test_work_that_made_no_regular_file_is_refused(self) -> None:
         self.file.write_text("old")
         for make in (Path.mkdir, lambda path: path.symlink_to(self.file)):
-            with self.assertRaisesRegex(ValueError, "no regular file"):
+            with self.assertRaisesRegex(ValueError, "not a regular file"):
                 with hold("job", output=self.file) as held:
                     make(held.output)
             self.assertEqual(self.file.read_text(), "old")
@@ -263,7 +266,7 @@ class RefusedTest(UserTest):
 
     def test_a_file_that_is_mounted_alone_is_refused_at_once(self) -> None:
         told = self.with_mounts('cd "$0" && touch report.md && mount --bind report.md report.md')
-        self.assertRegex(told, "^output is mounted alone.* report.md$")
+        self.assertRegex(told, "^output is a mount point.* report.md$")
 
     def test_a_machine_without_a_list_of_mounts_has_none(self) -> None:
         with mock.patch("leases.open", create=True, side_effect=FileNotFoundError):

@@ -129,7 +129,7 @@ class WorkTest(QueueTest):
         with closing(sqlite3.connect(self.db)) as other, other:
             ignores = "BEFORE UPDATE ON leases_job BEGIN SELECT RAISE(IGNORE); END"
             other.execute(f"CREATE TRIGGER keeps {ignores}")
-        self.assertRaisesRegex(LeasesError, "does a trigger", self.work, nothing)
+        self.assertRaisesRegex(LeasesError, "check the tables for triggers", self.work, nothing)
         self.assertEqual(self.rows("SELECT * FROM lease"), [])
 
     def test_names_of_others_are_never_taken(self) -> None:
@@ -461,7 +461,7 @@ class CancelTest(QueueTest):
             with hold("a", ttl=0.5) as held:
                 cancel("a")
                 self.assertTrue(held.lost.wait(LIMIT))
-        self.assertRaisesRegex(ValueError, "nobody holds it", cancel, "b")
+        self.assertRaisesRegex(ValueError, "is not held", cancel, "b")
 
     def test_nor_does_one_go_on_that_slept_meanwhile(self) -> None:
         with self.assertRaises(LeaseLost):
@@ -580,7 +580,7 @@ class CancelTest(QueueTest):
 
     def test_an_unknown_name_is_told(self) -> None:
         for call in (cancel, retry):
-            self.assertRaisesRegex(FileNotFoundError, "there is no database", call, "a")
+            self.assertRaisesRegex(FileNotFoundError, "no such database", call, "a")
         self.assertFalse(self.db.exists())
         add("b")
         for change in (cancel, retry):

@@ -111,7 +111,10 @@ class AwayTest(QueueTest):
         with self.assertLogs("leasekit") as told:
             self.assertEqual(self.work(works, attempts=1, ttl=0.2), [])
         self.assertEqual((waited, self.jobs()), ([True], [("a", "done", 1)]))
-        self.assertIn("'a' was ended, and will be tried again: database is locked", told.output[0])
+        self.assertIn(
+            "'a' was stopped by a database outage and will be retried: database is locked",
+            told.output[0],
+        )
 
 
 class MomentTest(QueueTest):
@@ -202,7 +205,7 @@ class UnbegunTest(QueueTest):
         with mock.patch("os.makedirs", makes), self.assertLogs("leasekit") as told:
             with self.assertRaisesRegex(PermissionError, "closed"):
                 self.work(works, output=self.folder / "{name}.md", attempts=1)
-        self.assertIn("'closed/a' can't begin here: PermissionError", told.output[0])
+        self.assertIn("cannot set up the output of 'closed/a': PermissionError", told.output[0])
         states = {"bad": ("given up", 1), "good": ("done", 1), "last": ("done", 1)}
         self.assertEqual(self.jobs(), [(name, *states.get(name, ("open", 0))) for name in names])
 

@@ -81,7 +81,7 @@ class GivenTest(CommandTest):
         for name, told in (
             ("make-it", "in $PATH; did you mean './make-it'?"),
             ("", "'' was not found"),
-            ("date > out", "a shell runs it so: sh -c 'date > out'"),
+            ("date > out", "to run a shell command, use: sh -c 'date > out'"),
         ):
             status, _, complained = self.here("run", "a", name)
             self.assertEqual((status, complained.count("\n")), (127, 1))
@@ -142,7 +142,7 @@ class EndTest(CommandTest):
         ):
             found = self.here("run", "a", "--once", "-q", "--", "sh", "-c", command)
             self.assertEqual(found, (status, told, ""))
-        self.assertEqual(self.here("run", "a", "true"), (0, "", "leases: 'a' is done\n"))
+        self.assertEqual(self.here("run", "a", "true"), (0, "", "leases: 'a' is already done\n"))
         self.assertEqual(self.here("reconcile", "-q"), (0, "", ""))
 
 

@@ -31,7 +31,7 @@ class StalledWorkerTest(QueueTest):
 
     def test_stall_in_the_handler_ends_done_and_published(self):
         self.assertIn(
-            "is done", self.work_on("report", lambda: self.stall_until_given_up("report"))
+            "is now done", self.work_on("report", lambda: self.stall_until_given_up("report"))
         )
         self.assertEqual(self.jobs("state, reason"), [("done", None)])
         self.assertEqual(self.file.read_text(), "late")
@@ -91,7 +91,7 @@ class StalledWorkerTest(QueueTest):
             self.work(handler, ttl=600)
         takeover, loss = logs.output
         self.assertRegex(takeover, f"'a' was taken over from .*:{os.getpid()}")
-        self.assertIn("'a' was lost", loss)
+        self.assertIn("lost the lease on 'a'", loss)
 
     def test_loss_is_logged_during_shutdown(self):
         interrupt = mock.patch.object(Jobs, "next", side_effect=KeyboardInterrupt)
@@ -105,7 +105,7 @@ class StalledWorkerTest(QueueTest):
         add("a")
         with self.assertLogs("leasekit") as logs:
             self.assertRaises(KeyboardInterrupt, self.work, handler, ttl=600)
-        self.assertIn("'a' was lost", logs.output[-1])
+        self.assertIn("lost the lease on 'a'", logs.output[-1])
 
     def test_loss_before_the_handler_starts_is_logged(self):
         def stall(*_):
@@ -114,7 +114,7 @@ class StalledWorkerTest(QueueTest):
             return str(self.file)
 
         with mock.patch("leasekit.queue.attempt.prepare_output_path", stall):
-            self.assertIn("was lost", self.work_on("report"))
+            self.assertIn("lost the lease on 'report'", self.work_on("report"))
 
     def test_lost_commit_reply_is_not_logged_as_a_lost_job(self):
         errors = [OutcomeUnknown("the reply was lost")]
@@ -138,7 +138,7 @@ class StalledWorkerTest(QueueTest):
         add("a")
         with self.assertLogs("leasekit") as logs:
             self.work(handler, ttl=600)
-        self.assertIn("'a' was lost", logs.output[0])
+        self.assertIn("lost the lease on 'a'", logs.output[0])
 
     def test_stall_without_a_rival_logs_nothing(self):
         add("a", "b")
@@ -168,6 +168,6 @@ class StoppedProcessTest(test_work.QueueTest):
 
     def test_both_workers_report_a_takeover(self):
         first, second = self.stall()
-        self.assertIn("'a' was lost", first[1])
+        self.assertIn("lost the lease on 'a'", first[1])
         self.assertIn("'a' was taken over", second[1])
         self.assertEqual(self.jobs(), [("a", "done", 2)])

@@ -87,7 +87,7 @@ class WritesNothingTest(QueueTest):
         return {path.name: path.read_bytes() for path in self.folder.iterdir()}
 
     def test_a_database_that_is_not_there_is_an_error(self) -> None:
-        self.assertRaisesRegex(FileNotFoundError, "there is no database", status)
+        self.assertRaisesRegex(FileNotFoundError, "no such database", status)
         self.assertEqual(self.look(), {})
 
     def test_a_database_without_a_queue_is_empty(self) -> None:
@@ -172,14 +172,14 @@ class ScreenTest(CommandTest):
         self.assertEqual(self.show("a", "b", "c"), [
             "        3 waiting",
             "",
-            "name  state       attempts     yet  worker or error",
+            "name  state       attempts  time left  worker or error",
             *(f"{name}     waiting            0" for name in "abc"),
         ])  # fmt: skip
 
     def test_thirty_thousand_jobs(self) -> None:
         lines = self.show(*(f"report/{number}" for number in range(30_000)))
         self.assertEqual(lines[0], "   30,000 waiting")
-        self.assertEqual(lines[-1], "and 29,985 more, which --json has")
+        self.assertEqual(lines[-1], "and 29,985 more; use --json to list all")
         counts = json.loads(self.here("status", "--json")[1])
         self.assertEqual((counts["counts"]["waiting"], len(counts["jobs"])), (30_000, 30_000))
 
@@ -190,7 +190,7 @@ class ScreenTest(CommandTest):
         lines = self.show("e\u0301" * 30)
         told = "\n".join(lines)
         self.assertIn(
-            "a/very/long/.../day/2026-12-02  given up           1          exit status 1", told
+            "a/very/long/.../day/2026-12-02  given up           1             exit status 1", told
         )
         self.assertIn("报告报告报告...告报告报告/2026", told)
         self.assertIn("\\x1b[2J", told)
@@ -219,14 +219,14 @@ class ScreenTest(CommandTest):
         self.assertEqual([line.split() for line in lines if line], [
             ["1", "done"],
             ["1", "waiting"],
-            ["name", "state", "attempts", "yet", "worker", "or", "error"],
+            ["name", "state", "attempts", "time", "left", "worker", "or", "error"],
             ["d", "waiting", "0"],
             ["a", "done", "1"],
         ])  # fmt: skip
         known = json.loads(self.here("status", "--json", "--done")[1])["jobs"]
         self.assertEqual([job["name"] for job in known], ["a", "b", "c", "d"])
         self.assertEqual(len(json.loads(self.here("status", "--json")[1])["jobs"]), 1)
-        told = "leases: 'e' is not in the queue, and nobody holds it\n"
+        told = "leases: 'e' is not in the queue and is not held\n"
         self.assertEqual(self.here("status", "e"), (2, "", told))
         self.assertIn("1 done", self.here("status", "a", "e")[1])
 
@@ -236,5 +236,5 @@ class ScreenTest(CommandTest):
         self.assertEqual(self.here("status"), (0, "the queue is empty\n", ""))
         self.assertEqual(
             self.here("status", "--db", "no.db")[::2],
-            (125, f"leases: there is no database: {str(Path(self.folder, 'no.db'))!r}\n"),
+            (125, f"leases: no such database: {str(Path(self.folder, 'no.db'))!r}\n"),
         )

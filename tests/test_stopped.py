@@ -182,7 +182,7 @@ class StoppedTest(CommandTest):
         process = self.start("\udcff", program=(sys.executable, "-c", LOCKED))  # no UTF-8
         self.await_stop(process)
         named = f"process {process.pid} ({sys.executable} -c"
-        woken = f"has it locked, and is stopped; `kill -CONT {process.pid}` lets it go on\n"
+        woken = f"holds the write lock and is stopped; resume it with `kill -CONT {process.pid}`\n"
         (self.folder / "link.db").symlink_to("log.db")
         for name in "log.db", "link.db", "journal.db", "whole.db", "jobs.db":
             self.assertIn(named, blocker(str(self.folder / name), stopped=True))
@@ -200,7 +200,7 @@ class StoppedTest(CommandTest):
         with self.locked():
             self.assertEqual(self.here("status")[2], "")
             told = blocker(str(self.db))
-            self.assertRegex(told, rf"^process {os.getpid()} \(.+\) has it locked$")
+            self.assertRegex(told, rf"^process {os.getpid()} \(.+\) holds the write lock$")
             with mock.patch("os.major", return_value=0):  # as on btrfs, where a lock has another
                 self.assertEqual(blocker(str(self.db)), told)
             with mock.patch("os.major", return_value=4095):  # the same number on another disk

@@ -72,7 +72,7 @@ class TerminalTest(CommandTest):
     def test_one_that_was_stopped_goes_on_unless_others_came(self) -> None:
         # A program that waits for a line as it is stopped may still take what the shell is told.
         ask = "echo begun; until [ -e awake ]; do :; done; read word; echo got $word"
-        for rival, answer in (True, "was lost to others"), (False, "got it\r\n"):
+        for rival, answer in (True, "lost the lease on 'a'"), (False, "got it\r\n"):
             self.terminal.type(f"{RUN} a --ttl 0.2 -- sh -c '{ask}'\n")
             self.terminal.expect("\r\nbegun\r\n")
             self.terminal.type("\x1a")
@@ -122,14 +122,14 @@ class TerminalTest(CommandTest):
 
 
 class ShownTest(CommandTest):
-    """What the README lets its readers see."""
+    """The stale-worker demonstration in docs/guides/files.md."""
 
     def test_who_sleeps_and_wakes_replaces_nothing(self) -> None:
         command = self.folder / "leases"
         command.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m leasekit "$@"\n')
         command.chmod(0o755)
         self.environment["PATH"] = f"{self.folder}:{self.environment['PATH']}"
-        blocks = (ROOT / "README.md").read_text(encoding="utf-8").split("```bash\n")
+        blocks = (ROOT / "docs/guides/files.md").read_text(encoding="utf-8").split("```bash\n")
         (typed,) = (block for block in blocks if "kill -TSTP" in block.partition("```")[0])
         stopped, second, woken, shown = typed.partition("\n```")[0].splitlines()
         terminal = Terminal(self)

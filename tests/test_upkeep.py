@@ -120,7 +120,7 @@ class ReconcileTest(CommandTest):
         told = [line.split(": ") for line in self.here("reconcile")[1].splitlines()]
         names = ["'older\\nfence'", "'older lease'", "'value'", "'value'", "'worn out'"]
         self.assertEqual([line[0] for line in told[:5]], names)
-        self.assertRegex(told[0][1], "^the sink knew epoch 0, .* both are at 1004 now$")
-        self.assertRegex(told[1][1], "^the lease table knew epoch 0, .* both are at 1003 now$")
+        self.assertRegex(told[0][1], "^fence 0 was below the lease epoch; both are now 1004$")
+        self.assertRegex(told[1][1], "^lease epoch 0 was below the fence; both are now 1003$")
         calm = self.here("reconcile", "-q")[1].splitlines()
         self.assertEqual([line.split(":")[0] for line in calm], names[3:])

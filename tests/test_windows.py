@@ -72,7 +72,7 @@ class WindowsCommandTest(CommandTest):
         for subcommand in "run", "work", "edit":
             status, stdout, stderr = self.here(subcommand, "a", "program")
             self.assertEqual((status, stdout), (125, ""))
-            self.assertRegex(stderr, rf"\Aleases: {subcommand} needs a POSIX system.*\n\Z")
+            self.assertRegex(stderr, rf"\Aleases: {subcommand} requires a POSIX system.*\n\Z")
         self.assertFalse(self.db.exists())
 
     def test_administrative_subcommands_work(self) -> None:

@@ -43,14 +43,14 @@ class AddTest(QueueTest):
     def test_on_a_terminal_it_says_that_it_reads(self) -> None:
         terminal = Terminal(self)
         terminal.type(f"{ADD}\n")
-        terminal.expect("leases: one name a line; Ctrl-D ends the list\r\n")
+        terminal.expect("leases: enter one name per line; Ctrl-D ends the list\r\n")
         terminal.type("a\n\x04")
         terminal.expect("ready> ")
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
     def test_known_names_are_told(self) -> None:
         self.here("add", "a")
-        told = "leases: 1 of 2 names were there already\n"
+        told = "leases: 1 of 2 names were already in the queue\n"
         self.assertEqual(self.here("add", "a", "b"), (0, "", told))
         self.assertEqual(self.here("add", "-q", "a", "b"), (0, "", ""))
 
@@ -67,7 +67,7 @@ class ForgetTest(QueueTest):
     def test_a_name_with_once_can_be_used_again(self) -> None:
         echo = "run", "--once", "a", "--", "sh", "-c", 'echo "$LEASE_EPOCH"'
         self.assertEqual(self.here(*echo), (0, "1\n", ""))
-        self.assertEqual(self.here(*echo), (0, "", "leases: 'a' is done\n"))
+        self.assertEqual(self.here(*echo), (0, "", "leases: 'a' is already done\n"))
         self.assertEqual(self.here("forget", "a"), (0, "", ""))
         self.assertEqual(self.here(*echo), (0, "2\n", ""))
 
@@ -81,15 +81,19 @@ class ForgetTest(QueueTest):
         self.assertEqual(self.jobs(), [("new", "done", 1), ("open", "open", 0)])
         rows = self.stored("SELECT result, value FROM lease JOIN sink USING (resource)")
         self.assertEqual(sorted(rows, key=str), [("done", "done"), *[(None, None)] * 2])
-        told = "leases: 'open' is not done, so there is nothing to forget\n"
+        told = "leases: cannot forget 'open': it is unknown or unfinished\n"
         self.assertEqual(self.here("forget", "open"), (2, "", told))
 
     def test_or_by_age(self) -> None:
         self.here("add", "a", "b")
         self.here("run", "--once", "c", "true")
         self.here("work", "true")
-        self.assertEqual(self.here("forget", "--before", "1d"), (0, "", "leases: forgotten: 0\n"))
-        self.assertEqual(self.here("forget", "--before", "0"), (0, "", "leases: forgotten: 3\n"))
+        self.assertEqual(
+            self.here("forget", "--before", "1d"), (0, "", "leases: names forgotten: 0\n")
+        )
+        self.assertEqual(
+            self.here("forget", "--before", "0"), (0, "", "leases: names forgotten: 3\n")
+        )
         self.assertEqual(self.jobs(), [])
         self.assertEqual(self.stored("SELECT count(*) FROM lease WHERE epoch = 1"), [(3,)])
         self.assertEqual(self.here("forget")[0], 2)
@@ -116,7 +120,7 @@ class WorkTest(QueueTest):
         self.here("add", "a", "b", "c")
         self.here("cancel", "c")
         self.here("work", "--attempts", "1", "-q", "false")
-        self.assertEqual(self.here("retry"), (0, "", "leases: open again: 2\n"))
+        self.assertEqual(self.here("retry"), (0, "", "leases: jobs requeued: 2\n"))
         found = [("a", "open", 0), ("b", "open", 0), ("c", "cancelled", 0)]
         self.assertEqual(self.jobs(), found)
 
@@ -128,18 +132,24 @@ class WorkTest(QueueTest):
         self.assertEqual((self.read("a.md"), self.read("b/c.md")), ("a 1\n", "b/c 1\n"))
 
     def test_one_before_the_first_name_ends_and_says_so(self) -> None:
-        told = f"leases: nothing was ever added to {str(self.db)!r}\n"
+        told = f"leases: no jobs have been added to {str(self.db)!r}\n"
         self.assertEqual(self.here("work", "false"), (0, "", told))
+
+    def test_failed_attempt_is_logged_with_its_retry_delay(self):
+        self.here("add", "a")
+        result = self.here("work", "sh", "-c", 'test "$LEASE_EPOCH" = 2')
+        message = "leases: 'a' failed (attempt 1 of 5): exit status 1; retrying in 1 s\n"
+        self.assertEqual(result, (0, "", message))
 
     def test_a_failure_is_told_and_given_up(self) -> None:
         self.here("add", "a", "b")
         fail = '[ "$1" != a ] || exit 3'
         words = "work", "--attempts", "1", "--", "sh", "-c", fail, "sh", "{name}"
         status, _, complained = self.here(*words)
-        self.assertEqual((status, complained), (123, "leases: 'a' is given up: exit status 3\n"))
+        self.assertEqual((status, complained), (123, "leases: 'a' was given up: exit status 3\n"))
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
         self.assertEqual(self.here("run", "--once", "a", "true")[::2], (
-            75, "leases: 'a' was given up; `leases retry` opens it again\n"
+            75, "leases: 'a' was given up; requeue it with `leases retry`\n"
         ))  # fmt: skip
         self.assertEqual(self.here("retry", "a"), (0, "", ""))
         self.assertEqual(self.here("work", "true"), (0, "", ""))
@@ -256,11 +266,11 @@ class CancelTest(QueueTest):
     def test_what_can_be_neither_cancelled_nor_retried(self) -> None:
         self.here("add", "a")
         self.here("work", "true")
-        for verb, more in ("cancel", ", and nobody holds it"), ("retry", ""):
-            self.assertEqual(self.here(verb, "a"), (125, "", "leases: 'a' is done\n"))
+        for verb, more in ("cancel", " and is not held"), ("retry", ""):
+            self.assertEqual(self.here(verb, "a"), (125, "", "leases: 'a' is already done\n"))
             told = f"leases: 'b' is not in the queue{more}\n"
             self.assertEqual(self.here(verb, "b"), (2, "", told))
-            both = (2, "", f"{told}leases: 'a' is done\n")
+            both = (2, "", f"{told}leases: 'a' is already done\n")
             self.assertEqual(self.here(verb, "b", "a"), both)
             self.assertEqual(self.here(verb, "--db", "no.db", "a")[0], 125)
         self.assertFalse((self.folder / "no.db").exists())

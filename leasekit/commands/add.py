@@ -53,7 +53,7 @@ def add(words: Sequence[str]) -> int:
         names = options.names or _read_names(options)
         new = managing.add(*names, db=options.db)
     if new < len(names):
-        options.note(f"{len(names) - new} of {len(names)} names were there already")
+        options.note(f"{len(names) - new} of {len(names)} names were already in the queue")
     return 0
 
 
@@ -62,7 +62,7 @@ def _read_names(options: AddOptions) -> list[str]:
         raise ValueError("no NAME was given, and standard input is closed")
     if sys.stdin.isatty() and not options.null:
         end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
-        options.note(f"one name a line; {end_of_input} ends the list")
+        options.note(f"enter one name per line; {end_of_input} ends the list")
     read = read_exact if options.null else read_lines
     with stoppable():
         return read(cast(BufferedIOBase, sys.stdin.buffer), sys.stdin.encoding)

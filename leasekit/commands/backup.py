@@ -54,7 +54,7 @@ def backup(words: Sequence[str]) -> int:
     with arguments():
         database = locate(options.db)
     if database.machine:
-        told = f"a database on a server is copied by pg_dump: {database.address!r}"
+        told = f"backup supports only SQLite; use pg_dump for {database.address!r}"
         raise Ended(Status.FAILED, told)
     existing(options.db)
     _check_target(options.file, database.address)
@@ -70,7 +70,7 @@ def backup(words: Sequence[str]) -> int:
     except Taken as taken:
         raise Ended(Status.TAKEN, str(taken)) from None
     except LeaseLost:
-        told = f"{options.file!r} was lost to a newer backup, and stays"
+        told = f"lost the lease on {options.file!r}; this backup was discarded"
         raise Ended(Status.LOST, told) from None
     return 0
 
@@ -82,12 +82,12 @@ def _check_target(file: str, database: str) -> None:
         raise Ended(Status.WRONG, f"{file!r} is the database itself")
     for ending in BESIDE:
         if os.path.lexists(real + ending):
-            told = f"{file!r} is a database in use: there is a {ending} beside it"
+            told = f"refusing to overwrite {file!r}: it has a {ending} file and may be in use"
             raise Ended(Status.FAILED, told)
     if os.path.isfile(real) and os.path.getsize(real):
         with open(real, "rb") as old:
             if old.read(16) != b"SQLite format 3\0":
-                raise Ended(Status.FAILED, f"{file!r} is there, and is no backup")
+                raise Ended(Status.FAILED, f"refusing to overwrite {file!r}: not a SQLite database")
 
 
 def _copy(database: str, file: Path) -> None:

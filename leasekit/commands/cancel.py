@@ -14,7 +14,8 @@ Cancel jobs, or revoke leases that are held outside the queue.
 
 A cancelled job does not run again until `leases retry NAME`. A name that is not
 a job becomes available to other workers immediately. The current holder notices
-within a third of its --ttl, terminates its command and does not publish."""
+within a third of its --ttl, terminates its command and discards its output,
+unless it has already started to publish."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  all names were cancelled

@@ -222,7 +222,7 @@ def _start(
         if not which(program):
             here = f" in $PATH; did you mean './{program}'?" if os.path.isfile(program) else ""
             if len(command) == 1 and any(c in program for c in " |&;<>$"):
-                here = f"; a shell runs it so: sh -c {quote(program)}"
+                here = f"; to run a shell command, use: sh -c {quote(program)}"
             raise Ended(Status.MISSING, f"{program!r} was not found{here}") from None
         told = "the interpreter in its first line was not found"
     except OSError as error:

@@ -117,7 +117,9 @@ def edit(words: Sequence[str]) -> int:
         )
     output, given = editing.output, options.command
     if output.file in map(os.path.realpath, given) and "{output}" not in str(given):
-        raise Ended(Status.WRONG, f"give COMMAND {{output}}, and not {options.name!r} itself")
+        raise Ended(
+            Status.WRONG, f"COMMAND must edit the copy: pass {{output}} instead of {options.name!r}"
+        )
     output.warn, output.is_copied = say, bool(options.end)
     try:
         if options.end:
@@ -135,9 +137,11 @@ def edit(words: Sequence[str]) -> int:
         if changed.identical:  # --end would report success and change nothing
             raise Ended(Status.LOST, str(changed)) from None
         merging = f"leases edit {quote(options.name)} --end {quote(str(changed.output))}"
-        raise Ended(Status.LOST, f"{changed}; to merge both: {merging}") from None
+        raise Ended(Status.LOST, f"{changed}; to merge both changes, run: {merging}") from None
     except FileExistsError:
-        raise Ended(Status.WRONG, f"{options.begin!r} is there; take another name") from None
+        raise Ended(
+            Status.WRONG, f"{options.begin!r} already exists; choose another path for the copy"
+        ) from None
 
 
 def _end(options: EditOptions, editing: Editing) -> int:
@@ -145,11 +149,15 @@ def _end(options: EditOptions, editing: Editing) -> int:
     output, copy = editing.output, Path(os.path.abspath(options.end or ""))
     begun, until = copies.begun_of(copy, output.file), time.monotonic() + options.wait
     if not (copy.exists() and begun.exists()):
-        raise Ended(Status.WRONG, f"{options.end!r} is ended, or began as another file")
+        raise Ended(
+            Status.WRONG,
+            f"{options.end!r} is not an active copy of {options.name!r}: "
+            "it was already published, or was not created from that file with --begin",
+        )
     how = "--union --diff3" if options.union else "-q"
     git_variables = " ".join(name for name in os.environ if re.fullmatch("GIT_[A-Z0-9_]+", name))
     options.command = ["sh", "-c", MERGE, "sh", str(begun), str(copy), how, git_variables]
-    told = "has both versions of some lines; read it anew, mend that, and --end it again"
+    told = "has merge conflicts; reread it, resolve the marked conflicts, and run --end again"
     while _marks(copy) <= _marks(begun):
         try:
             if not (status := run_held(options, editing)):
@@ -158,13 +166,19 @@ def _end(options: EditOptions, editing: Editing) -> int:
             return status
         except Changed as changed:  # at the last moment
             if time.monotonic() > until:
-                raise Ended(Status.LOST, f"{options.end!r} must wait: {changed.reason}") from None
+                raise Ended(
+                    Status.LOST,
+                    f"{options.name!r} was not replaced because {changed.reason}; "
+                    f"keep {options.end!r}, wait a moment, and run --end again",
+                ) from None
             time.sleep(POLL)
         except Ended as ended:
             if ended.text or ended.status != Status.LOST:
                 raise
             if _marks(copy) <= _marks(begun):
-                told = "can't be merged by git: --begin another copy, and make your change again"
+                told = (
+                    "cannot be merged by git; create a new copy with --begin and redo your change"
+                )
             break
     raise Ended(Status.LOST, f"{options.end!r} {told}")
 
@@ -187,5 +201,5 @@ def _parse(words: Sequence[str]) -> EditOptions:
     options = EditOptions()
     read_held(made, words, options)
     if sum(map(bool, (options.command, options.begin, options.end))) != 1:
-        made.error("it needs a FILE, and a COMMAND, --begin COPY or --end COPY")
+        made.error("expected a FILE and exactly one of COMMAND, --begin COPY or --end COPY")
     return options

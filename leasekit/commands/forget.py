@@ -45,9 +45,9 @@ def forget(words: Sequence[str]) -> int:
     )
     options = made.parse_args(words, ForgetOptions())
     if not options.names and options.before is None:
-        made.error("it needs names, or --before")
+        made.error("expected at least one NAME, or --before")
     if options.before is not None:
         with arguments():
             count = managing.forget(before=options.before, db=options.db)
-        options.note(f"forgotten: {count}")
+        options.note(f"names forgotten: {count}")
     return each(options.names, partial(managing.forget, db=options.db))

@@ -27,16 +27,17 @@ exit status:
   125  the database is missing, corrupt, locked or unreachable"""
 
 MENDED: Final = {
-    "lease": "{!r}: the lease table knew epoch {}, the sink a higher one; both are at {} now",
-    "fence": "{!r}: the sink knew epoch {}, the lease table a higher one; both are at {} now",
+    "lease": "{!r}: lease epoch {} was below the fence; both are now {}",
+    "fence": "{!r}: fence {} was below the lease epoch; both are now {}",
 }
 OPEN: Final = {
-    "value": "{!r}: recorded as done, but what it wrote is not there. Look whether its work is",
-    "exhausted": "{!r}: no epoch is left. Go on under another name",
+    "value": "{!r}: recorded as done, but its value is missing from the sink; verify the work",
+    "exhausted": "{!r}: not reconciled: the epoch would overflow; use a new name",
 }
 READY: Final = """\
-Whoever began before the restore is shut out; workers can go on. Make a new backup first: an older
-one may be put back again only with a --margin larger than all until then together."""
+Earlier workers are fenced off. Make a new backup, then restart the workers.
+If you restore an older backup later, use a --margin larger than the sum of all
+margins used so far."""
 
 
 class ReconcileOptions(Options):

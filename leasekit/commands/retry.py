@@ -30,5 +30,5 @@ def retry(words: Sequence[str]) -> int:
         return each(options.names, partial(managing.retry, db=options.db))
     with arguments():
         opened = managing.retry(db=options.db)
-    options.note(f"open again: {len(opened)}")
+    options.note(f"jobs requeued: {len(opened)}")
     return 0

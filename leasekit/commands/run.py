@@ -92,7 +92,7 @@ def run_held(options: CommandOptions, holding: Holding) -> int:
         options.note(str(taken))
         return Status.TAKEN
     except LeaseLost as lost:
-        what = str(lost) if isinstance(lost, Cancelled) else f"{lost.resource!r} was lost to others"
+        what = str(lost) if isinstance(lost, Cancelled) else f"lost the lease on {lost.resource!r}"
         raise Ended(Status.LOST, f"{what}; nothing was published") from None
     return 0
 
@@ -123,7 +123,5 @@ def read_held(
     )
     options.name, *rest = leading(made, words, options) or [""]
     if options.words[:1] == ["--"] and rest[:1] != ["--"]:  # else COMMAND's own name would be held
-        made.error(
-            "there is no NAME before --; one that begins with - stands so: -- NAME -- COMMAND"
-        )
+        made.error("no NAME before --; if the name starts with '-', use: -- NAME -- COMMAND")
     read_command(made, rest, options, needed)

@@ -48,8 +48,8 @@ def command_parser(
     """Return the parser of such a verb; `output` says what its --output is, and does."""
     if os.name != "posix":
         called = {"run": "hold", "work": "work"}.get(verb)
-        instead = f"; in Python, leasekit.{called} works here" if called else ""
-        raise Ended(Status.FAILED, f"{verb} needs a POSIX system{instead}")
+        instead = f"; on this platform, use leasekit.{called} from Python" if called else ""
+        raise Ended(Status.FAILED, f"{verb} requires a POSIX system{instead}")
     made = parser(verb, usage, about, more)
     if output:
         made.add_argument("--output", metavar=output[0], help=output[1])
@@ -78,9 +78,9 @@ def read_command(
     """Find the COMMAND at the end of the words."""
     options.command = leading(made, words, options)
     if not options.command and needed:
-        made.error(f"it needs {needed}")
+        made.error(f"expected {needed}")
     if options.output is None and fill(options.command, {"{output}": "-"}) != options.command:
-        made.error("{output} stands for the path to write to, and there is no --output")
+        made.error("the {output} placeholder requires --output")
     if warning := literal_placeholder_warning(options.command):
         options.note(warning)
 

@@ -70,10 +70,10 @@ def status(words: Sequence[str]) -> int:
     with arguments():
         found = managing.status(*options.names, done=options.done, db=options.db)
     if told := blocker(locate(options.db).address, stopped=True):
-        options.note(f"nobody can write to the database: {told}")
+        options.note(f"writes to the database are blocked: {told}")
     unknown = {*options.names} - {job.name for job in found.jobs}
     for name in sorted(unknown):
-        say(f"{name!r} is not in the queue, and nobody holds it")
+        say(f"{name!r} is not in the queue and is not held")
     ended = Status.WRONG if unknown else 0
     if options.json:
         jobs = [job._asdict() for job in found.jobs]
@@ -95,20 +95,20 @@ def status(words: Sequence[str]) -> int:
 def _table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
     """Yield a line for each job, active and failed ones first; `abbreviate` fits one screen."""
     shown = sorted(jobs, key=lambda job: ORDER.index(job.state))[: LINES if abbreviate else None]
-    rows = [("name", "state", "attempts", "yet", "worker or error")]
+    rows = [("name", "state", "attempts", "time left", "worker or error")]
     for job in shown:
         about = job.owner if job.state in ("running", "held") else job.reason
         tried = "" if job.state == "held" else str(job.attempts)
         rows.append((plain(job.name), job.state, tried, _duration(job.seconds), plain(about or "")))
     names = min(NAMES if abbreviate else WIDTH, max(_width(name) for name, *_ in rows))
     width = max(WIDTH, get_terminal_size().columns)
-    for name, state, attempts, yet, about in rows if shown else ():
+    for name, state, attempts, time_left, about in rows if shown else ():
         if abbreviate:
-            name, about = _shorten(name, names), _cut(about, width - names - 32)
+            name, about = _shorten(name, names), _cut(about, width - names - 35)
         padding = " " * (names - _width(name))
-        yield f"{name}{padding}  {state:10}  {attempts:>8}  {yet:>6}  {about}".rstrip()
+        yield f"{name}{padding}  {state:10}  {attempts:>8}  {time_left:>9}  {about}".rstrip()
     if len(jobs) > len(shown):
-        yield f"and {len(jobs) - len(shown):,} more, which --json has"
+        yield f"and {len(jobs) - len(shown):,} more; use --json to list all"
 
 
 def _duration(seconds: float | None) -> str:

@@ -98,7 +98,7 @@ def work(words: Sequence[str]) -> int:
     except Unable as unable:
         raise Ended(*unable.args) from None
     if not is_there:
-        options.note(f"nothing was ever added to {worker.database.address!r}")
+        options.note(f"no jobs have been added to {worker.database.address!r}")
     return Status.GIVEN_UP if given_up else 0
 
 

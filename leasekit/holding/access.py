@@ -40,7 +40,7 @@ def adopt(path: str | Path, file: str) -> None:
         if is_file:
             os.chmod(path, stat.S_IMODE(old.st_mode))
     except PermissionError as error:
-        told = "its owner and group, access rules or security label can't be kept"
+        told = "no permission to preserve the file's owner and group, ACL or security label"
         raise PermissionError(error.errno, told, file) from None
 
 

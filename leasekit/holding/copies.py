@@ -97,7 +97,7 @@ def unpublished(place: str, file: str) -> dict[bytes, Path]:
     paths = [path for path in Path(place).rglob("*") if path.name != SIGN]
     found = {path: content(path, alone=True) for path in sorted(paths, reverse=True)}
     if OPEN in found.values():
-        raise BlockingIOError(errno.EAGAIN, "somebody is saving it", place)
+        raise BlockingIOError(errno.EAGAIN, "a copy is open for writing", place)
     begun = {path for path in paths if path.parents[1].suffix == ".begun"}
     known = {b"", EMPTY, content(file)}
     known |= {found[path] for path in begun if path.name == os.path.basename(file)}  # no merge's

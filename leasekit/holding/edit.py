@@ -83,7 +83,7 @@ def edit(
         NotImplementedError: From the call itself, on Windows.
     """
     if os.name != "posix":
-        raise NotImplementedError("edit needs a POSIX system")
+        raise NotImplementedError("edit requires a POSIX system")
     ttl, limit = check_times(ttl, limit)
     wait = wait_seconds(wait)
     database: Any = locate(db) if db is not None or os.environ.get(VARIABLE) else None
@@ -114,10 +114,10 @@ class Changed(LeasesError):
         self.file, self.output, self.input, self.reason = file, output, input, reason
 
     def __str__(self) -> str:
-        ours = f"yours is {str(self.output)!r}, and began as {str(self.input)!r}"
+        ours = f"your version is {str(self.output)!r}, based on {str(self.input)!r}"
         if self.identical:
             ours = "it already matches your version, so repeat the edit if both changes must count"
-        return f"{self.file!r} stays as it is, since {self.reason}; {ours}"
+        return f"{self.file!r} was not replaced because {self.reason}; {ours}"
 
 
 class HeldCopy(Held):
@@ -162,9 +162,9 @@ class Edited(Output):
                 original = self.path.rename(f"{self.path}.new")
                 self.input.rename(self.path)
                 original.rename(self.input)
-            raise ValueError(f"what was only to be read has changed; {told}")
+            raise ValueError(f"the read-only input copy of {self.file!r} was modified; {told}")
         if written == EMPTY != begun:
-            raise ValueError(f"{self.file!r} would be empty, which no edit may do; {told}")
+            raise ValueError(f"refusing to replace {self.file!r} with an empty file; {told}")
         # Only --end, which sets `is_copied`, merges identical changes into one.
         if written == begun or (self.is_copied and written == content(self.file)):
             return
@@ -206,7 +206,7 @@ class Edited(Output):
         paths = copies.left_over(self.file, keep=self._told)
         left = [repr(str(path)) for path in paths if path != self._told]
         if left:
-            self.warn(f"written and not published: {', '.join(left[: copies.MOST])}")
+            self.warn(f"unpublished changes are kept in {', '.join(left[: copies.MOST])}")
 
 
 class Unhurried(Alarm):

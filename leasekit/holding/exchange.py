@@ -55,9 +55,11 @@ def replace(new: str, file: str, begun: bytes) -> str:
             if not exchange(new, file) or (found := content(new, alone=True)) == begun:
                 return ""
             exchange(new, file)
-    told = "somebody has it open to write" if found == OPEN else "others have changed it"
+    told = (
+        "another process has it open for writing" if found == OPEN else "another process changed it"
+    )
     if content(new, alone=True) != ours:
-        return f"{told}, and what was written in that moment is in {new!r}"
+        return f"{told}, and a simultaneous write was saved in {new!r}"
     os.unlink(new)
     return told
 

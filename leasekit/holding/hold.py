@@ -113,7 +113,9 @@ def hold(
     """
     check_name("name", name)
     if name.startswith(SCHEME):
-        raise ValueError(f"a name can't begin with {SCHEME}, as the leases of files do: {name!r}")
+        raise ValueError(
+            f"name must not start with {SCHEME}, which is reserved for files: {name!r}"
+        )
     ttl, limit = check_times(ttl, limit)
     wait = wait_seconds(wait)
     database = locate(db)
@@ -159,7 +161,9 @@ class Holding:
 
     def __enter__(self) -> Held:
         if not self._entered.acquire(blocking=False):
-            raise RuntimeError(f"{self._name!r} is held by this very object; call hold() again")
+            raise RuntimeError(
+                f"the context manager for {self._name!r} is already in use; create a new one"
+            )
         self._leaving = ExitStack()
         try:  # not a `with`: an interrupt between its end and ours would leave all behind
             self._leaving.callback(self._entered.release)
@@ -194,7 +198,10 @@ class Holding:
     ) -> None:
         if os.getpid() != self._process:  # the block goes on in the parent, and so does its lease
             if error is None:
-                raise RuntimeError(f"{self._name!r} is held by the process that forked this one")
+                raise RuntimeError(
+                    f"{self._name!r} is held by the parent process; "
+                    "a forked child cannot complete the block"
+                )
             return
         with self._leaving:
             if error is None:

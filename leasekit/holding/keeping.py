@@ -65,7 +65,7 @@ class Closed(Taken):
         return type(self), (self.name, self.state), vars(self)
 
     def __str__(self) -> str:
-        return f"{self.name!r} was {self.state}; `leases retry` opens it again"
+        return f"{self.name!r} was {self.state}; requeue it with `leases retry`"
 
 
 class Done(LeasesError):
@@ -84,7 +84,7 @@ class Done(LeasesError):
         self.name, self.result = name, result
 
     def __str__(self) -> str:
-        return f"{self.name!r} is done"
+        return f"{self.name!r} is already done"
 
 
 class Cancelled(LeaseLost):

@@ -113,7 +113,7 @@ class Output:
             return
         try:
             if not stat.S_ISREG(os.lstat(self.path).st_mode):
-                raise ValueError(f"what was written is no regular file: {str(self.path)!r}")
+                raise ValueError(f"the output is not a regular file: {str(self.path)!r}")
             self.replace()
         except FileNotFoundError:
             self.check()
@@ -244,20 +244,20 @@ def _resolve(output: str | os.PathLike[str], called: str) -> str:
     with suppress(FileNotFoundError):
         # Asked by the path as it was given: what /dev/stdout leads to may have no other.
         if not stat.S_ISREG(os.stat(path).st_mode):
-            raise ValueError(f"{called} must be a regular file, which can be replaced: {path!r}")
+            raise ValueError(f"{called} must be a regular file: {path!r}")
     real = os.path.realpath(path)
     _check_folder(os.path.dirname(real))
     if len(os.fsencode(os.path.basename(real))) > LONGEST:
         raise ValueError(f"{called} must have a name of at most {LONGEST} bytes: {path!r}")
     if is_mounted(real):
-        told = "is mounted alone, so that nothing can replace it; mount its folder instead"
+        told = "is a mount point and cannot be replaced; mount its directory instead"
         raise ValueError(f"{called} {told}: {path!r}")
     return real
 
 
 def _check_folder(folder: str) -> None:
     if not os.path.isdir(folder):
-        raise FileNotFoundError(errno.ENOENT, "there is no such folder", folder)
+        raise FileNotFoundError(errno.ENOENT, "no such directory", folder)
 
 
 @contextmanager

@@ -287,7 +287,9 @@ class Attempt:
         ended = self._alarm.reason
         if ended and is_busy(ended):  # for so long that others may have come
             self.give_back()
-            return Lost(f"{quoted(self.name)} was ended, and will be tried again: {ended}")
+            return Lost(
+                f"{quoted(self.name)} was stopped by a database outage and will be retried: {ended}"
+            )
         try:
             if self._block.output:
                 self._block.output.check()
@@ -296,14 +298,14 @@ class Attempt:
                 self.settle(rules.give_back)
             except Over as over:  # the job was lost, too
                 return over
-            return Lost(f"{quoted(self.name)} was lost to others")
+            return Lost(f"lost the lease on the output file of {quoted(self.name)}; job requeued")
         return self._count(error, self._given.attempts)
 
     def _refuse(self, error: OSError | ValueError) -> Over:
         """Settle what could not begin, for ever if no time or place can mend it."""
         if isinstance(error, OSError) and error.errno not in UNFIT:
             self.give_back(after=LATER)
-            return Unbegun(f"{quoted(self.name)} can't begin here: {_reason(error)}")
+            return Unbegun(f"cannot set up the output of {quoted(self.name)}: {_reason(error)}")
         return self._count(Failure(str(error)), 0)
 
     def _count(self, error: Exception, most: int) -> Over:
@@ -314,17 +316,19 @@ class Attempt:
         except Over as over:
             return over
         if job.state == "open":
-            again = f"again in {rules.delay(job.attempts) / 1000:g} s"
-            told = f"{quoted(self.name)} failed, {job.attempts} of {most} times: {reason}; {again}"
+            again = f"retrying in {rules.delay(job.attempts) / 1000:g} s"
+            told = (
+                f"{quoted(self.name)} failed (attempt {job.attempts} of {most}): {reason}; {again}"
+            )
             return Over(told)
-        return Over(f"{quoted(self.name)} is given up: {reason}", given_up=self.name)
+        return Over(f"{quoted(self.name)} was given up: {reason}", given_up=self.name)
 
 
 def lost(lease: Lease, job: Job | None) -> Lost:
     """Return what is to be told of a job that others have, or nobody."""
     if isinstance(loss_of(lease, job and job.lease), Cancelled):
         return Lost(f"{quoted(lease.resource)} was cancelled")
-    return Lost(f"{quoted(lease.resource)} was lost to others")
+    return Lost(f"lost the lease on {quoted(lease.resource)}")
 
 
 def _reason(error: Exception) -> str:

@@ -26,7 +26,7 @@ def check_handler(function: object) -> None:
     if not callable(function):
         raise TypeError(f"function must be callable, not {type(function).__name__}")
     if inspect.iscoroutinefunction(function):
-        raise TypeError("coroutines need leasekit.coroutines.work")
+        raise TypeError("function is a coroutine function; use leasekit.coroutines.work")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError("function must not be a generator function: its body would never run")
 

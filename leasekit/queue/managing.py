@@ -140,11 +140,11 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
             if job.state == "done":
                 raise Done(name, job.lease.result or "")  # its lease may have been removed
         elif not (lease := jobs.free(name) or jobs.free(database.machine + os.path.realpath(name))):
-            raise ValueError(f"{name!r} is not in the queue, and nobody holds it")
+            raise ValueError(f"{name!r} is not in the queue and is not held")
         elif lease.result is not None:
             raise Done(name, lease.result)
         elif lease.owner != CANCELLER:
-            raise ValueError(f"{name!r} is not in the queue, and nobody holds it")
+            raise ValueError(f"{name!r} is not in the queue and is not held")
     place = job and job.place
     if place and (not database.machine or os.path.isdir(os.path.dirname(place))):
         from leasekit.holding.output import take_away  # only files need it
@@ -213,12 +213,12 @@ def forget(
     if before is not None:
         before = to_seconds("before", before)
     if not names and before is None:
-        raise ValueError("forget needs names, or how long ago they were done")
+        raise ValueError("forget() requires at least one name, or before=")
     with closing(Jobs(existing(db).session(BUSY))) as jobs:
         for name in names:
             check_name("name", name)
             if not jobs.forget([name]):
-                raise ValueError(f"{name!r} is not done, so there is nothing to forget")
+                raise ValueError(f"cannot forget {name!r}: it is unknown or unfinished")
         forgotten = len(names)
         if before is not None:
             last = clock() - round(before * 1000) if before else LARGEST  # some end yet to come

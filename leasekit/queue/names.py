@@ -19,7 +19,9 @@ def check_job_name(name: str) -> None:
         check_length(name)  # first, because the other checks copy the name
     check_name("name", name)
     if name.startswith(SCHEME):
-        raise ValueError(f"a name can't begin with {SCHEME}: {quoted(name)}")
+        raise ValueError(
+            f"name must not start with {SCHEME}, which is reserved for files: {quoted(name)}"
+        )
 
 
 def check_length(name: str) -> None:

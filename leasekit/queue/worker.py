@@ -191,7 +191,11 @@ class Worker:
                 if not ended.has_completed(done):
                     self.settle(lost(lease, done))
                 elif jobs.was_given_up:
-                    self._tell(Notice(f"{quoted(ended.name)} is done, although it was given up"))
+                    self._tell(
+                        Notice(
+                            f"{quoted(ended.name)} completed after it was given up, and is now done"
+                        )
+                    )
             lease = None
             if job and jobs.begun:
                 if jobs.previous_worker:
@@ -199,7 +203,7 @@ class Worker:
                     self._tell(Notice(f"{quoted(job.name)} was taken over from {previous}"))
                 return Attempt(self._settings, jobs, jobs.begun, job)
             if job and job.state == "given up":
-                told = f"{quoted(job.name)} is given up: {job.reason}"
+                told = f"{quoted(job.name)} was given up: {job.reason}"
                 self.settle(Over(told, given_up=job.name))
         return None
 
@@ -257,10 +261,10 @@ def _pattern(output: str | os.PathLike[str]) -> str:
     fixed, name, _ = pattern.partition(NAME)
     if not name:
         raise ValueError(
-            f"output must have {NAME} in it, so that each job has its file: {pattern!r}"
+            f"output must contain {NAME}, so that each job has its own file: {pattern!r}"
         )
     if not os.path.isdir(folder := os.path.dirname(fixed) or "."):
-        raise FileNotFoundError(errno.ENOENT, "there is no such folder", folder)
+        raise FileNotFoundError(errno.ENOENT, "no such directory", folder)
     from leasekit.holding.output import check_windows_path  # slow to import
 
     check_windows_path(pattern)  # otherwise every job would fail permanently

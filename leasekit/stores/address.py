@@ -30,7 +30,7 @@ def locate(db: str | os.PathLike[str] | None = None) -> Database:
     if db is None:
         db = os.environ.get(VARIABLE, "")
         if not db:
-            raise ValueError(f"no database is named: use --db (in Python db=) or set {VARIABLE}")
+            raise ValueError(f"no database specified: use --db (db= in Python) or set {VARIABLE}")
     address = os.fspath(db)
     if not isinstance(address, str):
         raise TypeError(f"db must be a str or a path of str, not {type(address).__name__}")
@@ -48,7 +48,7 @@ def locate(db: str | os.PathLike[str] | None = None) -> Database:
         # The variable must mean the same file in every working directory.
         path = os.path.expanduser(address) if source == VARIABLE else expand_home(address)
     if path == ":memory:":
-        raise ValueError(f"{source} must name a file, which other processes can open")
+        raise ValueError(f"{source} must name a file: workers cannot share an in-memory database")
     if source == VARIABLE and not os.path.isabs(path):
         examples = "/data/jobs.db, ~/jobs.db or sqlite:////data/jobs.db"
         raise ValueError(f"{VARIABLE} must be an absolute path, such as {examples}")
@@ -105,6 +105,6 @@ def existing(db: str | os.PathLike[str] | None = None) -> Database:
     """
     database = locate(db)
     if not database.is_there():
-        missing = "nothing was ever leased there" if database.machine else "there is no database"
+        missing = "database has no lease tables" if database.machine else "no such database"
         raise FileNotFoundError(errno.ENOENT, missing, database.address)
     return database

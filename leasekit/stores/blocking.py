@@ -44,8 +44,8 @@ def blocker(database: str, *, stopped: bool = False) -> str:
             is_stopped = _read(f"/proc/{number}/stat").rpartition(")")[2].startswith(" T ")
             if stopped > is_stopped or (owner == "-1" and not _has(number, lock)):
                 continue
-            told = f"process {number} ({_command(number)}) has it locked"
-            more = f", and is stopped; `kill -CONT {number}` lets it go on"
+            told = f"process {number} ({_command(number)}) holds the write lock"
+            more = f" and is stopped; resume it with `kill -CONT {number}`"
             return told + more * is_stopped
     return ""
 

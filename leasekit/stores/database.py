@@ -152,7 +152,7 @@ class TransactionConflict(LeasesError):
     """
 
     def __str__(self) -> str:
-        return "a row can't be changed as it was found; does a trigger or row security hide it?"
+        return "cannot update a job's rows; check the tables for triggers or row-level security"
 
 
 def clock() -> int:

@@ -97,14 +97,14 @@ class File:
     def leases(self, timeout: float) -> _Leases:
         """Open the lease table."""
         if not os.path.isdir(folder := os.path.dirname(self.address)):
-            raise FileNotFoundError(errno.ENOENT, "there is no such folder", folder)
+            raise FileNotFoundError(errno.ENOENT, "no such directory", folder)
         if os.path.exists(self.address) and not _can_write(self.address):
             # SQLite would try, and leave a log beside it that its owner can't write either.
-            told = "this user can't write the database, or its disk is read-only"
+            told = "the database is not writable by this user, or its file system is read-only"
             raise PermissionError(errno.EACCES, told, self.address)
         folder = os.path.dirname(real := os.path.realpath(self.address))
         if not os.path.exists(f"{real}-shm") and not _can_write(folder):
-            told = "this user can't write the folder, in which the database has a log"
+            told = "cannot create the WAL because the database directory is not writable"
             raise PermissionError(errno.EACCES, told, folder)
         return _Leases(self.address, timeout=timeout)
 
