@@ -1,8 +1,8 @@
-"""Tests that need a server or a driver. Each starts what it needs, on loopback.
+"""Tests that need a server or a driver. Each starts its own servers on loopback.
 
     python3 -m unittest discover --top-level-directory . --start-directory tests/servers
 
-Needs the programs that examples/serve.py names, and psycopg.
+They require psycopg and the server programs listed in examples/serve.py.
 """
 
 import signal
@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 EXAMPLES = Path(__file__).resolve().parent.parent.parent / "examples"
+GUIDES = EXAMPLES.parent / "docs" / "guides"
 sys.path.append(str(EXAMPLES))  # serve.py is there, and the stores' names of the first release
 
 # Tests interrupt themselves, which a job in the background would ignore, as shells start it.

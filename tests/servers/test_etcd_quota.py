@@ -1,4 +1,4 @@
-"""Fill etcd up to its quota, and put it right by what the manual says."""
+"""Fill etcd to its quota, and recover with the commands in docs/guides/etcd.md."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import serve
 
 from leasekit.etcd import EtcdError, FencedSink, LeaseTable
 from leases import Lease
-from tests.servers import EXAMPLES
+from tests.servers import GUIDES
 
 FULL = "database space exceeded"
 QUOTA = "--quota-backend-bytes=4000000"
@@ -25,7 +25,7 @@ class QuotaTest(unittest.TestCase):
 
     def manual(self) -> str:
         """Give the commands that the manual has for this."""
-        lines = (EXAMPLES.parent / "docs" / "stores.md").read_text(encoding="utf-8").splitlines()
+        lines = (GUIDES / "etcd.md").read_text(encoding="utf-8").splitlines()
         return "\n".join(line for line in lines if line.startswith("etcdctl "))
 
     def test_c38_a_full_database_is_named_and_put_right_by_the_manual(self) -> None:

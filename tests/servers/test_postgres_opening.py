@@ -1,4 +1,4 @@
-"""Open the PostgreSQL store: tables that are not there yet, defaults, locks that others hold."""
+"""Test opening the PostgreSQL store with missing tables, unusual defaults and held locks."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import psycopg
 from leasekit import postgres
 from leasekit.postgres import FencedSink, LeaseTable, fresh, tables
 from leases import Lease, LeaseRow, LeasesError, SinkRow, reconcile, take_over
-from tests.servers import EXAMPLES
+from tests.servers import GUIDES
 from tests.servers.postgres_support import BLOCKED, LIMIT, SPAWN, STATE, HeldTable, Postgres, spawn
 
 
@@ -136,7 +136,7 @@ class Settings(Postgres):
         self.assertEqual(self.sink_rows(), [SinkRow("ключ", 1, 0, 0, None)])
 
     def test_the_manuals_clock_for_all_answers_milliseconds(self) -> None:
-        manual = (EXAMPLES.parent / "docs" / "stores.md").read_text(encoding="utf-8")
+        manual = (GUIDES / "postgresql.md").read_text(encoding="utf-8")
         (query,) = (line for line in manual.splitlines() if "clock_timestamp()" in line)
         before, told, after = time.time_ns(), self.ask(query), time.time_ns()
         self.assertIs(type(told), int)
