@@ -2,11 +2,11 @@
 # requires-python = ">=3.10"
 # dependencies = []
 # ///
-"""Keep leases and fences in etcd: a name for `leasekit.etcd`, by its path.
+"""Expose `leasekit.etcd` (leases and fences in etcd) as a file for `--store`.
 
     python3 run_experiment.py --store examples/etcd_leases.py --check results.json
 
-It works from a checkout too, where nothing is installed.
+In a checkout, this works without installing the package.
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 # requires-python = ">=3.10"
 # dependencies = ["psycopg[binary]>=3.1"]
 # ///
-"""Keep leases and fences in PostgreSQL: a name for `leasekit.postgres`, by its path.
+"""Expose `leasekit.postgres` (leases and fences in PostgreSQL) as a file for `--store`.
 
     python3 run_experiment.py --store examples/postgres_leases.py --check results.json
 
-It works from a checkout too, where nothing is installed.
+In a checkout, this works without installing the package. It requires psycopg.
 """
 
 from __future__ import annotations

@@ -2,22 +2,21 @@
 # /// script
 # requires-python = ">=3.10"
 # ///
-"""Start a real server on loopback, for a test or for a command: serve.py etcd3 -- COMMAND...
+"""Run a command or a test against a temporary server on the loopback interface.
 
     python3 examples/serve.py postgres -- python3 test_leases.py --store examples/postgres_leases.py
 
-starts PostgreSQL with an empty database, runs the command with the variables that libpq reads,
-stops the server, removes its data and exits with the command's status. `etcd` is one member,
-`etcd3` a cluster of three, `mixed` PostgreSQL and one etcd member; `redis` is one server,
-`redis3` three that know nothing of each other (REDIS_URL has their addresses, between commas),
-`zookeeper` one (ZOOKEEPER_HOSTS). A test has the same from `postgres()`, `etcd(members=3)` and so
-on, and can kill what it started, start it again on the same data, and put a backup back.
+This starts PostgreSQL with an empty database and runs the command with libpq's environment
+variables set. It then stops the server, deletes its data and exits with the command's status.
+`--help` lists the other servers. Tests use the context managers `postgres()`, `etcd()`, `redis()`
+and `zookeeper()`, whose objects can also kill, restart and restore a server.
 
-The programs are looked for on PATH, PostgreSQL's also where Debian keeps them; its packages are
-postgresql, etcd-server, etcd-client, redis-server and zookeeper. A server listens on 127.0.0.1
-only, on a port that was free a moment ago, and lets in everybody who reaches it there. It syncs to
-disk as in production, Redis as it does without a configuration: what a kill may lose is the point
-of the tests. If this process is killed itself, the server and its temporary folder stay behind.
+The server programs must be on PATH; PostgreSQL's are also found under /usr/lib/postgresql. The
+Debian packages are postgresql, etcd-server, etcd-client, redis-server and zookeeper.
+
+Each server listens on a free port of 127.0.0.1 and requires no authentication. Durability settings
+keep their defaults, because the tests measure what a crash loses. If this process receives SIGKILL,
+the server keeps running and its temporary directory is left behind.
 """
 
 from __future__ import annotations
@@ -64,13 +63,25 @@ _Kind = TypeVar("_Kind", bound="Server")
 
 
 class ServerError(Exception):
-    """A server could not be had; the message is one line that says which and why."""
+    """A server or one of its tools is missing, failed or timed out. The message is one line."""
 
 
 class Server:
-    """Processes of one kind: started, killed, started again on the same data, and stopped.
+    """A group of server processes that can be killed and restarted on the same data.
 
-    `environment` is what a client needs to find them. `members` are numbered from 0.
+    Methods raise `ServerError` if a program fails or a wait exceeds 30 seconds.
+
+    Args:
+        folder: The directory for data and logs.
+        members: The number of servers.
+
+    Attributes:
+        environment: The environment variables that clients need to connect.
+        members: The member numbers, starting at 0.
+        name: The server's name in messages.
+        busy: Log text that identifies a temporary startup failure, after which `start` retries.
+        polite: The signal that requests a clean shutdown.
+
     """
 
     name: str
@@ -86,18 +97,18 @@ class Server:
         self._group: int | None = None
 
     def start(self, *members: int) -> None:
-        """Start the members named (without a name, 0) and wait until each of them answers.
+        """Start the given members (default: member 0) and wait until they are ready.
 
-        An etcd member answers once a majority is up. Raises ServerError if that takes too long.
+        An etcd member is ready only when a majority of its cluster is running.
         """
         members = members or (0,)
         for member in members:
             self._launch(member)
         for member in members:
-            wait_for(f"{self.name} (member {member}) to answer", partial(self._up, member))
+            wait_for(f"{self.name} (member {member}) to become ready", partial(self._up, member))
 
     def kill(self, *members: int) -> None:
-        """End the members named (without a name, 0) by SIGKILL, and wait until they are gone."""
+        """Kill the given members (default: member 0) with SIGKILL and wait for them to exit."""
         for member in members or (0,):
             process = self._processes.pop(member)
             if process.poll() is None:
@@ -108,26 +119,25 @@ class Server:
                 process.wait()
 
     def stop(self) -> None:
-        """End what still runs."""
+        """Kill all members that are still running."""
         if self._processes:
             self.kill(*self._processes)
 
     def end(self) -> None:
-        """Ask all members to end as they do when a machine is shut down, and wait until they have.
-
-        Raises ServerError if that takes too long.
-        """
+        """Shut down all members cleanly and wait for them to exit."""
         for process in self._processes.values():
             process.send_signal(self.polite)
         for process in self._processes.values():
             try:
                 process.wait(LIMIT)
             except subprocess.TimeoutExpired:
-                raise ServerError(f"waited {LIMIT:g} s for {self.name} to end") from None
+                raise ServerError(
+                    f"timed out after {LIMIT:g} s waiting for {self.name} to exit"
+                ) from None
         self._processes.clear()
 
     def copy_data(self, backup: Path) -> None:
-        """End all members, copy their data into the folder `backup`, and start them again."""
+        """Shut down all members, copy their data to the new directory `backup`, and restart."""
         self.end()
         backup.mkdir()
         for data in self._folder.glob("data*"):
@@ -135,7 +145,7 @@ class Server:
         self.start(*self.members)
 
     def put_data(self, backup: Path) -> None:
-        """Kill all members, put the data that `copy_data` copied in place of theirs, start them."""
+        """Kill all members, restore the data that `copy_data` saved in `backup`, and restart."""
         self.stop()
         for data in self._folder.glob("data*"):
             shutil.rmtree(data)
@@ -145,7 +155,7 @@ class Server:
 
     def _launch(self, member: int) -> None:
         if member in self._processes:
-            raise ServerError(f"{self.name} (member {member}) is running already")
+            raise ServerError(f"{self.name} (member {member}) is already running")
         with (self._folder / f"log{member}").open("wb") as log:
             self._processes[member] = subprocess.Popen(
                 self._command(member),
@@ -167,7 +177,7 @@ class Server:
             log = (self._folder / f"log{member}").read_text(errors="replace").strip()
             if not self.busy or self.busy not in log:
                 last = log.splitlines()[-1] if log else "no output"
-                raise ServerError(f"{self.name} ended with {process.returncode}: {last}")
+                raise ServerError(f"{self.name} exited with status {process.returncode}: {last}")
             del self._processes[member]
             self._launch(member)
         return self._ready(member)
@@ -180,7 +190,7 @@ class Server:
 
 
 class Postgres(Server):
-    """A PostgreSQL server with an empty database; further members are its standbys."""
+    """A PostgreSQL primary (member 0) with an empty database, and optional standbys."""
 
     name = "postgres"
     # Backends that outlive a killed parent for a moment keep the old server's memory attached.
@@ -207,7 +217,7 @@ class Postgres(Server):
         )  # fmt: skip
 
     def start(self, *members: int) -> None:
-        """Start the members named; a standby that is new begins as a copy of member 0."""
+        """Start the given members (default: member 0). A new standby is cloned from member 0."""
         for member in members or (0,):
             if not self._data(member).exists():
                 self._run(
@@ -217,7 +227,7 @@ class Postgres(Server):
             super().start(member)
 
     def promote(self, member: int) -> None:
-        """Make a standby the server that writes, and wait until it is."""
+        """Promote a standby to primary and wait for the promotion to finish."""
         self.ask("SELECT pg_promote()", member)
 
     def ask(self, query: str, member: int = 0) -> None:
@@ -231,14 +241,14 @@ class Postgres(Server):
         self._run("pg_dump", "--clean", "--if-exists", f"--file={backup}", *chosen)
 
     def restore(self, backup: Path) -> None:
-        """Put the schemas in the file `backup` back, all or none of them, beside open clients."""
+        """Restore the schemas from the file `backup` atomically. Clients can stay connected."""
         self._run(
             "psql", "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--single-transaction",
             f"--file={backup}",
         )  # fmt: skip
 
     def stop(self) -> None:
-        """End the server at once, but let it give its shared memory back."""
+        """Stop all members with an immediate shutdown, which still frees their shared memory."""
         for process in self._processes.values():
             process.send_signal(signal.SIGQUIT)
             with suppress(subprocess.TimeoutExpired):
@@ -290,7 +300,7 @@ class Etcd(Server):
         self.environment = {"ETCDCTL_ENDPOINTS": endpoints, "ETCDCTL_API": "3"}
 
     def leader(self) -> int:
-        """Ask the members who leads, and wait until one of them says that it does."""
+        """Wait until a member reports that it is the leader, and return its number."""
         found: list[int] = []
 
         def look() -> bool:
@@ -304,7 +314,7 @@ class Etcd(Server):
             found.extend(terms[term] for term in sorted(terms)[-1:])
             return bool(found)
 
-        wait_for("etcd's members to name a leader", look)
+        wait_for("etcd to elect a leader", look)
         return found[0]
 
     def save(self, backup: Path) -> None:
@@ -314,7 +324,7 @@ class Etcd(Server):
         _run([etcdctl, "snapshot", "save", str(backup)], self._folder, endpoint)
 
     def restore(self, backup: Path) -> None:
-        """Kill all members, replace their data by the snapshot in `backup`, start them again."""
+        """Kill all members, restore their data from the snapshot file `backup`, and restart."""
         tool = shutil.which("etcdutl") or program("etcdctl")  # etcdctl before 3.6
         self.stop()
         for member in self.members:
@@ -349,7 +359,7 @@ class Etcd(Server):
 
 
 class Redis(Server):
-    """One Redis server, or several that do not know of each other."""
+    """One or more independent Redis servers."""
 
     name = "redis"
 
@@ -374,7 +384,7 @@ class Redis(Server):
 
 
 class ZooKeeper(Server):
-    """One ZooKeeper server; sessions from half a second to two minutes, as a client asks."""
+    """One ZooKeeper server that accepts session timeouts from 0.5 seconds to 2 minutes."""
 
     name = "zookeeper"
 
@@ -404,9 +414,18 @@ class ZooKeeper(Server):
 
 @contextmanager
 def postgres(members: int = 1, *settings: str) -> Iterator[Postgres]:
-    """Run a PostgreSQL server for the block's time; raises ServerError if it can't be had.
+    """Run PostgreSQL for the duration of a `with` block.
 
-    Further members are its standbys. `settings` are postgres's own, as its command line has them.
+    Args:
+        members: The number of servers. All but the first are standbys.
+        *settings: Additional command-line arguments for `postgres`.
+
+    Yields:
+        The running servers.
+
+    Raises:
+        ServerError: PostgreSQL is not installed or does not start.
+
     """
     with tempfile.TemporaryDirectory(prefix="leases-postgres-") as folder:
         yield from _serving(Postgres(Path(folder), members, settings))
@@ -414,9 +433,18 @@ def postgres(members: int = 1, *settings: str) -> Iterator[Postgres]:
 
 @contextmanager
 def etcd(members: int = 1, *settings: str) -> Iterator[Etcd]:
-    """Run an etcd cluster for the block's time; raises ServerError if it can't be had.
+    """Run an etcd cluster for the duration of a `with` block.
 
-    `settings` are etcd's own, as its command line has them.
+    Args:
+        members: The number of cluster members.
+        *settings: Additional command-line arguments for `etcd`.
+
+    Yields:
+        The running cluster.
+
+    Raises:
+        ServerError: etcd is not installed or does not start.
+
     """
     with tempfile.TemporaryDirectory(prefix="leases-etcd-") as folder:
         yield from _serving(Etcd(Path(folder), members, settings))
@@ -424,9 +452,18 @@ def etcd(members: int = 1, *settings: str) -> Iterator[Etcd]:
 
 @contextmanager
 def redis(members: int = 1, *settings: str) -> Iterator[Redis]:
-    """Run Redis servers for the block's time; raises ServerError if they can't be had.
+    """Run Redis for the duration of a `with` block.
 
-    `settings` are redis-server's own, as it takes them on its command line.
+    Args:
+        members: The number of independent servers.
+        *settings: Additional command-line arguments for `redis-server`.
+
+    Yields:
+        The running servers.
+
+    Raises:
+        ServerError: Redis is not installed or does not start.
+
     """
     with tempfile.TemporaryDirectory(prefix="leases-redis-") as folder:
         yield from _serving(Redis(Path(folder), members, settings))
@@ -434,22 +471,51 @@ def redis(members: int = 1, *settings: str) -> Iterator[Redis]:
 
 @contextmanager
 def zookeeper() -> Iterator[ZooKeeper]:
-    """Run a ZooKeeper server for the block's time; raises ServerError if it can't be had."""
+    """Run ZooKeeper for the duration of a `with` block.
+
+    Yields:
+        The running server.
+
+    Raises:
+        ServerError: ZooKeeper is not installed or does not start.
+
+    """
     with tempfile.TemporaryDirectory(prefix="leases-zookeeper-") as folder:
         yield from _serving(ZooKeeper(Path(folder)))
 
 
 def wait_for(what: str, happened: Callable[[], bool], limit: float = LIMIT) -> None:
-    """Look until `happened` says so; ServerError names `what` was awaited for `limit` seconds."""
+    """Poll until a condition is true.
+
+    Args:
+        what: A description of the awaited event, for the error message.
+        happened: A function that tests the condition.
+        limit: The timeout, in seconds.
+
+    Raises:
+        ServerError: The timeout expired.
+
+    """
     end = time.monotonic() + limit
     while not happened():
         if time.monotonic() >= end:
-            raise ServerError(f"waited {limit:g} s for {what}")
+            raise ServerError(f"timed out after {limit:g} s waiting for {what}")
         time.sleep(PAUSE)
 
 
 def program(name: str) -> str:
-    """Find one of `PACKAGES`'s programs; raises ServerError if it is not installed."""
+    """Find a server program.
+
+    Args:
+        name: The program's name, a key of `PACKAGES`.
+
+    Returns:
+        The path of the executable.
+
+    Raises:
+        ServerError: The program is not installed.
+
+    """
     folders = glob.glob("/usr/lib/postgresql/*/bin")
     folders.sort(key=lambda folder: [int(number) for number in re.findall(r"\d+", folder)])
     path = os.pathsep.join([os.environ.get("PATH", os.defpath), *reversed(folders)])
@@ -472,7 +538,7 @@ def _unprivileged() -> tuple[int, int]:
         with suppress(KeyError):
             user = pwd.getpwnam(name)
             return user.pw_uid, user.pw_gid
-    raise ServerError("PostgreSQL does not run as root, and there is no user postgres or nobody")
+    raise ServerError("PostgreSQL cannot run as root, and no user 'postgres' or 'nobody' exists")
 
 
 def _free_ports(count: int) -> list[int]:
@@ -519,10 +585,10 @@ def _run(
             check=False,
         )
     except subprocess.TimeoutExpired:
-        raise ServerError(f"waited {LIMIT:g} s for {name} to end") from None
+        raise ServerError(f"timed out after {LIMIT:g} s waiting for {name} to exit") from None
     if done.returncode != 0:
         said = done.stdout.decode(errors="replace").strip().splitlines() or ["no output"]
-        raise ServerError(f"{name} ended with {done.returncode}: {said[-1]}")
+        raise ServerError(f"{name} exited with status {done.returncode}: {said[-1]}")
 
 
 def _told(port: int, question: bytes) -> bytes:
@@ -544,7 +610,7 @@ def _ask(port: int, method: str, path: str) -> dict[str, object]:
     finally:
         connection.close()
     if not isinstance(answer, dict):
-        raise ValueError(f"etcd answered {answer!r}")
+        raise ValueError(f"unexpected response from etcd: {answer!r}")
     return answer
 
 
@@ -559,20 +625,33 @@ KINDS: Final[dict[str, tuple[Start, ...]]] = {
     "redis3": (partial(redis, 3),),
     "zookeeper": (zookeeper,),
 }
+HELP_EPILOG: Final = """\
+servers, and the environment variables that COMMAND receives:
+  postgres   PostgreSQL (PGHOST, PGPORT, PGUSER, PGDATABASE)
+  etcd       one etcd member (ETCDCTL_ENDPOINTS, ETCDCTL_API)
+  etcd3      an etcd cluster of three members (the same variables)
+  mixed      both postgres and etcd
+  redis      one Redis server (REDIS_URL)
+  redis3     three independent Redis servers (REDIS_URL, comma-separated)
+  zookeeper  one ZooKeeper server (ZOOKEEPER_HOSTS)
+
+The exit status is that of COMMAND, or 2 if the server or COMMAND cannot start."""
 
 
 def main() -> int:
     """Run the command line."""
     parser = argparse.ArgumentParser(
-        description="Run a command beside a real server on loopback.",
+        description="Start a temporary server on 127.0.0.1, run COMMAND, and delete the server.",
+        epilog=HELP_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
         usage=f"%(prog)s {'|'.join(KINDS)} -- COMMAND...",
     )
-    parser.add_argument("server", choices=KINDS)
-    parser.add_argument("command", nargs=argparse.REMAINDER)
+    parser.add_argument("server", choices=KINDS, help="the server to start")
+    parser.add_argument("command", nargs=argparse.REMAINDER, help="the command and its arguments")
     options = parser.parse_args()
     command = options.command[1:] if options.command[:1] == ["--"] else options.command
     if not command:
-        parser.error("a command is missing")
+        parser.error("missing COMMAND after --")
     for number in (signal.SIGTERM, signal.SIGHUP):  # so that the server is stopped then, too
         signal.signal(number, lambda number, _: sys.exit(128 + number))
     try:

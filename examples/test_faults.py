@@ -3,9 +3,11 @@
 # requires-python = ">=3.10"
 # dependencies = ["psycopg[binary]>=3.1"]
 # ///
-"""Kill real servers under contending workers, and put old states back: examples/test_faults.py
+"""Run the server fault-injection tests: python3 examples/test_faults.py [--majority]
 
-It runs what tests/servers/ has of that; --majority takes a majority of etcd away, too.
+The tests, which are in tests/servers/, start their own PostgreSQL and etcd servers, kill them while
+workers compete for leases, and restore old backups. With --majority, they also kill a majority of
+an etcd cluster. Other options are passed to unittest.
 """
 
 from __future__ import annotations
