@@ -1,12 +1,11 @@
-"""Keep the leases in etcd, and the fence in PostgreSQL, where the business data lives.
+"""A store that keeps leases in etcd and fences in PostgreSQL, next to the application's data.
 
-It takes its two classes from `leasekit.etcd` and `leasekit.postgres`, and needs both servers, named
-by ETCDCTL_ENDPOINTS and by libpq's variables:
+`LeaseTable` is `leasekit.etcd.LeaseTable`, and `FencedSink` is `leasekit.postgres.FencedSink`. The
+store needs psycopg and both servers, which it finds through `ETCDCTL_ENDPOINTS` and libpq's
+environment variables. Like `leasekit.etcd`, it provides the low-level API only.
 
-    python3 run_experiment.py --store examples/mixed_leases.py --check results.json
-
-`take_over` and `reconcile` are leases.py's own and work across the two: the sink never reads the
-lease table, and the lease table never learns what was written.
+`leases.take_over` and `leases.reconcile` work across the two servers, because the lease table and
+the sink never read each other's data.
 """
 
 from __future__ import annotations
@@ -23,6 +22,15 @@ __all__ = ["FencedSink", "LeaseTable", "fresh"]
 
 @contextmanager
 def fresh() -> Iterator[tuple[str, str]]:
-    """Give an empty location in each of the two servers, and remove both afterwards."""
+    """Provide a temporary location on each server for a test, and remove both afterwards.
+
+    Yields:
+        An etcd key prefix for the lease table, and the name of a PostgreSQL schema for the sink.
+
+    Raises:
+        EtcdError: etcd was unavailable or rejected the request.
+        psycopg.Error: PostgreSQL was unavailable, or a schema cannot be created or dropped.
+
+    """
     with etcd.fresh() as (leases, _), postgres.fresh() as (_, sink):
         yield leases, sink

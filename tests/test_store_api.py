@@ -1,4 +1,4 @@
-"""The stores' settings and exception types, as far as they need no server or driver."""
+"""Test the store settings and exception types that need no server or driver."""
 
 from __future__ import annotations
 

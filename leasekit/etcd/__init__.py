@@ -1,40 +1,28 @@
-"""Keep leases and fences in etcd v3: leases.py's two classes, past one machine.
+"""A lease table and a fenced sink on etcd v3.
 
-Start a server, name it, and run the experiment or a worker of your own on it:
+This store provides the low-level API only: the CLI, `hold` and the queue cannot use etcd. It talks
+to etcd's JSON gateway (`/v3`, etcd 3.4 or later) over plain HTTP, using only the standard library.
+It supports neither TLS nor authentication.
 
-    etcd &                                               # or a cluster; Debian: etcd-server
-    export ETCDCTL_ENDPOINTS=127.0.0.1:2379              # that one is the default; or a,b,c
-    python3 run_experiment.py --store examples/etcd_leases.py --check results.json
+`LeaseTable` and `FencedSink` have the same methods and return values as the classes in `leases`,
+except that they have no `guard`, `transaction` or `together`. The first argument is a key prefix of
+your choice. The servers come from `ETCDCTL_ENDPOINTS`, a comma-separated list of
+`[http://]host:port` that defaults to `127.0.0.1:2379`:
 
-It speaks to the JSON gateway (/v3, etcd 3.4 or newer) with the standard library; no TLS, no login.
-A location is any name: the rows are the keys that begin with it, one JSON object each.
+    from leasekit.etcd import FencedSink, LeaseTable
 
-Each call is one linearizable read and one transaction that writes the row if its mod_revision is
-still the one that was read; if not, the call begins anew. A refusal writes nothing. Both classes
-have no connection to hand out, so neither `guard` nor `transaction`.
+    table, sink = LeaseTable("jobs"), FencedSink("jobs")
 
-What became of a write whose answer is lost? Each call writes a random id of its own.
-- Nothing listened, or the time was up before it was sent: EtcdError, nothing has changed.
-- It was refused outright (not allowed, too large): EtcdError, nothing has changed.
-- No answer, half of one, or one that settles nothing ("request timed out", "leader changed"): the
-  row is read again. Our id: it took effect. Unchanged: the request may still be on its way through
-  another member, so it is sent again, same id, same comparison; of all of them one at most can take
-  effect. Changed by another, maybe after us: OutcomeUnknown. Time up: OutcomeUnknown, and it may
-  still take effect.
-- "Too many requests" or "database space exceeded" (etcd also says that of the very write that it
-  has just applied): likewise, but if the row is unchanged it is over, EtcdError.
-Asking again after it is safe where the contract says so: `write` then answers "replay".
+Each row is one key with a JSON value. A change is a linearizable read followed by a
+compare-and-swap on the key's `mod_revision`, repeated if another client changed the key in between.
+Each write includes a random ID, so after a lost response the client can usually tell whether the
+write took effect. If it cannot, it raises `OutcomeUnknown`.
 
-etcd's own leases are no fence. They delete a key some time after a client has gone silent, by the
-server's clock; the client that was only paused goes on, and nobody checks what it then writes. The
-`concurrency` package's locks and elections are built on them and checked in the client; etcd's
-own pages say that whoever is written to must compare a revision. The epoch here is kept in a row
-that is never deleted, and compared there, by the sink, which may be another database.
-https://etcd.io/docs/v3.5/learning/why/#notes-on-the-usage-of-lock-and-lease
+When a call returns, its change is on disk on a majority of the members. It can still be lost if a
+snapshot is restored, or if a majority of the members lose their disks and restart under their old
+names. Run `leases.reconcile` before you restart the workers.
 
-What was answered is on the disks of a majority. It can still be lost by a restored snapshot, and
-by members that lost their disks and were started anew under their old names: a majority of those
-forgets. Run `reconcile` before workers are let in again.
+See docs/guides/etcd.md for recommended versions, compaction and the handling of lost responses.
 """
 
 from __future__ import annotations
@@ -77,12 +65,19 @@ class _Table(Client, Generic[_Row]):
     _type: type[_Row]
 
     def get(self, resource: str) -> _Row | None:
-        """Read a resource's row, or None. What it says may be over before you act on it."""
+        """Return the resource's row, or None if it has none.
+
+        Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
+        """
         check_name("resource", resource)
         return self._read(resource, self._ready())[0]
 
     def rows(self) -> Iterator[_Row]:
-        """Read all rows in the order of their resources' bytes, a page at a time; no snapshot."""
+        """Iterate over all rows, ordered by resource.
+
+        Same contract as `rows` in `leases`. Rows are fetched 10 at a time, so the result is not a
+        snapshot. `timeout` applies to each fetch.
+        """
         start, end = self._key(""), self._key("")[:-1] + b"\x01"
         while True:
             body = {"key": _base64(start), "range_end": _base64(end), "limit": PAGE}
@@ -111,13 +106,16 @@ class _Table(Client, Generic[_Row]):
                 elif writer == own:
                     return answer
                 elif revision != compared:
-                    raise OutcomeUnknown(f"{resource!r} was changed by another ({self._why})")
+                    raise OutcomeUnknown(
+                        f"{resource!r} was changed by another client before this write "
+                        f"could be confirmed ({self._why})"
+                    )
                 elif not pending:
                     doubt = False
                     raise EtcdError(f"{self._tried}: {self._why}")
                 if self._ask("txn", body, until, once=True).get("succeeded"):
                     return answer
-                self._why = f"others keep changing {resource!r}"
+                self._why = f"other clients keep changing {resource!r}"
             except Doubt as error:
                 doubt, pending = True, pending or not error.answered
             except EtcdError as error:
@@ -151,7 +149,9 @@ class _Table(Client, Generic[_Row]):
             resource = key[len(self._key("")) :].decode()
             return self._type._make([resource, *values]), fields["id"]
         except (ValueError, TypeError, KeyError):
-            raise EtcdError(f"{self._tried}: {key!r} holds no row of {self._name}") from None
+            raise EtcdError(
+                f"{self._tried}: key {key!r} does not contain a valid {self._name} row"
+            ) from None
 
     def _key(self, resource: str) -> bytes:
         # No name holds U+0000, so that no location's keys are among another's.
@@ -159,16 +159,27 @@ class _Table(Client, Generic[_Row]):
 
 
 class LeaseTable(_Table[LeaseRow]):
-    """The authority that says who may work: one key a resource, one epoch a claim.
+    """A lease table in etcd, with the contract of `leases.LeaseTable`.
 
-    `database` is a location, any name. A call ends within `timeout` seconds (of less than half a
-    second or more than a day: within those); each endpoint gets a part of them. Names in
-    ETCDCTL_ENDPOINTS add their look-up. Nothing is sent before the first call.
+    The constructor reads `ETCDCTL_ENDPOINTS`, but the first call opens the connection. Use the
+    object only in the thread and process that created it. Call `close` when you are done, or use
+    the object as a context manager.
 
-    Raises TypeError and ValueError for wrong arguments, before anything is written; RuntimeError
-    in a forked process, another thread or after `close`; EtcdError, an OSError, after which
-    nothing has changed; OutcomeUnknown, after which something may have, or still may, as after
-    KeyboardInterrupt. After any error the object works on.
+    The exceptions below apply to all methods. The object remains usable after an error.
+
+    Args:
+        database: The key prefix: any non-empty string without a NUL character.
+        timeout: The time limit for one call, in seconds or as a `timedelta`, clamped to between 0.5
+            seconds and one day. Each endpoint gets a share of it. DNS lookups can add to it.
+
+    Raises:
+        TypeError: An argument has the wrong type. Nothing has changed.
+        ValueError: An argument or `ETCDCTL_ENDPOINTS` is invalid. Nothing has changed.
+        RuntimeError: The object is closed, or was used in another thread or process.
+        EtcdError: etcd was unavailable or rejected the request. Nothing has changed.
+        OutcomeUnknown: The change may have taken effect, or may still do so. The same is true of a
+            call that `KeyboardInterrupt` interrupts.
+
     """
 
     _name, _type = "lease", LeaseRow
@@ -176,11 +187,10 @@ class LeaseTable(_Table[LeaseRow]):
     def claim(
         self, resource: str, owner: str, *, now: int, ttl: int, above: int = 0
     ) -> Lease | None:
-        """Take the resource until now + ttl ticks, in an epoch of its own, higher than `above`.
+        """Claim the resource until `now + ttl` with a new epoch, or return None if it is not free.
 
-        Answers None while a lease runs, also the same owner's, and for ever once a result is
-        recorded. Raises OverflowError when the epoch has reached 2**63 - 1. After OutcomeUnknown
-        the lease may run, unknown to you, until its deadline.
+        Same contract as `leases.LeaseTable.claim`. After `OutcomeUnknown`, the lease may have been
+        granted. In that case the resource stays claimed until the deadline.
         """
         check_name("resource", resource)
         check_name("owner", owner)
@@ -193,14 +203,17 @@ class LeaseTable(_Table[LeaseRow]):
                 return None, None
             epoch = max(above, row.epoch if row is not None else 0) + 1
             if epoch > LARGEST:
-                raise OverflowError(f"the epoch of {resource!r} can't be raised any more")
+                raise OverflowError(f"cannot claim {resource!r}: its epoch would exceed 2**63 - 1")
             lease = Lease(resource, owner, epoch, deadline)
             return lease, LeaseRow(*lease, result=None)
 
         return self._change(resource, decide)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
-        """Extend a lease to now + ttl ticks, in the same epoch; never shorten it; None if over."""
+        """Extend the lease to at least `now + ttl`, or return None if it is no longer held.
+
+        Same contract as `leases.LeaseTable.renew`.
+        """
         deadline = deadline_after(now, ttl)
         was_held, row = self._if_held(
             lease, now, lambda row: row._replace(deadline=max(row.deadline, deadline))
@@ -208,10 +221,10 @@ class LeaseTable(_Table[LeaseRow]):
         return lease._replace(deadline=row.deadline) if was_held and row is not None else None
 
     def complete(self, lease: Lease, result: str, *, now: int) -> bool:
-        """Record the result of a lease that is still held; the first result stands for ever.
+        """Record the result of a held lease, and return whether that result is recorded.
 
-        True also for the same result again from the same owner and epoch, at any tick, so that
-        asking again after OutcomeUnknown is safe. Otherwise False.
+        Same contract as `leases.LeaseTable.complete`. The call is idempotent, so it is safe to
+        retry after `OutcomeUnknown`.
         """
         check_text("result", result)
         was_held, row = self._if_held(lease, now, lambda row: row._replace(result=result))
@@ -219,11 +232,17 @@ class LeaseTable(_Table[LeaseRow]):
         return was_held or recorded == (lease.owner, lease.epoch, result)
 
     def release(self, lease: Lease, *, now: int) -> bool:
-        """Give a lease back before its deadline, which becomes 0; False if it was not held."""
+        """Release the lease before its deadline, and return whether it was still held.
+
+        Same contract as `leases.LeaseTable.release`.
+        """
         return self._if_held(lease, now, lambda row: row._replace(deadline=0))[0]
 
     def advance(self, resource: str, epoch: int) -> bool:
-        """Raise a resource's epoch and end its lease; False if it is that high or completed."""
+        """Raise the resource's epoch, ending any lease, and return whether the epoch changed.
+
+        Same contract as `leases.LeaseTable.advance`.
+        """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
 
@@ -256,19 +275,24 @@ class LeaseTable(_Table[LeaseRow]):
 
 
 class FencedSink(_Table[SinkRow]):
-    """The receiver that says what may still be written: one fence and one value a resource.
+    """A fenced sink in etcd, with the contract of `leases.FencedSink`.
 
-    `database`, `timeout` and the errors are those of `LeaseTable`. A value must fit into one
-    request to etcd, 1.5 MB unless the server was told otherwise.
+    A value and its key must fit in one etcd request, which is limited to 1.5 MiB by default. The
+    threading rules and exceptions are those of `leasekit.etcd.LeaseTable`.
+
+    Args:
+        database: The key prefix. A sink and a lease table can use the same one.
+        timeout: The time limit for one call, in seconds or as a `timedelta`. See `LeaseTable`.
+
     """
 
     _name, _type = "sink", SinkRow
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Outcome:
-        """Store the value unless a higher epoch has been here, and say what became of it.
+        """Store the value if the fence allows it, and return the outcome.
 
-        "written", "stale", "replay", "conflict" and "passed" as in leases.py; only "written"
-        changes anything.
+        Same contract as `leases.FencedSink.write`. It is safe to retry after `OutcomeUnknown`: the
+        outcome is `"replay"` if the first call took effect and nothing has superseded it.
         """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
@@ -284,9 +308,9 @@ class FencedSink(_Table[SinkRow]):
         return self._change(resource, decide)
 
     def seal(self, resource: str, epoch: int) -> Outcome:
-        """Raise the fence to `epoch` without writing: "sealed", or "replay" at it, "stale" below.
+        """Raise the fence to `epoch` without changing the value, and return the outcome.
 
-        The value stays as it is, and the new term can still write at seq 0.
+        Same contract as `leases.FencedSink.seal`.
         """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
@@ -304,9 +328,14 @@ class FencedSink(_Table[SinkRow]):
 
 @contextmanager
 def fresh() -> Iterator[tuple[str, str]]:
-    """Give two empty locations, for a lease table and for a sink, and remove them afterwards.
+    """Provide two temporary key prefixes for a test, and delete their keys afterwards.
 
-    Raises EtcdError if no server answers.
+    Yields:
+        Two unused prefixes that start with `leases-`: one for a lease table and one for a sink.
+
+    Raises:
+        EtcdError: etcd was unavailable or rejected the request.
+
     """
     run = f"leases-{secrets.token_hex(8)}"
     with LeaseTable(run) as table:

@@ -1,8 +1,8 @@
-"""Speak to etcd's JSON gateway: one endpoint after the other, within a time, by HTTP alone.
+"""The HTTP client that `leasekit.etcd` uses for etcd's JSON gateway.
 
-What stands in etcd.py asks here. Whoever asks is told apart: an answer; a refusal, after which
-nothing has changed (EtcdError); and a request that was sent and of which nobody has said what
-became of it (Doubt).
+The client tries the endpoints in turn until one responds or the timeout expires. A request returns
+etcd's response, raises `EtcdError` if it certainly had no effect, or raises `Doubt` if it is a
+write that may have taken effect.
 """
 
 from __future__ import annotations
@@ -35,11 +35,23 @@ EXHAUSTED = 8
 
 
 class EtcdError(OSError, LeasesError):
-    """No endpoint has answered in time, or etcd has refused the call: nothing has changed."""
+    """An etcd call failed, and nothing has changed.
+
+    The call timed out, etcd rejected the request, or a key contains something other than a valid
+    row. The message lists the endpoints and the cause.
+    """
 
 
 class Doubt(Exception):
-    """A request was sent, and nobody has said what became of it; over, if it was `answered`."""
+    """A write was sent to etcd, but it is not known whether it took effect.
+
+    The classes in `leasekit.etcd` handle this exception by reading the row again. It never reaches
+    their callers.
+
+    Attributes:
+        answered: True if etcd has finished with the request, so it cannot take effect later.
+
+    """
 
     def __init__(self, answered: bool) -> None:
         super().__init__(answered)
@@ -58,7 +70,14 @@ class _Socket(socket.socket):
 
 
 class Client:
-    """One kept-alive connection to one endpoint after the other: its waiting, its errors."""
+    """A keep-alive HTTP connection that fails over between the servers in `ETCDCTL_ENDPOINTS`.
+
+    Args:
+        database: The key prefix.
+        timeout: The time limit for one call, in seconds or as a `timedelta`, clamped to between 0.5
+            seconds and one day.
+
+    """
 
     def __init__(self, database: str, *, timeout: float | timedelta = 5.0) -> None:
         timeout = to_seconds("timeout", timeout)
@@ -74,7 +93,7 @@ class Client:
         self._process, self._thread = os.getpid(), threading.get_ident()
 
     def close(self) -> None:
-        """Close the connection; a second time, or in a forked process, do nothing."""
+        """Close the connection. Does nothing if it is already closed, or in a forked child."""
         if os.getpid() == self._process:
             self._closed = True
             self._http.close()
@@ -88,9 +107,12 @@ class Client:
     def _ready(self) -> float:
         """Refuse a call that would mix two callers' answers; give the time at which it is over."""
         if (os.getpid(), threading.get_ident()) != (self._process, self._thread):
-            raise RuntimeError(f"{self._database!r} was opened in another process or thread")
+            raise RuntimeError(
+                f"etcd store {self._database!r} was opened in another process or thread; "
+                "open it again here"
+            )
         if self._closed:
-            raise RuntimeError(f"{self._database!r} is closed")
+            raise RuntimeError(f"etcd store {self._database!r} is closed")
         self._why = ""
         return time.monotonic() + self._timeout
 
@@ -111,7 +133,7 @@ class Client:
                 response = self._http.getresponse()
                 reply = json.loads(response.read())
                 if not isinstance(reply, dict):
-                    raise ValueError("the answer is not etcd's")
+                    raise ValueError("the response is not from etcd (expected a JSON object)")
             except (OSError, HTTPException, ValueError) as error:
                 if not self._why or not isinstance(error, TimeoutError):  # that says the least
                     self._why = f"{type(error).__name__}: {error}"
@@ -130,7 +152,7 @@ class Client:
         """Give the time by which the endpoint in use must have answered."""
         now = time.monotonic()
         if until <= now:
-            wrong = f"no answer within {self._timeout} s from {self._tried}"
+            wrong = f"no response within {self._timeout} s from {self._tried}"
             raise EtcdError(f"{wrong} ({self._why})" if self._why else wrong)
         # Time for every endpoint, and for coming back to the first.
         return min(until, now + self._timeout / (len(self._endpoints) + 1))

@@ -1,32 +1,27 @@
-"""Keep leases and fences in PostgreSQL 15 or newer: a store with the answers of leases.py.
+"""A lease table and a fenced sink on PostgreSQL 15 or later.
 
-It needs psycopg (`pip install '.[postgres]'`), and finds the server by libpq's variables (PGHOST,
-PGPORT, PGUSER, PGDATABASE …), or by an address: `server="postgresql://USER@HOST/DATABASE"`.
+`LeaseTable` and `FencedSink` have the same methods and return values as the classes in `leases`,
+except that they have no `together` method. They require psycopg (`pip install '.[postgres]'`). The
+first argument is the name of an existing schema. The server comes from `server=` and from libpq's
+environment variables, such as `PGHOST`, `PGPORT`, `PGUSER` and `PGDATABASE`:
 
-    >>> from leasekit.postgres import FencedSink, LeaseTable
-    >>> leases, sink = LeaseTable("public"), FencedSink("public")
+    from leasekit.postgres import FencedSink, LeaseTable
 
-A location is the name of a schema that exists ("public"). Lease table and sink may share one, or
-lie in two databases: the sink is at home where the business tables are. What each call decides is
-in `leasekit.postgres.tables`; here is the connection, its transactions and its errors.
+    table = LeaseTable("public")
+    sink = FencedSink("public", server="postgresql://user@host/database")
 
-An answer is durable: synchronous_commit is `on` for each transaction, or `remote_apply` where that
-is the default. The engine can still lose answered calls in a failover to a standby that was behind
-(asynchronous replication, or a synchronous one whose waiting was cancelled), in a restored dump,
-and with fsync off. Run `reconcile` then, before workers are let in. No client finds out that a
-server lies.
+The lease table and the sink can share a schema or use different databases. Put the sink in the
+database that contains the application tables it protects.
 
-An error before COMMIT means that nothing has changed; a reply to COMMIT that was lost raises
-OutcomeUnknown. Ask again: the same write is a "replay", the same result True; a claim that may
-have been granted ends at its deadline. A lost connection is made anew by the next call, with a
-server that writes: of several (PGHOST=a,b) no standby, unless PGTARGETSESSIONATTRS asks for one.
+A change is durable when its call returns: each transaction commits with `synchronous_commit = on`,
+or `remote_apply` if that is the configured value. PostgreSQL can still lose acknowledged changes if
+it fails over to a lagging standby, is restored from a dump, or crashes with `fsync` off. The client
+cannot detect such a loss. Run `leases.reconcile` before you restart the workers.
 
-CockroachDB, YugabyteDB, AlloyDB, Aurora and others speak the protocol; they were not tried, and
-some differ in just what is used here: what READ COMMITTED means, lock_timeout, advisory locks.
+Unlike SQLite, PostgreSQL rejects a resource name whose index entry exceeds 2704 bytes after
+compression, and text that the database's encoding cannot represent.
 
-Differs from leases.py: an index entry has at most 2704 bytes, so a longer resource that doesn't
-compress below that is refused by the server; and in a database whose encoding isn't UTF8, so is
-text that it can't hold.
+See docs/guides/postgresql.md for setup, failover and troubleshooting.
 """
 
 from __future__ import annotations
@@ -111,7 +106,7 @@ DROP_SCHEMAS = "SET lock_timeout = '10s'; DROP SCHEMA IF EXISTS {}, {} CASCADE"
 
 
 class Schema(Table[_Row]):
-    """One connection to one schema: its transactions, its errors, its way back after a loss."""
+    """The base of both tables: manages a connection, its transactions and reconnection."""
 
     def __init__(
         self, database: str, *, timeout: float | timedelta = 5.0, server: str = ""
@@ -123,7 +118,7 @@ class Schema(Table[_Row]):
         server = to_libpq(server)
         parse(server)
         if len(database.encode()) > 63:  # the server would cut it off there
-            raise ValueError(f"database must be a schema's name, at most 63 bytes: {database!r}")
+            raise ValueError(f"database must be a schema name of at most 63 bytes: {database!r}")
         # The server's largest timeout is 2**31 - 1 ms, and 0 would be no limit at all.
         self._timeout = max(0.001, min(timeout, 2_147_483))
         self._until = math.inf  # when the current call has waited enough for locks
@@ -158,16 +153,18 @@ class Schema(Table[_Row]):
             # By its full name: in a schema that is missing it would be a temporary table.
             self._execute(self._create)
         if (found := self._columns()) != self._type._fields:
-            wrong = f"table {self._table} has the columns {found}, not {self._type._fields}"
-            raise psycopg.ProgrammingError(wrong)
+            message = f"table {self._table} has the columns {found}, not {self._type._fields}"
+            raise psycopg.ProgrammingError(f"{message}; use a different schema")
 
     def _columns(self) -> tuple[str, ...]:
         return tuple(name for (name,) in self._execute(COLUMNS, (self._database, self._table)))
 
     def close(self) -> None:
-        """Close the connection; a second time, or in a forked process, do nothing.
+        """Close the connection. Does nothing if it is already closed, or in a forked child.
 
-        Raises RuntimeError inside a block of this object.
+        Raises:
+            RuntimeError: A `guard` or `transaction` block of this object is open.
+
         """
         if os.getpid() == self._process:
             self._refuse_inside()
@@ -189,11 +186,16 @@ class Schema(Table[_Row]):
 
     def _refuse_elsewhere(self) -> None:
         if (os.getpid(), threading.get_ident()) != (self._process, self._thread):
-            raise RuntimeError("opened in another process or thread; open it anew in this one")
+            raise RuntimeError(
+                f"table {self._table} was opened in another process or thread; open it again here"
+            )
 
     def _refuse_inside(self) -> None:
         if self._inside:
-            raise RuntimeError(f"{self._database} is in use by a block that has not ended")
+            raise RuntimeError(
+                f"table {self._table} in schema {self._database!r} is in use by an open "
+                "guard() or transaction() block; make this call after the block ends"
+            )
 
     def _execute(self, query: str | sql.Composed, values: _Values = ()) -> psycopg.Cursor[TupleRow]:
         """Run a statement, in whose text {} stands for the schema."""
@@ -206,8 +208,8 @@ class Schema(Table[_Row]):
         except psycopg.errors.QueryCanceled as error:
             if time.monotonic() < self._until:
                 raise  # by somebody else
-            wrong = f"locks were waited for longer than {self._timeout:g} s"
-            raise psycopg.errors.LockNotAvailable(wrong) from error
+            message = f"timed out after {self._timeout:g} s waiting for a database lock"
+            raise psycopg.errors.LockNotAvailable(message) from error
         except psycopg.Error as error:
             if error.diag.severity_nonlocalized in ("FATAL", "PANIC"):
                 self._connection.close()  # the server has ended it, and libpq may not know yet
@@ -322,61 +324,110 @@ class Schema(Table[_Row]):
 
 
 class LeaseTable(LeaseCalls, Schema[LeaseRow]):
-    """The authority that says who may work: one row a resource, one epoch a claim.
+    """A lease table in PostgreSQL, with the contract of `leases.LeaseTable`.
 
-    `database` is the name of a schema, and `server` a URL or libpq connection string;
-    libpq's variables say what that leaves open. A call waits for locks up to `timeout`
-    seconds in all (at least a millisecond), then raises psycopg.errors.LockNotAvailable; connecting
-    takes up to as many, but two at least, for each server. Without a limit are waited for: a server
-    that is stopped without its connection being lost, and synchronous standbys at COMMIT. Use the
-    object in one thread of one process, and close it, or use it as a context manager.
+    The constructor connects to the server and creates the table `lease` if it is missing. Use the
+    object only in the thread and process that created it. Call `close` when you are done, or use
+    the object as a context manager.
 
-    Raises TypeError and ValueError for wrong arguments, before anything is sent; RuntimeError in
-    another process or thread; psycopg.Error for what the server reports, after which nothing has
-    changed; OutcomeUnknown if the reply to COMMIT was lost. After any error no transaction is open
-    and the object works on, on a new connection if it must.
+    The exceptions below apply to all methods. After an error, no transaction is left open and the
+    object remains usable. If the connection was lost, the next call reconnects.
+
+    Args:
+        database: The name of an existing schema, at most 63 bytes in UTF-8.
+        timeout: The total time that one call waits for locks, in seconds or as a `timedelta`.
+            Values below 1 ms are treated as 1 ms. It is also the connection timeout for each host,
+            with a minimum of 2 seconds. It does not limit the wait for a server that hangs with the
+            connection open, or for synchronous standbys at commit.
+        server: A PostgreSQL URL or libpq connection string. Parameters that it omits come from
+            libpq's environment variables and defaults.
+
+    Raises:
+        TypeError: An argument has the wrong type. Nothing was sent to the server.
+        ValueError: An argument has an invalid value. Nothing was sent to the server.
+        RuntimeError: The object was used in another thread or process, or inside one of its own
+            blocks. (`complete` is allowed inside `guard`.)
+        psycopg.errors.LockNotAvailable: The call waited longer than `timeout` for locks. Nothing
+            has changed.
+        psycopg.Error: The connection failed, the server reported an error, or the object is closed.
+            Nothing has changed.
+        OutcomeUnknown: The reply to `COMMIT` was lost, so the change may have been committed.
+        LeasesError: Row-level security or a trigger hides the resource's row.
+
     """
 
     def guard(self, lease: Lease, *, now: int) -> _Block:
-        """Check the lease and run the block's own SQL in one transaction of this database.
+        """Check the lease and run your own SQL in the same transaction.
 
-        The lease's row is locked until the block ends: other calls on its resource wait. Raises
-        LeaseLost without running the block unless the lease is held at `now`. For the block hold
-        the rules of `FencedSink.transaction`, but that it may call `complete` for its own lease.
+        The lease's row is locked until the `with` block ends, so other calls that change this
+        resource wait. The rules of `FencedSink.transaction` apply, except that the block can call
+        `complete` for its own lease to commit the data and the result atomically.
+
+        Args:
+            lease: The lease that the caller must still hold.
+            now: The current time, in ticks.
+
+        Yields:
+            The psycopg connection, inside an open transaction.
+
+        Raises:
+            LeaseLost: The lease is not held at `now`. The block does not run.
+            psycopg.ProgrammingError: The block ended the transaction itself, or tried to.
+
         """
         holder = check_lease(lease, now)
         return self._block(lambda: self._admit(holder), guarded=True)
 
 
 class FencedSink(SinkCalls, Schema[SinkRow]):
-    """The receiver that says what may still be written: one fence and one value a resource.
+    """A fenced sink in PostgreSQL, with the contract of `leases.FencedSink`.
 
-    It never reads the lease table, which may be in another database or another engine.
-    Its arguments and errors are those of `LeaseTable`.
+    The constructor connects to the server and creates the table `sink` if it is missing. The sink
+    never reads the lease table, which can be in another database or another kind of store. The
+    threading rules and exceptions are those of `leasekit.postgres.LeaseTable`.
+
+    Args:
+        database: The name of an existing schema, at most 63 bytes in UTF-8.
+        timeout: The lock and connection timeout, in seconds or as a `timedelta`. See `LeaseTable`.
+        server: A PostgreSQL URL or libpq connection string. Parameters that it omits come from
+            libpq's environment variables and defaults.
+
     """
 
     def transaction(self, resource: str, epoch: int) -> _Block:
-        """Check the fence and run the block's own SQL in one transaction of the sink's database.
+        """Check the fence and run your own SQL in the same transaction.
 
-        Raises the fence to `epoch`, gives the connection, commits both at the block's end, and
-        rolls back both after any exception. Raises Fenced below the fence without running the
-        block. The resource's row is locked until the block ends. Names without a schema are looked
-        up in the sink's, and each lock that its SQL needs is waited for up to `timeout` seconds.
+        Entering the `with` block raises the fence to `epoch` and locks the resource's row. The new
+        fence and your changes are committed together when the block ends, or rolled back together
+        if it raises an exception. Unqualified table names refer to the sink's schema. Your SQL
+        waits up to `timeout` for each lock. Calling another method of this object inside the block
+        raises `RuntimeError`.
 
-        The connection's commit() and rollback() raise psycopg.ProgrammingError, and nothing of the
-        block is kept. SQL for them (COMMIT, ROLLBACK, PREPARE TRANSACTION) can't be refused. It is
-        found out at the block's end, which then raises psycopg.ProgrammingError: what the block
-        itself has committed stays, the fence protects only what came before the first such
-        statement, and what is still open is rolled back. Savepoints are yours to use.
+        Do not end the transaction yourself. The connection's `commit()` and `rollback()` raise an
+        error, and the whole block is then rolled back. The SQL statements `COMMIT`, `ROLLBACK` and
+        `PREPARE TRANSACTION` cannot be intercepted, and are detected only when the block ends. In
+        that case, whatever the block committed stays committed, the rest is rolled back, and the
+        fence has protected only the SQL before the first such statement.
 
-        A statement that failed, also where the block caught its error, fails the block at its end,
-        unless it was inside a savepoint. Other calls on this object raise RuntimeError in a block.
+        You can use savepoints. A statement that fails outside a savepoint fails the whole block,
+        even if you catch its exception.
 
-        SQL of the block that changes or drops the tables lease and sink can't be refused here:
-        PostgreSQL has no authorizer, and the block has the object's own privileges. What refuses
-        it is a role without them: begin the block with SET LOCAL ROLE, which ends with it, and
-        RESET ROLE before `complete`. Whoever writes the SQL can reset it, too: it keeps mistakes
-        out, not malice.
+        Unlike SQLite, PostgreSQL has no authorizer to stop the block from changing or dropping the
+        tables `lease` and `sink`. To prevent that, start the block with `SET LOCAL ROLE` and a role
+        that has no privileges on them. (In a `guard` block, run `RESET ROLE` before `complete`.)
+        This protects against mistakes only, because any SQL in the block can reset the role.
+
+        Args:
+            resource: The name of the resource whose fence protects the SQL.
+            epoch: The epoch of the caller's lease, at least 1.
+
+        Yields:
+            The psycopg connection, inside an open `READ COMMITTED` transaction.
+
+        Raises:
+            Fenced: `epoch` is below the fence. The block does not run.
+            psycopg.ProgrammingError: The block ended the transaction itself, or tried to.
+
         """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
@@ -385,9 +436,17 @@ class FencedSink(SinkCalls, Schema[SinkRow]):
 
 @contextmanager
 def fresh() -> Iterator[tuple[str, str]]:
-    """Yield two empty schemas, for a lease table and for a sink, and drop them afterwards.
+    """Create two temporary schemas for a test, and drop them when the `with` block ends.
 
-    A process that is killed meanwhile leaves them behind: their names begin with leases_.
+    The server comes from libpq's environment variables. If the process is killed, the schemas are
+    left behind. Their names start with `leases_`.
+
+    Yields:
+        The names of two empty schemas: one for a lease table and one for a sink.
+
+    Raises:
+        psycopg.Error: The server is unavailable, or the schemas cannot be created or dropped.
+
     """
     locations = (f"leases_{secrets.token_hex(8)}", f"leases_{secrets.token_hex(8)}")
     _run(CREATE_SCHEMAS, locations)
@@ -404,7 +463,7 @@ def _run(statement: str, names: tuple[str, str]) -> None:
 
 
 def limits(seconds: float) -> sql.Composed:
-    """Return what limits a transaction's waiting to so many seconds."""
+    """Return the SQL that sets the current transaction's lock, statement and idle timeouts."""
     wait = _milliseconds(seconds)
     return sql.SQL(LIMITS).format(wait, max(wait, LEAST), max(wait, LEAST))
 

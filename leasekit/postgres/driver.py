@@ -1,7 +1,7 @@
-"""Reach a PostgreSQL server that writes, and name it where that fails.
+"""Connect to a PostgreSQL primary through psycopg, and classify connection errors.
 
-It is named by an address or another connection string of libpq's, and by libpq's variables for
-whatever that leaves open.
+A server is specified by a URL or libpq connection string. Parameters that it omits come from
+libpq's environment variables and defaults.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ __all__ = [
 
 _Answer = TypeVar("_Answer")
 
-ENDED = "a block cannot end its own transaction"
+ENDED = "a guard() or transaction() block cannot end its own transaction"
 # libpq tells no SQLSTATE of a connection that fails, and a server may speak any language. But what
 # it refuses for good (a user, a database, a setting) it names in quotes, and while it starts, ends
 # or is full it names nothing but a limit. Poolers speak English. Two spaces follow a severity.
@@ -38,21 +38,47 @@ REFUSED = re.compile(
 
 
 class Refused(psycopg.OperationalError, LeasesError):
-    """A connection that would be refused again, however long one waits."""
+    """The server or pooler rejected the connection for a reason that retrying will not fix.
+
+    Examples are a wrong or missing password, an unknown role or database, and an unsupported
+    setting. The classes in `leasekit.postgres` raise it directly. `hold` and the queue raise a
+    `ServerError` instead, with this exception as its cause.
+    """
 
 
 class Unanswered(psycopg.OperationalError, LeasesError):
-    """A server, or a pooler before it, that takes a question and lets us wait."""
+    """The server or pooler did not respond to a query in time, so the client disconnected.
+
+    Only the connections of the CLI, `hold` and the queue have a response timeout. They treat this
+    error as a temporary outage, and callers see it as the cause of a `ServerError` or, during a
+    commit, of `OutcomeUnknown`.
+    """
 
 
 class Connection(psycopg.Connection[TupleRow]):
-    """A connection that refuses to end a block's transaction; the SQL for it goes through."""
+    """A psycopg connection whose `commit()` and `rollback()` methods are disabled.
+
+    This keeps a `guard` or `transaction` block from ending its transaction by accident. The
+    equivalent SQL statements are not intercepted.
+
+    Attributes:
+        ended: Whether `commit()` or `rollback()` has been called.
+        limit: How long to wait for each response, in seconds. Unlimited by default.
+
+    """
 
     ended = False
     limit = math.inf  # seconds without an answer, after which it is closed
 
     def wait(self, gen: Generator[Any, Any, _Answer], *args: Any, **named: Any) -> _Answer:
-        """Wait for an answer, up to the limit: no server's own timeout ends a server that hangs."""
+        """Run a psycopg operation, waiting at most `limit` seconds. Called by psycopg.
+
+        The client enforces this timeout because a hung server cannot enforce its own.
+
+        Raises:
+            Unanswered: The timeout expired. The connection is closed.
+
+        """
         return super().wait(gen if self.limit == math.inf else self._limited(gen), *args, **named)
 
     def _limited(self, asking: Generator[Any, Any, _Answer]) -> Generator[Any, Any, _Answer]:
@@ -65,13 +91,13 @@ class Connection(psycopg.Connection[TupleRow]):
                     event = asking.send((yield event))
                     selector.modify(self, event)
             self.close()
-            raise Unanswered(f"no answer for {self.limit:g} s")
+            raise Unanswered(f"no response from the server within {self.limit:g} s")
         except StopIteration as ended:
             answer: _Answer = ended.value
             return answer
 
     def commit(self) -> None:
-        """Refuse it."""
+        """Raise `psycopg.ProgrammingError`, and mark the enclosing block for rollback."""
         self.ended = True  # so that nothing of the block is kept, also when it catches the error
         raise psycopg.ProgrammingError(ENDED)
 
@@ -79,7 +105,21 @@ class Connection(psycopg.Connection[TupleRow]):
 
 
 def connect(server: str, seconds: int) -> Connection:
-    """Connect within as many seconds, and name what was tried if not."""
+    """Connect to the primary, unless `target_session_attrs` selects another kind of server.
+
+    Args:
+        server: A libpq URL or connection string. It can be empty.
+        seconds: The connection timeout for each host, in seconds.
+
+    Returns:
+        A connection whose transactions are read-write and `READ COMMITTED`.
+
+    Raises:
+        ValueError: `server` is invalid.
+        Refused: The server rejected the connection, and retrying will not help.
+        psycopg.Error: The connection failed for another reason.
+
+    """
     try:
         connection = Connection.connect(
             server,
@@ -104,7 +144,17 @@ def connect(server: str, seconds: int) -> Connection:
 
 
 def located(error: psycopg.Error, server: str, where: str = "") -> psycopg.Error:
-    """Put an error's message in one line that ends in the server that was tried."""
+    """Reduce an error's message to one line, and append the host, port and database.
+
+    Args:
+        error: The error, which is modified in place.
+        server: The libpq URL or connection string that was used.
+        where: Text to insert before the host, such as `"schema 'jobs', "`.
+
+    Returns:
+        The same error object.
+
+    """
     tried = _options(server)
     host = tried["host"] or tried["hostaddr"] or "local socket"
     named = f"host {host}, port {tried['port']}, database {tried['dbname'] or tried['user']}"
@@ -113,7 +163,19 @@ def located(error: psycopg.Error, server: str, where: str = "") -> psycopg.Error
 
 
 def parse(server: str) -> dict[str, str]:
-    """Return the parts of a connection string; raise ValueError, without quoting it, if invalid."""
+    """Split a connection string into its parameters.
+
+    Args:
+        server: A libpq URL or connection string.
+
+    Returns:
+        The parameters that the string sets, by libpq keyword.
+
+    Raises:
+        ValueError: The string is invalid, or seems to have a password in the wrong field. The
+            message does not quote the string.
+
+    """
     # These errors can quote the password, so they must not even become the context of ours.
     with suppress(psycopg.ProgrammingError, UnicodeError):
         found = {name: str(value) for name, value in conninfo_to_dict(server).items()}

@@ -1,14 +1,18 @@
-"""What each call decides in PostgreSQL: the two tables, and the SQL that reads and changes them.
+"""The PostgreSQL tables `lease` and `sink`, and the SQL for each operation on them.
 
-No driver is here: `leasekit.postgres` has the connection, and gives each call its transaction.
+This module does not import the driver. `leasekit.postgres` owns the connection and runs each
+operation in a transaction.
 
-Why READ COMMITTED is enough. It is asked for with each BEGIN, since the server's default may be
-another. Each statement sees what was committed before it began, and one that locks a row waits for
-whoever holds it and then goes by the newest version. So a first write inserts with ON CONFLICT DO
-NOTHING; where that inserted nothing the row is there, and SELECT … FOR UPDATE locks it before
-anything is decided, also when the epoch equals the fence. What was read then stays true until
-COMMIT. The trap is a fence read in an older snapshot than the write: by a plain SELECT, by two
-transactions, or at REPEATABLE READ. The tests run such twins, and they break.
+Each transaction requests READ COMMITTED explicitly, because the server's default may differ. At
+that level, a statement sees everything committed before it started, and a statement that waits for
+a row lock then reads the latest version of the row. A write therefore starts with INSERT ... ON
+CONFLICT DO NOTHING. If that inserts nothing, the row exists, and SELECT ... FOR UPDATE locks it
+before any decision is made, even if the epoch equals the fence. The row cannot change again before
+COMMIT.
+
+The fence must never be read from an older snapshot than the write uses, as happens with a plain
+SELECT, with two transactions, or at REPEATABLE READ. The tests run such variants and check that
+they fail.
 """
 
 from __future__ import annotations
@@ -106,7 +110,7 @@ class Answered(Protocol):
 
 
 class Table(Generic[_Row]):
-    """One of the two tables. The first four methods are those of `leasekit.postgres`."""
+    """Operations common to both tables. `leasekit.postgres.Schema` supplies the connection."""
 
     _type: type[_Row]
     _table: str
@@ -129,14 +133,18 @@ class Table(Generic[_Row]):
         raise NotImplementedError
 
     def get(self, resource: str) -> _Row | None:
-        """Read a resource's row, or None. What it says may be over before you act on it."""
+        """Return the resource's row, or None if it has none.
+
+        Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
+        """
         check_name("resource", resource)
         return next(iter(self._read(self._one, resource)), None)
 
     def rows(self) -> Iterator[_Row]:
-        """Read all rows in the order of their resources, a page at a time.
+        """Iterate over all rows, ordered by resource.
 
-        No lock is held between two rows and other calls may come between, so it is no snapshot.
+        Same contract as `rows` in `leases`. Rows are fetched 100 at a time and no lock is held in
+        between, so the result is not a snapshot. You can call other methods while iterating.
         """
         page = self._read(self._page, "")
         while page:
@@ -157,8 +165,8 @@ class Table(Generic[_Row]):
             if row := self._find(self._lock, first[:1]):
                 return row
             there = False  # it was deleted meanwhile
-        hidden = f"table {self._table} neither takes nor shows a row for {first[0]!r}"
-        raise LeasesError(f"{hidden}: does row security or a trigger hide it?")
+        hidden = f"cannot insert or lock the row for {first[0]!r} in table {self._table}"
+        raise LeasesError(f"{hidden}; check its row-level security policies and triggers")
 
     def _find(self, query: str, values: _Values) -> _Row | None:
         row = self._execute(query, values).fetchone()
@@ -166,7 +174,7 @@ class Table(Generic[_Row]):
 
 
 class LeaseCalls(Table[LeaseRow]):
-    """The calls of a lease table."""
+    """The operations of a lease table."""
 
     _type, _table, _create, _first = LeaseRow, "lease", CREATE_LEASE, FIRST_LEASE
     _lock, _one, _page = LOCK_LEASE, LEASE_ROW, LEASE_PAGE
@@ -174,10 +182,10 @@ class LeaseCalls(Table[LeaseRow]):
     def claim(
         self, resource: str, owner: str, *, now: int, ttl: int, above: int = 0
     ) -> Lease | None:
-        """Take the resource until now + ttl ticks, in an epoch of its own, higher than `above`.
+        """Claim the resource until `now + ttl` with a new epoch, or return None if it is not free.
 
-        Answers None while a lease runs, also the same owner's, and for ever once a result is
-        recorded. Raises OverflowError when the epoch has reached 2**63 - 1.
+        Same contract as `leases.LeaseTable.claim`. After `OutcomeUnknown`, the lease may have been
+        granted. In that case the resource stays claimed until the deadline.
         """
         check_name("resource", resource)
         check_name("owner", owner)
@@ -198,7 +206,7 @@ class LeaseCalls(Table[LeaseRow]):
                 return None
             epoch = max(above, row.epoch if row else 0) + 1
             if epoch > LARGEST:  # a first row is rolled back
-                raise OverflowError(f"the epoch of {resource!r} can't be raised any more")
+                raise OverflowError(f"cannot claim {resource!r}: its epoch would exceed 2**63 - 1")
             if row:
                 self._execute(GRANT, (owner, epoch, deadline, resource))
             return Lease(resource, owner, epoch, deadline)
@@ -206,10 +214,9 @@ class LeaseCalls(Table[LeaseRow]):
         return self._transact(decide)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
-        """Extend a lease to now + ttl ticks, in the same epoch; never shorten it.
+        """Extend the lease to at least `now + ttl`, or return None if it is no longer held.
 
-        Answers the lease with its deadline, or None once it is over: taken over, expired, released
-        or completed.
+        Same contract as `leases.LeaseTable.renew`.
         """
         holder = check_lease(lease, now)
         deadline = deadline_after(now, ttl)
@@ -222,16 +229,20 @@ class LeaseCalls(Table[LeaseRow]):
         return self._transact(decide)
 
     def complete(self, lease: Lease, result: str, *, now: int) -> bool:
-        """Record the result of a lease that is still held; the first result stands for ever.
+        """Record the result of a held lease, and return whether that result is recorded.
 
-        True also for the same result again from the same owner and epoch, at any tick, so that a
-        worker that got OutcomeUnknown can ask again. Otherwise False.
+        Same contract as `leases.LeaseTable.complete`. The call is idempotent, so it is safe to
+        retry after `OutcomeUnknown`.
 
-        Inside a block of `guard` it joins that block's transaction: data and result are committed
-        together, or neither, and OutcomeUnknown as the block is left is about both. After a
-        refusal the block is still committed unless it raises. Where the block has ended its
-        transaction, it raises psycopg.ProgrammingError and records nothing. A savepoint of yours
-        that is rolled back takes with it what was completed inside.
+        Inside a `guard` block, the call joins the block's transaction. Your data and the result are
+        committed atomically, and an `OutcomeUnknown` at the end of the block applies to both. If
+        the call returns False, the block still commits unless you raise an exception. Rolling back
+        to an earlier savepoint also undoes the completion.
+
+        Raises:
+            psycopg.ProgrammingError: The enclosing `guard` block has ended its transaction. Nothing
+                is recorded.
+
         """
         check_text("result", result)
         holder = check_lease(lease, now)
@@ -247,17 +258,17 @@ class LeaseCalls(Table[LeaseRow]):
         return self._transact(decide, joins=True)
 
     def release(self, lease: Lease, *, now: int) -> bool:
-        """Give a lease back before its deadline; False if it was no longer held.
+        """Release the lease before its deadline, and return whether it was still held.
 
-        The row stays, so that the next epoch is a higher one, with the deadline 0.
+        Same contract as `leases.LeaseTable.release`.
         """
         holder = check_lease(lease, now)
         return self._transact(lambda: self._execute(RELEASE, holder).rowcount == 1)
 
     def advance(self, resource: str, epoch: int) -> bool:
-        """Raise a resource's epoch and end its lease; False if it is that high or completed.
+        """Raise the resource's epoch, ending any lease, and return whether the epoch changed.
 
-        What `seal` is to a sink. A resource that was never claimed gets a row that nobody owns.
+        Same contract as `leases.LeaseTable.advance`.
         """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
@@ -271,18 +282,16 @@ class LeaseCalls(Table[LeaseRow]):
 
 
 class SinkCalls(Table[SinkRow]):
-    """The calls of a fenced sink."""
+    """The operations of a fenced sink."""
 
     _type, _table, _create, _first = SinkRow, "sink", CREATE_SINK, FIRST_SINK
     _lock, _one, _page = LOCK_SINK, SINK_ROW, SINK_PAGE
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Outcome:
-        """Store the value unless a higher epoch has been here, and say what became of it.
+        """Store the value if the fence allows it, and return the outcome.
 
-        "written": stored, and the fence is now `epoch`. "stale": the epoch is below the fence.
-        "replay": the same write is there already, also after an OutcomeUnknown. "conflict": this
-        term has written another value at this seq. "passed": a later write of the same term is
-        there. Only "written" changes anything.
+        Same contract as `leases.FencedSink.write`. It is safe to retry after `OutcomeUnknown`: the
+        outcome is `"replay"` if the first call took effect and nothing has superseded it.
         """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
@@ -300,9 +309,9 @@ class SinkCalls(Table[SinkRow]):
         return self._transact(decide)
 
     def seal(self, resource: str, epoch: int) -> Outcome:
-        """Raise the fence to `epoch` without writing, so that lower epochs are refused from now.
+        """Raise the fence to `epoch` without changing the value, and return the outcome.
 
-        "sealed": this call raised it. "replay": it stood there already. "stale": it is higher.
+        Same contract as `leases.FencedSink.seal`.
         """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)

@@ -1,12 +1,11 @@
-"""What `postgresql://…` opens for the commands, `hold` and the queue: one for several machines.
+"""The PostgreSQL backend of the CLI, `hold` and the queue, selected by a `postgresql://` URL.
 
-All go by the server's clock, so that no machine whose own is wrong takes over too early or too
-late. The two tables' calls are given this machine's ticks and answer with them; what is stored is
-the server's.
+Stored deadlines use the server's clock, so a worker with a wrong clock takes over neither early nor
+late. The lease table accepts and returns local times in milliseconds, and converts them.
 
-The tables lie in the schema `public`, or in the one that the address names, as psql takes it:
-postgresql://db/app?options=-csearch_path%3Djobs. Each transaction is told it, so that it holds
-behind a pooler, too, which would refuse the option.
+The tables are in the schema `public`, unless the URL selects another as it would for psql:
+`postgresql://db/app?options=-csearch_path%3Djobs`. Connection poolers reject that startup option,
+so the backend removes it from the URL and sets `search_path` in each transaction instead.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ from leases import Lease, LeaseRow, LeasesError, OutcomeUnknown, SinkRow
 try:
     from leasekit.postgres.driver import Connection, Refused, connect, parse, psycopg
 except ImportError:
-    wanted = "a postgresql:// database needs the driver psycopg: pip install 'psycopg[binary]>=3.1'"
+    wanted = "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1'"
     raise LeasesError(wanted) from None
 
 from psycopg.conninfo import make_conninfo
@@ -75,13 +74,13 @@ SCHEMA: Final = re.compile(r'"((?:[^"]|"")+)"|([^\s",]+)')
 # SQLSTATEs of a server that only has to be asked again: it is away, full, a standby or in use.
 PASSING: Final = re.compile("08|0A000|25006|25P0[34]|40|53|55|57|58")
 MENDS: Final = {  # what is told with a message that has these words
-    "permission denied for schema": "its owner can GRANT USAGE, CREATE ON SCHEMA",
-    "permission denied for table": "its owner can GRANT SELECT, INSERT, UPDATE, DELETE",
-    "index row size": "the name is too long",
+    "permission denied for schema": "ask its owner to GRANT USAGE, CREATE ON SCHEMA",
+    "permission denied for table": "ask its owner to GRANT SELECT, INSERT, UPDATE, DELETE",
+    "index row": "the name is too long",
     "unsupported startup parameter": "pgbouncer needs ignore_startup_parameters = options",
-    "query_wait_timeout": "pgbouncer had no connection free: raise its default_pool_size",
-    "no answer for": "the server hangs, or pgbouncer has no connection free (default_pool_size)",
-    "no equivalent in encoding": "a database made with ENCODING 'UTF8' holds all text",
+    "query_wait_timeout": "pgbouncer had no free connection: increase its default_pool_size",
+    "no response from": "it may be hung, or pgbouncer has no free connection (default_pool_size)",
+    "no equivalent in encoding": "use a database created with ENCODING 'UTF8'",
 }
 # Where a server has not counted a new table yet, it would sort all jobs to find the first.
 IN_ORDER: Final = BEGIN + "SET LOCAL enable_sort = off;"
@@ -174,7 +173,7 @@ def _schema(address: str) -> tuple[str, str]:
     if not (named := SEARCH_PATH.findall(options)):
         return "public", address
     if not (found := SCHEMA.fullmatch(re.sub(r"\\(.)", r"\1", named[-1]))):
-        raise ValueError("the address must name one schema: ?options=-csearch_path%3DNAME")
+        raise ValueError("the URL must name exactly one schema: ?options=-csearch_path%3DNAME")
     quoted, plain = found.groups("")
     schema = quoted.replace('""', '"') or plain.encode().lower().decode()  # a to z alone
     return schema, make_conninfo(address, options=SEARCH_PATH.sub("", options).strip())

@@ -1,4 +1,4 @@
-"""Workers that contend for leases on a real server, and report each answer as it comes."""
+"""Workers that compete for leases on a real server and report the result of each call."""
 
 from __future__ import annotations
 

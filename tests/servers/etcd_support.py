@@ -1,7 +1,7 @@
-"""A real etcd for the tests, and a proxy before it that loses requests and replies.
+"""Test fixtures: a real etcd server, and a proxy that drops requests and responses.
 
-The proxy does to the transactions what its plan says, one step each; requests after the last step,
-and all reads, pass.
+The proxy applies one step of its plan to each transaction. It forwards all reads, and all requests
+after the last step.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What must hold over a finished run: each predicate gives a line for each thing that it found."""
+"""Invariants of a finished run. Each check reports one line per violation."""
 
 from __future__ import annotations
 

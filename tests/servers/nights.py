@@ -1,4 +1,4 @@
-"""Bad nights: eight workers, trouble with what they share, and how all must be in the morning."""
+"""Chaos test support: run eight workers, disrupt their database, and verify the final state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real PostgreSQL for the tests, and what they share: parties that wait for each other."""
+"""Test fixtures: a real PostgreSQL server, and helpers that synchronize concurrent clients."""
 
 from __future__ import annotations
 

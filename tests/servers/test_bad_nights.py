@@ -1,8 +1,8 @@
-"""Nights on a file: locked by somebody else, and shared by workers that are stopped at random.
+"""Chaos tests on SQLite: another process locks the file, or workers are paused at random.
 
-python3 -m unittest tests.servers.test_bad_nights
+    python3 -m unittest tests.servers.test_bad_nights
 
-NIGHT_SEED=… brings back the moments at which they are stopped.
+Set NIGHT_SEED to reproduce the timing of the pauses.
 """
 
 from __future__ import annotations

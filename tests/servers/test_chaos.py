@@ -1,4 +1,4 @@
-"""Many jobs on a server, and trouble with the workers, the server, and the network between them.
+"""Run many jobs while the workers, the server and the network fail.
 
 python3 -m unittest tests.servers.test_chaos
 """

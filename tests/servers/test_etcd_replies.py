@@ -1,4 +1,4 @@
-"""Hold the etcd store to what it owes when replies get lost, or say that something is wrong."""
+"""Test how the etcd store handles lost responses and error responses."""
 
 from __future__ import annotations
 
@@ -83,12 +83,12 @@ class LostReplyTest(EtcdTest):
             self.assertEqual(self.stored(resource, 1), (row, 1))
 
     def test_another_change_before_it_leaves_the_outcome_unknown(self) -> None:
-        with self.assertRaisesRegex(OutcomeUnknown, "'r' was changed by another"):
+        with self.assertRaisesRegex(OutcomeUnknown, "'r' was changed by another client"):
             self.claim(before(self.other_claims))
         self.assertEqual(self.stored("r"), (B, 1))
 
     def test_another_change_after_it_leaves_the_outcome_unknown(self) -> None:
-        with self.assertRaisesRegex(OutcomeUnknown, "'r' was changed by another"):
+        with self.assertRaisesRegex(OutcomeUnknown, "'r' was changed by another client"):
             self.claim(after(self.other_claims))
         self.assertEqual(self.stored("r"), ({**B, "epoch": 2}, 2))
 
@@ -119,7 +119,7 @@ class LostReplyTest(EtcdTest):
     def test_when_its_time_is_up_it_may_still_take_effect(self) -> None:
         with self.proxy(kept, *[request_lost] * 1000) as proxy:
             table, began = self.table(timeout=0.5), time.monotonic()
-            with self.assertRaisesRegex(OutcomeUnknown, "no answer within 0.5 s"):
+            with self.assertRaisesRegex(OutcomeUnknown, "no response within 0.5 s"):
                 table.claim("r", "A", now=0, ttl=10)
             self.assertLess(time.monotonic() - began, 2)
             self.assertEqual(self.stored("r"), ({}, 0))
@@ -202,5 +202,5 @@ class ErrorAnswerTest(EtcdTest):
             handler.wfile.write(b"[]")
 
         with self.proxy(), mock.patch.object(Handler, "do_POST", web):
-            with self.assertRaisesRegex(EtcdError, "127.0.0.1:.*not etcd's"):
+            with self.assertRaisesRegex(EtcdError, "127.0.0.1:.*not from etcd"):
                 self.table(timeout=0.5).get("r")

@@ -1,4 +1,4 @@
-"""Hold the etcd store to its rows and its endpoints, on a real server."""
+"""Test the etcd store's rows and endpoint handling on a real server."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class EndpointTest(EtcdTest):
     def test_where_nobody_listens_the_error_says_what_was_tried(self) -> None:
         with closed_port() as port, endpoints(f"127.0.0.1:{port}"):
             table, began = self.table(timeout=0.6), time.monotonic()
-            wrong = f"^no answer within 0.6 s from 127.0.0.1:{port} "
+            wrong = f"^no response within 0.6 s from 127.0.0.1:{port} "
             with self.assertRaisesRegex(OSError, wrong):
                 table.get("r")
             with self.assertRaisesRegex(EtcdError, wrong):
@@ -240,7 +240,7 @@ class RowsTest(EtcdTest):
     def test_a_key_of_somebody_else_is_named(self) -> None:
         body = {"key": base64(f"{self.places[0]}\0lease\0r"), "value": base64("{}")}
         post("/v3/kv/put", json.dumps(body).encode())
-        with self.assertRaisesRegex(EtcdError, "lease.*holds no row"):
+        with self.assertRaisesRegex(EtcdError, "lease.*does not contain a valid lease row"):
             self.table().claim("r", "A", now=0, ttl=1)
 
     def test_errors_survive_being_pickled(self) -> None:

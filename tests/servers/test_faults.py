@@ -1,10 +1,10 @@
-"""Kill real servers under contending workers, and judge what they have answered.
+"""Kill real servers while workers compete, and verify the history of their calls.
 
     python3 -m unittest tests.servers.test_faults
 
-Four processes claim, renew, write, complete and release on a few resources. Three times the server,
-or the cluster's leader, is killed once enough writes were acknowledged, and comes back once enough
-calls have failed. With LEASES_MAJORITY=1 a majority of the etcd cluster is lost, too.
+Four processes claim, renew, write, complete and release a few resources. The server, or the
+cluster's leader, is killed after enough writes are acknowledged and restarted after enough calls
+fail, three times in all. With LEASES_MAJORITY=1, a majority of the etcd cluster is also killed.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ class EtcdFaults(FaultTest):
 
     def test_a_lost_majority_stops_everything_until_it_is_back(self) -> None:
         if not os.environ.get("LEASES_MAJORITY"):
-            self.skipTest("on request: LEASES_MAJORITY=1")
+            self.skipTest("set LEASES_MAJORITY=1 to run this test")
         with serve.etcd(members=3) as server, mock.patch.dict(os.environ, server.environment):
             leader = server.leader()
             history = self.play(

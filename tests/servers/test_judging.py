@@ -1,4 +1,4 @@
-"""Judge made-up reports: each predicate must find its own, and nothing in good ones."""
+"""Test that each invariant check detects its violation and accepts a valid history."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A server that is away, full, deaf or not for us, while somebody wants a name.
+"""Test claims on a server that is unavailable, full, unresponsive or rejects the login.
 
-PYTHONPATH=examples python3 -m unittest tests.servers.test_outage
+python3 -m unittest tests.servers.test_outage
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class AwayTest(OutageTest):
             backend = leases._connection.info.backend_pid  # type: ignore[attr-defined]
             os.kill(backend, signal.SIGSTOP)
             try:
-                with self.assertRaisesRegex(ServerError, "no answer.* hangs") as hung:
+                with self.assertRaisesRegex(ServerError, "no response.* hung") as hung:
                     leases.get("job")
             finally:
                 os.kill(backend, signal.SIGCONT)

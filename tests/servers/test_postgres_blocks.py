@@ -1,4 +1,4 @@
-"""Put the PostgreSQL store's blocks to the test: what they may do, and what is found out."""
+"""Test what the PostgreSQL store's transaction blocks allow, and which misuse they detect."""
 
 from __future__ import annotations
 

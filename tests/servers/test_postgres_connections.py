@@ -1,4 +1,4 @@
-"""End the PostgreSQL store's connections at each place where it makes a difference."""
+"""Drop the PostgreSQL store's connection at each point where the outcome differs."""
 
 from __future__ import annotations
 

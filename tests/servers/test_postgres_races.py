@@ -1,9 +1,9 @@
-"""Race the PostgreSQL store against itself, and naive twins of it that must break.
+"""Test races in the PostgreSQL store, and check that naive variants of it fail.
 
     python3 -m unittest tests.servers.test_postgres_races
 
-No sleep guesses an order: one party stops before its COMMIT, and the server itself says when the
-other waits for it.
+Ordering does not depend on sleeps: one client pauses before COMMIT until the server reports that
+the other is waiting for it.
 """
 
 from __future__ import annotations

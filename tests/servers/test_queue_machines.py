@@ -1,6 +1,6 @@
-"""One queue for three machines, with a folder each: every job is done, and counts once.
+"""Test one queue on three simulated machines: each job's completion is recorded once.
 
-Needs the server that examples/serve.py starts as postgres.
+Requires the `postgres` server of examples/serve.py.
 
     python3 -m unittest tests.servers.test_queue_machines
 """

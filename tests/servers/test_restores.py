@@ -1,4 +1,4 @@
-"""Put old states back under open connections, on real servers, with and without `reconcile`."""
+"""Restore backups on real servers while clients are connected, with and without `reconcile`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`hold` and `leases run` with a server's address: the answers that a file gives.
+"""Test that `hold` and `leases run` behave the same on PostgreSQL as on SQLite.
 
 python3 -m unittest tests.servers.test_server_address
 """
@@ -86,7 +86,7 @@ class Addressed(unittest.TestCase):
 
     def setUp(self) -> None:
         if FILE.search(inspect.getsource(getattr(self, self._testMethodName))):
-            self.skipTest("it is about the database's file")
+            self.skipTest("applies only to SQLite")
         stack = ExitStack()
         self.addCleanup(stack.close)
         stack.enter_context(mock.patch.dict(os.environ, server().environment))
@@ -345,8 +345,10 @@ class ServedTest(Addressed, HoldTest):
                 enter(hold("job"))
 
     def test_a_name_that_no_index_takes_is_a_wrong_one(self) -> None:
-        with self.assertRaisesRegex(ValueError, "the name is too long"):
-            enter(hold(os.urandom(4000).hex()))
+        enter(hold(os.urandom(1346).hex()))  # 2,692 bytes, the documented limit
+        for size in 1347, 4000, 5000:  # above 8,191 bytes, the server's message differs
+            with self.assertRaisesRegex(ValueError, "the name is too long"):
+                enter(hold(os.urandom(size).hex()))
 
     def test_the_server_has_a_second_to_say_that_time_is_up(self) -> None:
         own = "SELECT extract(epoch FROM current_setting('statement_timeout')::interval)::int"

@@ -1,6 +1,6 @@
-"""Nights on a server that is killed, and started again.
+"""Chaos tests in which the server is killed and restarted.
 
-Needs the server that examples/serve.py starts as postgres.
+Requires the `postgres` server of examples/serve.py.
 
     python3 -m unittest tests.servers.test_server_nights
 """

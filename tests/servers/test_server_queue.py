@@ -1,4 +1,4 @@
-"""The queue with a server's address: the answers that a file gives.
+"""Test that the queue behaves the same on PostgreSQL as on SQLite.
 
 python3 -m unittest tests.servers.test_server_queue
 """

@@ -1,4 +1,4 @@
-"""`leases check` and `leases reconcile` on a server, and what only a database in a file can do.
+"""Test `leases check`, `leases reconcile` and the SQLite-only subcommands on PostgreSQL.
 
 python3 -m unittest tests.servers.test_server_upkeep
 """

@@ -1,9 +1,9 @@
-"""Three machines with a folder each and one server between them: each job is done once.
+"""Test scheduled jobs on three simulated machines that share one server.
 
-python3 -m unittest tests.servers.test_three_machines
+    python3 -m unittest tests.servers.test_three_machines
 
-A job is due every five minutes, and its time is in its name: the schedulers of all machines start
-it at the same moment, and each waits for the others.
+A job is due every five minutes and has the time in its name. All machines start it at the same
+moment and wait for its lease.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Hand each store to take_over, heartbeat and reconcile: mypy --strict must take it as it is.
+"""Check that mypy --strict accepts each store in take_over, heartbeat and reconcile.
 
-The stores are imported by their names in examples/. No variable here is an Any, and nothing is
-cast, so that mypy compares each class with its protocol.
+The stores are imported through their aliases in examples/. This module uses no Any and no casts, so
+mypy compares each class with its protocol.
 """
 
 from __future__ import annotations
