@@ -1,1 +1,1 @@
-"""The rooms that run_experiment.py is made of; README.md beside this file draws them."""
+"""The model checker, store adapters and web page for run_experiment.py. See README.md."""

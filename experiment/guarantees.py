@@ -1,4 +1,8 @@
-"""The guarantees, each a predicate over what a call has just done. Stands on nothing."""
+"""The properties that the model checker verifies.
+
+Each predicate returns True when its property is violated. Its docstring is printed as the
+description of that violation.
+"""
 
 from __future__ import annotations
 
@@ -28,33 +32,33 @@ class Moment(NamedTuple):
 
 
 def split(now: Moment) -> bool:
-    """The lease table has one worker's result, the document another's, and nobody is told."""
+    """The recorded result and the document come from different workers, undetected."""
     both = now.result is not None and now.value is not None
     return both and now.result != now.value and not now.past.named
 
 
 def overwrite(now: Moment) -> bool:
-    """An accepted write has a lower epoch than one accepted before it."""
+    """A write is accepted after a write with a higher epoch."""
     return 0 < now.epoch < now.past.accepted
 
 
 def beaten(now: Moment) -> bool:
-    """An accepted write has a lower epoch than a takeover announced before it."""
+    """A write is accepted after another worker has acquired a higher epoch."""
     return 0 < now.epoch < max(now.past.announced, default=0)
 
 
 def late(now: Moment) -> bool:
-    """An accepted write came after its lease had ended: no harm until somebody newer writes."""
+    """A write is accepted after its lease has expired (harmless by itself)."""
     return now.epoch > 0 and now.deadline <= now.tick
 
 
 def twice(now: Moment) -> bool:
-    """One epoch was announced to two workers."""
+    """Two workers acquire the same epoch."""
     return now.announced in now.past.announced
 
 
 def stuck(result: str | None, value: str | None, fresh: str) -> bool:
-    """A fresh worker alone can't claim, write and complete unfinished work at its first try."""
+    """After all leases expire, a new worker cannot finish the work on its first attempt."""
     return not result == value == fresh
 
 

@@ -1,4 +1,4 @@
-"""What a store lacks, and what can't be played for want of it. Stands on the world."""
+"""Find the operations that a store lacks, and the parts of the experiment to skip as a result."""
 
 from __future__ import annotations
 
@@ -29,11 +29,13 @@ def lacking(store: ModuleType) -> dict[str, str]:
     """Return the calls that can't be made on a store, each with the reason."""
     out = dict[str, str]()
     if store is not sqlite_store:
-        out |= dict.fromkeys(["copy", "put_back"], "it puts a file back")
+        out |= dict.fromkeys(
+            ["copy", "put_back"], "only the built-in SQLite store can restore a file"
+        )
     if not hasattr(store.LeaseTable, "guard"):
         out["guard"] = "the lease table has no guard"
     if not hasattr(store.LeaseTable, "together"):
-        out["together"] = "no call but `complete` joins a block"
+        out["together"] = "the lease table has no `together` method"
     if not hasattr(store.FencedSink, "transaction"):
         out["transaction"] = "the sink has no transaction"
     return out | (store.lacking() if hasattr(store, "lacking") else {})

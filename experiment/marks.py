@@ -1,7 +1,4 @@
-"""Put what a program makes between its marks in a document, or say where something else stands.
-
-Stands on nothing.
-"""
+"""Update or check the generated blocks between `begin` and `end` comments in Markdown files."""
 
 from __future__ import annotations
 
@@ -22,7 +19,7 @@ def put(blocks: dict[str, dict[str, str]], write: bool = True) -> list[str]:
         for name, block in made.items():
             begin, end = f"<!-- begin {name} -->", f"<!-- end {name} -->"
             if text.count(begin) != 1 or text.count(end) != 1:
-                raise ValueError(f"{file} has no place for {name}, or several")
+                raise ValueError(f"{file} must contain {begin} and {end} exactly once")
             head, rest = text.split(begin)
             before, tail = rest.split(end)
             if before != f"\n{block}\n":

@@ -1,7 +1,7 @@
-"""The workers under each other's names, for states that are alike but for who is called what.
+"""Symmetry reduction: permute worker names so that equivalent states are explored only once.
 
-All workers have the same programs, and a store prefers no name, which the world checks at each
-call: what comes of a state comes of it under other names, too. Stands on nothing.
+This is sound because all workers choose from the same programs and the store treats all names
+alike. `World.make` verifies the second condition for every call.
 """
 
 from __future__ import annotations

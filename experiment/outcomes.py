@@ -1,7 +1,4 @@
-"""What a scenario came to: the lease table's word held against the document.
-
-Stands on the record's form in run_experiment.py.
-"""
+"""Classify the outcome of a scenario from its calls, recorded result and final document."""
 
 from __future__ import annotations
 
@@ -36,7 +33,7 @@ def ends(result: Document) -> str:
 
 
 def verdict(result: Document) -> str:
-    """Return a line that holds the lease table's word against the document."""
-    says, holds, overwritten = result_and_value(result)
-    line = f"lease table says {says or 'unfinished'}, document says {holds or 'nothing'}"
-    return f"{line}: OVERWRITTEN IN SILENCE" if overwritten else line
+    """Return a line that compares the recorded result with the final document."""
+    recorded, document, overwritten = result_and_value(result)
+    line = f"Final state: recorded result = {recorded or 'none'}, document = {document or 'none'}"
+    return f"{line} (OVERWRITTEN by a stale write)" if overwritten else line

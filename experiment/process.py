@@ -1,6 +1,6 @@
-"""A store that is a process of its own, in any language: `--process COMMAND` puts it to the test.
+"""`--process COMMAND`: a store that forwards every call to an external program.
 
-All processes of a run find COMMAND in LEASES_PROCESS. Stands on speaking, and on stores.
+Child processes inherit COMMAND through the LEASES_PROCESS environment variable.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def use(command: str, patience: float) -> str:
     """Put COMMAND to the test here and in all processes that are started; return the store."""
     check_seconds("patience", patience)
     if patience == 0:
-        raise ValueError("patience must be more than 0")
+        raise ValueError("patience must be greater than 0")
     home = tempfile.mkdtemp(prefix="leases-", dir=memory())
     atexit.register(shutil.rmtree, home, ignore_errors=True)  # killed processes leave files here
     os.environ |= {"LEASES_PROCESS": command, "LEASES_PATIENCE": str(patience)}
@@ -48,7 +48,7 @@ def tally() -> str:
     """Return how often COMMAND was started and called until now."""
     with open(os.environ["LEASES_TALLY"], encoding="utf-8") as file:
         calls = [int(line) for line in file]
-    return f"{len(calls):,} starts and {sum(calls):,} calls of the process"
+    return f"the program was started {len(calls):,} times and received {sum(calls):,} requests"
 
 
 def names_of(half: str, call: str) -> tuple[str, ...]:
@@ -142,7 +142,9 @@ def lacking() -> dict[str, str]:
 @cache
 def skipped(command: str) -> dict[str, str]:
     """Make each call once, and see which are skipped; and that the process ends with its input."""
-    out = dict.fromkeys(("guard", "transaction", "together"), "a process lends no transaction")
+    out = dict.fromkeys(
+        ("guard", "transaction", "together"), "the JSON protocol has no transactions"
+    )
     with fresh() as (leases, sink), LeaseTable(leases) as table, FencedSink(sink) as fenced:
         calls = [(opened, call, "") for opened in (table, fenced) for call in opened.CALLS]
         for opened, call, more in (*calls, (table, "claim", "above"), (fenced, "write", "seq")):

@@ -1,7 +1,4 @@
-"""What the search says of a store, as rows of a Markdown table that its authors can show.
-
-Stands on lanes, tables and the moves.
-"""
+"""`--report`: format a store's model checker results as Markdown, compared with leases.py."""
 
 from __future__ import annotations
 
@@ -15,20 +12,14 @@ from experiment.guarantees import EXPLAINED, IDS
 from experiment.lacking import reason
 from experiment.lanes import phrase
 from experiment.moves import Moves
+from experiment.showing import STRATEGY_DESCRIPTIONS
 from experiment.tables import rows_of
 from experiment.world import Call, Row, World
 from leases import Lease
 from run_experiment import STRATEGIES, UNFENCED, Document, plain
 
-OUT, BROKEN, BOTH = "left out", "**broken**", "broken, as with any lock"
-BREAKS_NOTHING = "breaks nothing that can be held, in any order of two workers' calls"
-WAYS = {
-    "unfenced": "the receiver takes everything",
-    "check_then_write": "likewise, and the worker looks at its lease before it writes",
-    "fenced": "the receiver compares epochs",
-    "sealed": "likewise, and it hears of each new holder before that one works",
-    "guarded": "the lease is checked in the write's own transaction",
-}
+OUT, BROKEN, BOTH = "skipped", "**broken**", "broken, as with `leases.py`"
+BREAKS_NOTHING = "passed: the model checker found no violations beyond those of `leases.py`"
 
 
 def report(name: str, tables: Document, out: dict[str, str], took: str) -> Iterator[str]:
@@ -42,23 +33,24 @@ def report(name: str, tables: Document, out: dict[str, str], took: str) -> Itera
             before = verdict(Row(row.strategy), guarantee, tables, out)
             if told[0] not in (OUT, BROKEN) or told[0] == before[0]:
                 continue
-        found.setdefault((title(row), *told), []).append(guarantee)
+        found.setdefault((row.title, *told), []).append(guarantee)
     wrong = dict.fromkeys(way for way, word, _ in found if word == BROKEN)
-    breaks = f"breaks what can be held: {', '.join(wrong)}" if wrong else BREAKS_NOTHING
+    breaks = f"failed for these strategies: {'; '.join(wrong)}" if wrong else BREAKS_NOTHING
     yield f"**{as_text(name)}** {breaks}.\n"
-    yield "| way of working | guarantees | verdict | shortest schedule: tick, who, call, answer |"
+    yield "| strategy | properties | verdict | shortest counterexample, or reason for skipping |"
     yield "|---|---|---|---|"
     for (way, word, how), names in found.items():
         guarantees = "all" if len(names) == len(IDS) else ", ".join(names)
         yield f"| {way} | {guarantees} | {word} | {how} |"
     if "restores" in tables:
-        yield "| the same, a backup put back | all others | no worse by that than `leases.py` |  |"
-    yield f"\nTried: {took}.\n"
-    yield f"- *{BOTH}*: `leases.py` answers these very calls alike"
-    yield "- *2 A claim at 0*: at tick 2, by the clock as A has read it at 0"
+        yield "| after a restore | all others | no new violations beyond those of `leases.py` |  |"
+    yield f"\nChecked {took}.\n"
+    yield f"- *{BOTH}*: expected, because `leases.py` gives the same responses to these calls"
+    yield "- *2 A claim at 0*: at tick 2, worker A calls `claim` with the time it read at tick 0"
     shown = " ".join(way for way, _, _ in found)
-    ways = {way: meaning for way, meaning in WAYS.items() if way in shown}
-    yield from (f"- *{word}*: {meaning}" for word, meaning in {**ways, **EXPLAINED}.items())
+    ways = {way: meaning for way, meaning in STRATEGY_DESCRIPTIONS.items() if way in shown}
+    yield from (f"- strategy *{way}*: {meaning}" for way, meaning in ways.items())
+    yield from (f"- violation of *{word}*: {meaning}" for word, meaning in EXPLAINED.items())
 
 
 def verdict(row: Row, name: str, tables: Document, out: dict[str, str]) -> tuple[str, str]:
@@ -70,12 +62,6 @@ def verdict(row: Row, name: str, tables: Document, out: dict[str, str]) -> tuple
     for step in way.split("."):
         cell = cell[step]
     return schedule(row, cell["shortest"]) if cell["shortest"] else (cell["verdict"], "")
-
-
-def title(row: Row) -> str:
-    """Return in words what a row is about."""
-    restored = f", {row.case} put back" if row.case else ""
-    return f"{row.strategy}{restored}{' and reconciled' * row.mended}"
 
 
 def as_text(words: str) -> str:

@@ -1,6 +1,6 @@
-"""A sink that is a process of its own, beside the lease table of leases.py: for one that has none.
+"""A store that pairs an external sink (`--process`) with the lease table of leases.py.
 
-Stands on process.
+It is used when the external program does not implement `claim`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""A process that is asked by lines of JSON, and answers each by one: docs/any-language.md.
+"""The client side of the JSON protocol: start a program, send requests and validate responses.
 
-Stands on the contract in leases.py, and on how run_experiment.py reads JSON.
+See docs/reference/json-protocol.md.
 """
 
 from __future__ import annotations
@@ -107,9 +107,11 @@ class Speaker:
         rest = self.process.stdout.read(LONGEST)
         self.process.wait()
         if self.is_late():
-            raise ProtocolError(f"it goes on {self.patience:g} s after its input has ended")
+            raise ProtocolError(
+                f"the program did not exit within {self.patience:g} s of end of input"
+            )
         if rest:
-            raise ProtocolError(f"more came than was asked for: {shown(rest)}")
+            raise ProtocolError(f"unexpected output after the last response: {shown(rest)}")
 
     def ask(self, store: str, call: str, arguments: Document) -> Any:
         """Make a call; return its answer, or raise what is said instead."""
@@ -156,12 +158,12 @@ class Speaker:
     def silence(self, came: bytes) -> str:
         """Return why no whole line has come."""
         if len(came) == LONGEST:
-            return f"a line of more than {LONGEST:,} bytes is none"
+            return f"the response exceeds the limit of {LONGEST:,} bytes"
         status = self.process.wait()  # which it keeps waiting for, too, if it only said no more
         if self.is_late():
-            what = "end of the line" if came else "answer"
-            return f"no {what} in {self.patience:g} s (is it flushed?)"
-        return f"it ended with exit status {status}"
+            what = "newline" if came else "response"
+            return f"no {what} within {self.patience:g} s (flush standard output after each line)"
+        return f"the program exited with status {status}"
 
 
 def split_command(command: str) -> list[str]:
@@ -180,11 +182,11 @@ def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
     except (ValueError, RecursionError) as error:
         # The message of a RecursionError depends on the Python version.
         cause = "maximum recursion depth exceeded" if isinstance(error, RecursionError) else error
-        raise ValueError(f"no line of JSON ({cause}); logs belong to standard error") from None
+        raise ValueError(f"invalid JSON ({cause}); write logs to standard error") from None
     if type(said) is not dict or "id" not in said:
-        raise ValueError('it is no object with an "id"')
+        raise ValueError('the response must be an object with an "id"')
     if type(number := said.pop("id")) is not int or number != asked["id"]:
-        raise ValueError(f'its "id" must be {asked["id"]}, that of the call')
+        raise ValueError(f'"id" must be {asked["id"]} to match the request')
     if said.keys() == {"answer"}:
         return typed("answer", said["answer"], answer_of(asked["store"], asked["call"])), None
     if said.keys() == {"skipped"}:
@@ -195,13 +197,15 @@ def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
         name = given["lease"]["resource"] if "lease" in given else given.get("resource", "")
         told = f"{asked['call']} of {name!r}: {typed('message', said['message'], str)}"
         return None, ERRORS[said["error"]](told)
-    raise ValueError('beside the id it has no "answer", no "skipped", and no known "error"')
+    raise ValueError(
+        'besides "id", expected only "answer", "skipped", or a known "error" with "message"'
+    )
 
 
 def last_said() -> list[str]:
     """Return the last lines to and from processes, if there were any, under a heading."""
     lines = [f"to {pid}: {shown(sent)}\nfrom {pid}: {shown(came)}" for pid, sent, came in SAID]
-    return ["", "What was said last, to and by which process:", *lines] if lines else []
+    return ["", "Last requests and responses, by process ID:", *lines] if lines else []
 
 
 def shown(line: bytes) -> str:
@@ -237,7 +241,7 @@ def typed(name: str, value: Any, kind: Any) -> Any:
     elif get_origin(kind):  # or None
         return value if value is None else typed(name, value, get_args(kind)[0])
     elif type(value) is not dict or value.keys() != fields_of(kind).keys():
-        raise TypeError(f"{name} must be null or an object of {', '.join(fields_of(kind))}")
+        raise TypeError(f"{name} must be null or an object with keys {', '.join(fields_of(kind))}")
     else:
         return kind(**{key: typed(key, value[key], one) for key, one in fields_of(kind).items()})
     return value

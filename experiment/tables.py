@@ -1,7 +1,4 @@
-"""Both tables: the search of all their rows, side by side in two processes.
-
-Stands on the search, and on run_experiment.py's processes.
-"""
+"""Run the model checker for every strategy and restore case, in two parallel processes."""
 
 from __future__ import annotations
 
@@ -45,7 +42,7 @@ def search(
         table[last] = {name: cells[name] for name in cells if not reason(f"{row.way}.{name}", out)}
     schedules = sum(cells["split"]["schedules"] for cells, _, _ in found.values())
     calls = sum(made for _, _, made in found.values())
-    return tables, f"{schedules:,} schedules by {calls:,} real calls"
+    return tables, f"{schedules:,} interleavings using {calls:,} distinct store calls"
 
 
 def side_by_side(
@@ -58,17 +55,15 @@ def side_by_side(
     def run(actor: Actor) -> None:
         """Hand a process one row after the other."""
         for row in waiting:
-            actor.stands = f"search {row}"
+            actor.stands = f"check {row.title!r}"
             say({"row": row}, actor.process.stdin)
             while isinstance(message := actor.hear(actor.stands), int):
                 states[row] = message
-                tell(
-                    f"searching: {len(found)} of {len(rows)} rows, {sum(states.values()):,} states"
-                )
+                tell(f"checking: {len(found)} of {len(rows)} rows, {sum(states.values()):,} states")
             found[row], states[row] = message, message[1]
         actor.stands = ""
 
-    searchers = [Actor(f"searcher {number}", module) for number in (1, 2)]
+    searchers = [Actor(f"checker-{number}", module) for number in (1, 2)]
     with ThreadPoolExecutor(len(searchers)) as pool:
         error: object = True
         try:

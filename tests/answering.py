@@ -1,8 +1,8 @@
-"""Answers for a store of tests/broken.py by lines of JSON, as one in another language would.
+"""Serve leases.py, or a faulty variant from tests/broken.py, over the JSON protocol.
 
-`python3 tests/answering.py FirstWins` is the library with that mistake in it, `none` without one.
-What is named after it is skipped: `sink`, `leases.complete`, or `above` where a call has it. With
-`noise`, the 20th answer comes after a line that belongs elsewhere.
+The first argument names the variant, such as `FirstWins`, or is `none` for the unmodified library.
+Further arguments name what to report as skipped: a store (`sink`), a call (`leases.complete`) or
+an argument (`above`). With `noise`, a log line precedes the 20th response and breaks the protocol.
 """
 
 from __future__ import annotations

@@ -15,7 +15,19 @@ from typing import Any
 from unittest import mock
 
 import run_experiment
-from run_experiment import LEFT_OUT, NAMES, SCENARIOS, Stage, finish, in_words, parse, play, shown
+from leases import STORE
+from run_experiment import (
+    LEFT_OUT,
+    NAMES,
+    SCENARIOS,
+    Stage,
+    finish,
+    in_words,
+    parse,
+    play,
+    shown,
+    summary_line,
+)
 from tests.spawned import FOREVER
 from tests.support import HERE
 
@@ -36,14 +48,17 @@ ENDS = {  # said here by hand, since the archive can't be its own witness; a new
     "replaced": "new / new",
 }
 WINDOW = """\
- window            The fence learns of B only by B's first write.   new / new
+window: A can still write until B's first write.
+
+    tick  worker A                                other processes
        0  A claim: epoch 1, deadline 10
       10                                          B claim: epoch 2, deadline 20
       11  A write epoch 1, value old: written
       11                                          B write epoch 2, value new: written
       11                                          B complete epoch 2, result new: yes
       11  A write epoch 1, value old: stale
-      11  A complete epoch 1, result old: no"""
+      11  A complete epoch 1, result old: no
+"""
 
 
 class ShownTest(unittest.TestCase):
@@ -69,11 +84,17 @@ class ShownTest(unittest.TestCase):
     def test_a_line_says_how_a_scenario_ends(self) -> None:
         for name, end in ENDS.items():
             line = f" {name:16}  {NAMES[name]:47}  {end}"
-            self.assertEqual([*shown(name, self.found[name], False)], [line])
-            self.assertEqual(next(shown(name, self.found[name], True)), line)
+            self.assertEqual(summary_line(name, self.found[name]), line)
+
+    def test_trace_names_each_variant_and_shows_operator_actions(self) -> None:
+        lines = [*shown("restored", self.found["restored"])]
+        titles = [line.partition(":")[0] for line in lines if line.startswith("restored")]
+        self.assertEqual(titles, ["restored, as it is", "restored, reconciled"])
+        self.assertIn("operator backup of sink\n", "\n".join(lines))
+        self.assertIn("operator reconcile: ", "\n".join(lines))
 
     def test_calls_are_shown_where_their_worker_stands(self) -> None:
-        self.assertEqual("\n".join(shown("window", self.found["window"], True)), WINDOW)
+        self.assertEqual("\n".join(shown("window", self.found["window"])), WINDOW)
 
     def test_what_is_left_out_stands_beside_its_reason(self) -> None:
         out = {"a": "slow", "b": "busy", "c": "".join(["sl", "ow"])}
@@ -81,7 +102,7 @@ class ShownTest(unittest.TestCase):
             finish(parse([]), {}, out, "took")
         self.assertEqual(
             told.getvalue().splitlines()[:2],
-            ["left out: a, c (since slow)", "left out: b (since busy)"],
+            ["skipped: a, c (slow)", "skipped: b (busy)"],
         )
 
     def test_an_answer_of_several_is_told_one_after_the_other(self) -> None:
@@ -98,7 +119,7 @@ class ShownTest(unittest.TestCase):
             ):
                 self.assertEqual(options.run(options), 0)
             played.assert_called_once_with(["window"], pause == "sigstop")
-            self.assertIn(f"lease table / document\n{WINDOW}\n", told.getvalue())
+            self.assertIn(f"\n\n{WINDOW}\nScenario summary\n", told.getvalue())
 
     def test_a_scenario_of_which_nothing_can_be_played_is_none(self) -> None:
         self.assertEqual([*play(["replaced"], False, out=["scenarios.replaced"])], [])
@@ -130,11 +151,13 @@ class AloneTest(unittest.TestCase):
         )
         self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
         told = done.stdout.splitlines()
-        reason = "all orders are tried by experiment/, which isn't here"
-        self.assertIn(f"left out: guarantees, restores (since {reason})", told)
-        left_out = LEFT_OUT | dict.fromkeys(("guarantees", "restores"), reason)
+        reason = "the model checker needs the experiment/ directory"
+        self.assertIn(f"skipped: guarantees, restores ({reason})", told)
+        stored_reason = "all orders are tried by experiment/, which isn't here"
+        left_out = dict.fromkeys(LEFT_OUT, "Windows replaces no open file")
+        left_out |= dict.fromkeys(("guarantees", "restores"), stored_reason)
         self.assertEqual(
-            told[-1], f"REPRODUCED: results.json (all of it, but for {', '.join(left_out)})"
+            told[-1], f"REPRODUCED: results.json (all results; skipped: {', '.join(left_out)})"
         )
         self.assertIn("      11  A write epoch 1, value old: stale", told)
         part, whole = (
@@ -145,10 +168,24 @@ class AloneTest(unittest.TestCase):
             del whole["scenarios"]["replaced"]
         self.assertEqual(part, {"left_out": left_out, "scenarios": whole["scenarios"]})
 
+    def test_where_clause_of_store_rejects_the_stale_write(self) -> None:
+        self.assertIn("WHERE clause of the `STORE` statement", run_experiment.__doc__ or "")
+        self.change("leases.py", STORE, STORE.partition("WHERE")[0])
+        done = self.run_it("run_experiment.py", "fenced", "--check", "results.json")
+        self.assertEqual((done.returncode, done.stderr), (1, ""))
+        self.assertIn("A write epoch 1, value old: written\n", done.stdout)
+        self.assertRegex(done.stdout, r"\n fenced .* new / old: OVERWRITTEN\n")
+
+    def test_outcome_of_only_names_the_reason_for_a_rejection(self) -> None:
+        self.change("leases.py", "if epoch < row.fence:", "if False:")
+        done = self.run_it("run_experiment.py", "fenced")
+        self.assertIn("A write epoch 1, value old: conflict\n", done.stdout)
+        self.assertRegex(done.stdout, r"\n fenced .* new / new\n")
+
     def test_a_part_replaces_no_whole_archive(self) -> None:
         done = self.run_it("run_experiment.py", "--output", "results.json")
         self.assertEqual((done.returncode, len(done.stderr.splitlines())), (2, 1), done.stderr)
-        self.assertIn("can't write results.json: a part", done.stderr)
+        self.assertIn("refusing to overwrite results.json with partial results", done.stderr)
         same = (self.folder / "results.json").read_bytes() == (HERE / "results.json").read_bytes()
         self.assertTrue(same)
 

@@ -27,7 +27,7 @@ class PartTest(unittest.TestCase):
         lacks = "sink leases.complete leases.get leases.rows leases.advance"
         status, told = self.told(f"none {lacks}", "--check", str(RESULTS))
         self.assertEqual(status, 0, told)
-        table, _, rest = told.partition("left out: ")
+        table, _, rest = told.partition("skipped: ")
         self.assertRegex(table, r"unfenced +- +broken +broken +broken +holds +- ")
         for way, call in (
             ("guarantees.unfenced.stuck", "leases.complete"),
@@ -36,8 +36,10 @@ class PartTest(unittest.TestCase):
             ("restores.sealed", "sink.get"),
             ("scenarios.every_pause", "leases.rows"),
         ):
-            self.assertRegex(rest, rf"(?m){way}\b.* \(since {call}: not \| here\)$")
-        self.assertRegex(rest, r"\nREPRODUCED: .*\n.* answers as leases.py does, .*\n\Z")
+            self.assertRegex(rest, rf"(?m){way}\b.* \({call}: not \| here\)$")
+        self.assertRegex(
+            told, r"\nstore under test: .*\n(skipped: .*\n)+Checked .*\nREPRODUCED: .*\n\Z"
+        )
 
     def test_the_search_does_without_a_call_that_is_not_there(self) -> None:
         for lacks, cell, verdict in (
@@ -53,18 +55,20 @@ class PartTest(unittest.TestCase):
         lacks = "leases.complete leases.renew leases.get sink.seal"
         status, told = self.told(f"none {lacks} sink.write", "--report", "tiny")
         self.assertEqual(status, 0)
-        self.assertRegex(told, r"\A\*\*tiny\*\* breaks nothing that can be held(.|\n)*\| unfenced ")
-        self.assertRegex(told, r"\nTried: .*; 2 starts and \d+ calls of the process\.\n")
+        self.assertRegex(told, r"\A\*\*tiny\*\* passed: (.|\n)*\| unfenced ")
+        self.assertRegex(told, r"\nChecked .* started 2 times and received \d+ requests\.\n")
         status, told = self.told(f"FirstWins {lacks}", "--report")
         self.assertEqual(status, 1)
-        self.assertRegex(told, r"\A\*\*.* FirstWins .*\*\* breaks what can be held: fenced\.\n")
+        self.assertRegex(told, r"\A\*\*.* FirstWins .*\*\* failed for these strategies: fenced\.\n")
 
     def test_a_sink_alone_is_searched_beside_the_lease_table_of_the_library(self) -> None:
         asked = ("--explain", "fenced", "overwrite")
         self.assertRegex(self.told("none leases", *asked)[1], "fenced, overwrite: holds")
         self.assertRegex(self.told("FirstWins leases", *asked)[1], "fenced, overwrite: broken")
         status, told = self.told("none leases", "--explain", "fenced", "twice")
-        self.assertEqual((status, "left out, since leases.claim: " in told), (2, True), told)
+        self.assertEqual(
+            (status, "cannot check fenced twice: leases.claim: " in told), (2, True), told
+        )
         self.assertRegex(self.told("none leases sink")[1], "neither `claim` nor `write`")
 
     def test_only_what_needs_a_call_is_left_out_for_want_of_it(self) -> None:

@@ -51,28 +51,28 @@ class ProtocolTest(unittest.TestCase):
     def test_anything_else_is_told_with_what_was_sent_and_what_came(self) -> None:
         sent = r'^sent \{"id": 1, "store": "leases", "call": "claim", "arguments": \{.*\}\}, got '
         replies: Any = (
-            ({"id": 2, "answer": None}, 'its "id" must be 1'),
-            ({"id": True, "answer": None}, 'its "id" must be 1'),
-            ({"id": "1", "answer": None}, 'its "id" must be 1'),
-            ({"answer": None, "took": 3}, 'has no "answer"'),
-            ({"error": "busy", "message": ""}, 'no known "error"'),
-            ({"error": "failed"}, 'no known "error"'),
-            ({"answer": True}, "null or an object of resource, owner, epoch, deadline"),
+            ({"id": 2, "answer": None}, '"id" must be 1'),
+            ({"id": True, "answer": None}, '"id" must be 1'),
+            ({"id": "1", "answer": None}, '"id" must be 1'),
+            ({"answer": None, "took": 3}, 'expected only "answer"'),
+            ({"error": "busy", "message": ""}, 'a known "error" with "message"'),
+            ({"error": "failed"}, 'a known "error" with "message"'),
+            ({"answer": True}, "null or an object with keys resource, owner, epoch, deadline"),
         )
         fields: Any = (
-            ({"result": None}, "null or an object of resource, owner, epoch, deadline"),
+            ({"result": None}, "null or an object with keys resource, owner, epoch, deadline"),
             ({"deadline": 10.0}, "deadline must be of type int, not float"),
             ({"epoch": True}, "epoch must be of type int, not bool"),
             ({"owner": 1}, "owner must be of type str, not int"),
         )
         for line, why in (
-            ('{"id": 1,', r"no line of JSON \(Expecting"),  # the rest comes in the next line
-            (" ", "got nothing: no line of JSON"),
-            ("ready", "got ready: no line of JSON .*; logs belong to standard error"),
-            ("[" * 100_000, r"\[\[ …: no line of JSON \(.*recursion"),
-            ('{"id": 1, "answer": true, "answer": null}', "twice"),
-            ("[1]", 'no object with an "id"'),
-            ('{"answer": null}', 'no object with an "id"'),
+            ('{"id": 1,', r"invalid JSON \(Expecting"),  # the rest comes in the next line
+            (" ", "got nothing: invalid JSON"),
+            ("ready", "got ready: invalid JSON .*; write logs to standard error"),
+            ("[" * 100_000, r"\[\[ …: invalid JSON \(.*recursion"),
+            ('{"id": 1, "answer": true, "answer": null}', 'duplicate key "answer"'),
+            ("[1]", 'must be an object with an "id"'),
+            ('{"answer": null}', 'must be an object with an "id"'),
             *((json.dumps({"id": 1, **reply}), why) for reply, why in replies),
             *(
                 (json.dumps({"id": 1, "answer": {**self.CLAIMED, **one}}), why)
@@ -110,12 +110,12 @@ class ProtocolTest(unittest.TestCase):
 
     def test_silence_is_told_too(self) -> None:
         for ends, why, patience in (
-            ("exit 3", "got nothing: it ended with exit status 3", FOREVER),
-            ("printf half", "got half: it ended with exit status 0", FOREVER),
-            ("exec sleep 60", "got nothing: no answer in 0.1 s", 0.1),
+            ("exit 3", "got nothing: the program exited with status 3", FOREVER),
+            ("printf half", "got half: the program exited with status 0", FOREVER),
+            ("exec sleep 60", "got nothing: no response within 0.1 s", 0.1),
             (
                 "exec >&-; exec sleep 60",
-                "got nothing: no answer in 0.1 s",
+                "got nothing: no response within 0.1 s",
                 0.1,
             ),
         ):
@@ -124,17 +124,17 @@ class ProtocolTest(unittest.TestCase):
         with behind("sh -c 'printf half; exec sleep 60'", 0.1), fresh() as (leases, _):
             with LeaseTable(leases) as table:
                 select.select([table.speaker.process.stdout], [], [], FOREVER)
-                with self.assertRaisesRegex(ProtocolError, "got half: no end of the line in 0.1 s"):
+                with self.assertRaisesRegex(ProtocolError, "got half: no newline within 0.1 s"):
                     table.rows()
 
     def test_who_has_died_before_a_call_is_told_with_it(self) -> None:
         with behind("sh -c 'exit 3'"), fresh() as (leases, _), LeaseTable(leases) as table:
             table.speaker.process.wait()
-            self.assertRaisesRegex(ProtocolError, "it ended with exit status 3$", table.rows)
+            self.assertRaisesRegex(ProtocolError, "the program exited with status 3$", table.rows)
 
     def test_a_line_has_an_end(self) -> None:
         with mock.patch("experiment.speaking.LONGEST", 20):
-            with self.assertRaisesRegex(ProtocolError, "a line of more than 20 bytes is none"):
+            with self.assertRaisesRegex(ProtocolError, "exceeds the limit of 20 bytes"):
                 self.claim("x" * 20)
 
     def test_no_argument_of_a_wrong_kind_is_sent(self) -> None:
@@ -183,8 +183,8 @@ class ProtocolTest(unittest.TestCase):
             return speaker.process.stdin.closed and is_late(speaker)
 
         for ends, why, patience in (
-            ("echo bye", "more came than was asked for: bye", FOREVER),
-            ("exec sleep 60", "it goes on 0.5 s after its input has ended", 0.5),
+            ("echo bye", "unexpected output after the last response: bye", FOREVER),
+            ("exec sleep 60", "did not exit within 0.5 s of end of input", 0.5),
         ):
             with behind(shlex.join(["sh", "-c", skips + ends]), patience):
                 with mock.patch.object(Speaker, "is_late", is_late_to_exit):
@@ -205,7 +205,12 @@ class ProtocolTest(unittest.TestCase):
 
     def test_whoever_has_heard_it_the_line_is_the_same(self) -> None:
         for error, said in (
-            (ExperimentError("A should go on, and failed: ProtocolError: sent x"), "cat: sent x\n"),
+            (
+                ExperimentError(
+                    "expected process A to finish, but it failed: ProtocolError: sent x"
+                ),
+                "cat: sent x\n",
+            ),
             (BrokenPipeError(), ""),  # it is ours: nobody reads on
         ):
             told = io.StringIO()

@@ -32,12 +32,12 @@ class ReportTest(unittest.TestCase):
         ours = self.rows(tables, {})
         self.assertIn(["fenced", "split, overwrite, twice, stuck", "holds"], ours)
         late = '2 A claim at 0: epoch 1, until 2; 2 A write "a" epoch 1: written'
-        self.assertIn(["fenced", "late", "broken, as with any lock", late], ours)
-        self.assertEqual(len([row for row in ours if "put back" in row[0]]), 1)
+        self.assertIn(["fenced", "late", "broken, as with `leases.py`", late], ours)
+        self.assertEqual(len([row for row in ours if "restore" in row[0]]), 1)
         self.assertNotIn("unfenced", [row[0] for row in ours])  # it would be about another sink
         with behind(f"{ANSWERING} FirstWins"):
             tables["guarantees"]["fenced"], *_ = explore(Row("fenced", store=process.__name__))
-        self.assertIn("**a\\|b** breaks nothing that can be held", self.verdict)
+        self.assertIn("**a\\|b** passed: the model checker found no violations", self.verdict)
         theirs = [row for row in self.rows(tables, {}) if row not in ours]
         wrong = '**2 A write "a" epoch 1: written** (`leases.py`: stale)'
         self.assertEqual(
@@ -76,8 +76,8 @@ class ReportTest(unittest.TestCase):
             "restores.sealed.both": "`<no>`",
         }
         rows = self.rows(tables, out)
-        self.assertIn(["fenced", "all", "left out", "it's a\\|b"], rows)
-        self.assertIn(["sealed, both put back", "all", "left out", "\\`\\<no\\>\\`"], rows)
+        self.assertIn(["fenced", "all", "skipped", "it's a\\|b"], rows)
+        self.assertIn(["sealed, both restored", "all", "skipped", "\\`\\<no\\>\\`"], rows)
         self.assertEqual([row[0] for row in rows if row[0].startswith("fenced")], ["fenced"])
 
 

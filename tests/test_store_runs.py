@@ -79,7 +79,7 @@ class StoreRunsTest(CommandedTest):
         with mock.patch.object(soaking, "shrink", lambda program, _: program):  # which takes long
             status, told, _ = self.put(f"StrictlyHigher {lacks}", "--soak", "9", "--seed", "5")
         self.assertEqual(status, 1, told)
-        self.assertIn("What was said last, to and by which process:", told)
+        self.assertIn("Last requests and responses, by process ID:", told)
         self.assertIn("os.environ['LEASES_PROCESS'] = ", told)
         self.assertRegex(told, r"again: python3 test_leases.py --soak 1 --seed \d+ --process '.*")
 
