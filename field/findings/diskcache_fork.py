@@ -1,17 +1,18 @@
 #!/usr/bin/env python3
-"""See whether two processes hold one diskcache Lock after a fork: diskcache.
+"""Check whether two processes can hold the same diskcache Lock after a fork.
 
-    python diskcache_fork.py [opened|pickled]
+    python3 diskcache_fork.py [opened|pickled]
 
-Its README answers "Forkable?" and "Process-safe?" with yes; its tutorial says that a Cache object
-does not survive a fork but may be pickled, that two may refer to one directory from separate
-processes, and that each thread is to close what it has used. Here a process has a Cache and forks
-a worker, which opens one of its own ("opened") or takes the pickled one ("pickled"). The process
-closes its Cache and uses it again, and then the worker acquires a lock. A third process, which has
-nothing to do with the others, tries to get the same lock.
+The diskcache README lists the cache as "Forkable" and "Process-safe". Its tutorial says that a
+Cache object does not survive a fork but may be pickled, that two Cache objects in separate
+processes may use the same directory, and that each thread should close the cache it has used.
 
-All settings are the library's defaults, but for the eviction policy, which its Lock asks for. Exits
-with 1 if two processes held the lock, 0 if one did.
+A parent process opens a Cache and forks a worker. The worker opens its own Cache ("opened", the
+default) or unpickles the parent's ("pickled"). The parent closes its Cache and uses it again. The
+worker then acquires a lock, and an independent third process tries to acquire the same lock.
+
+All settings are the defaults, except that eviction is disabled as Lock requires. Exits with status
+1 if two processes held the lock, or 0 if only one did.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ LIMIT = 60.0  # seconds, for each wait
 
 
 def worker(orders: Connection, folder: str, pickled: bytes) -> None:
-    """Open the cache, and acquire the lock when told to."""
+    """Open the cache, then acquire the lock at the parent's request."""
     cache = pickle.loads(pickled) if pickled else Cache(folder, eviction_policy="none")
     orders.send(len(cache))
     orders.recv()
@@ -38,7 +39,7 @@ def worker(orders: Connection, folder: str, pickled: bytes) -> None:
 
 
 def another(answers: Connection, folder: str) -> None:
-    """Say whether the lock is free, and acquire it if it is."""
+    """Acquire the lock if it is free, and report whether it was."""
     lock = Lock(Cache(folder, eviction_policy="none"), "job")
     free = not lock.locked()
     if free:
@@ -47,14 +48,14 @@ def another(answers: Connection, folder: str) -> None:
 
 
 def told(answers: Connection) -> bool:
-    """Wait for an answer."""
+    """Wait for a child process to respond."""
     if not answers.poll(LIMIT):
-        sys.exit(f"no answer in {LIMIT:g} s")
+        sys.exit(f"child process did not respond within {LIMIT:g} s")
     return bool(answers.recv())
 
 
 def main() -> int:
-    """Run the schedule."""
+    """Run the scenario and return the exit status."""
     way = sys.argv[1] if len(sys.argv) > 1 else "opened"
     with tempfile.TemporaryDirectory() as folder:
         cache = Cache(folder, eviction_policy="none")
@@ -67,9 +68,9 @@ def main() -> int:
         forked.start()
         told(ours)
         cache.close()
-        print("the parent has closed its cache, and reads", cache["begun"])
+        print("the parent closed and reopened its cache, and read:", cache["begun"])
         ours.send("acquire")
-        print("the forked worker has acquired the lock, and sees it locked:", told(ours))
+        print("the forked worker acquired the lock; locked() returned:", told(ours))
         ours, theirs = multiprocessing.Pipe()
         third = multiprocessing.get_context("spawn").Process(target=another, args=(theirs, folder))
         third.start()
@@ -77,7 +78,11 @@ def main() -> int:
         third.join()
         forked.kill()
         forked.join()
-    print("broken: a third process has acquired it too" if twice else "the third is kept out")
+    print(
+        "reproduced: a third process acquired the same lock"
+        if twice
+        else "not reproduced: the third process could not acquire the lock"
+    )
     return int(twice)
 
 

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Renew a lease of fleetwright's that has run out: it is held again, until somebody claims.
+"""Check whether fleetwright allows an expired lease to be renewed.
 
     python3 fleetwright_revival.py
 
-Exits with 1 if the late renewal was accepted before another claim, and refused after it.
+Exits with status 1 if the late renewal is accepted before another worker's claim and rejected after
+it, or 0 otherwise.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ LEASE = 0.2  # seconds
 
 
 def main() -> int:
-    """Let it run out, renew it; let it run out again, have it claimed, and renew it."""
+    """Renew an expired lease twice: before and after another worker claims the unit."""
     with tempfile.TemporaryDirectory() as folder:
         connection = fleetwright.connect(Path(folder, "work.db"))
         fleetwright.add(connection, "job", ["unit"])
@@ -31,8 +32,8 @@ def main() -> int:
                 fleetwright.claim(connection, "job", worker="B", lease=60)
             ours = {"worker": "A", "token": unit.token, "lease": LEASE}
             renewed.append(fleetwright.heartbeat(connection, [unit.unit_id], **ours) == 1)
-            told = "after B's claim" if claims else "and nobody has claimed"
-            print(f"A's lease has run out {told}: renewed {'yes' if renewed[-1] else 'no'}")
+            told = "after B's claim" if claims else "before any other claim"
+            print(f"A renews its expired lease {told}: {'accepted' if renewed[-1] else 'rejected'}")
         connection.close()
     return int(renewed == [True, False])
 

@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
-"""See whether litequeue lets a worker that was overtaken end the message of the next one.
+"""Check whether litequeue lets a stale worker requeue a message that another worker holds.
 
     python3 litequeue_late.py
 
-A pops a message and is late; it is freed, and B pops it. Then A frees it. Up to 0.9 that is done by
-the message's number, and C is given what B works on. Later versions, for Python 3.12 and newer,
-ask for the number of the claim, too. Exits with 1 if C was given it, 0 if not.
+Worker A pops a message and stalls. The message is requeued, and B pops it. A then requeues it. Up
+to version 0.9, `retry` takes only the message ID, so C receives the message that B is processing.
+Later versions, which need Python 3.12 or newer, also require the claim ID.
+
+Exits with status 1 if C received the message, or 0 otherwise.
 """
 
 from __future__ import annotations
@@ -20,22 +22,22 @@ from litequeue import LiteQueue  # type: ignore[import-untyped]
 
 
 def main() -> int:
-    """Run the schedule."""
+    """Run the scenario and return the exit status."""
     with tempfile.TemporaryDirectory() as folder:
         queue = LiteQueue(Path(folder, "queue.db"))
         queue.put("job")
 
         def free(message: Any) -> None:
-            """Give a message back, in the words of either version."""
+            """Requeue a message, passing the claim ID if this version accepts one."""
             words = {"claim_id"} & {*inspect.signature(queue.retry).parameters}
             queue.retry(message.message_id, **{word: getattr(message, word) for word in words})
 
         late = queue.pop()
         free(late)
-        print("B is given", queue.pop().data)
+        print("B received:", queue.pop().data)
         free(late)
         third = queue.pop()
-        print("A has freed it once more, and C is given", third and third.data)
+        print("after stale worker A called retry(), C received:", third and third.data)
         queue.close()
     return int(third is not None)
 

@@ -1,18 +1,19 @@
 #!/usr/bin/env python3
-"""See whether B and C run jobs with one lock at once after a worker was paused: procrastinate.
+"""Check whether procrastinate runs jobs that share a lock concurrently after a worker is paused.
 
-    PGHOST=... PGPORT=... PGUSER=... PGDATABASE=... python procrastinate_lock.py [succeeds|fails]
+    PGHOST=... PGPORT=... PGUSER=... PGDATABASE=... python3 procrastinate_lock.py [succeeds|fails]
 
-Two jobs share a lock. Worker A runs the first one and is stopped (SIGSTOP) for longer than a
-worker is given, 30 seconds by default. The job is retried as the page "Retry stalled jobs" shows,
-worker B runs it, and sends its heartbeats all the time. A goes on, and its run of the job ends:
-"succeeds" returns, "fails" raises and is tried again. B is still at work then. Worker C is started,
-which never was paused, as B was not. If it is given a job with that lock, the documentation's
-guarantee is broken: "If a group of jobs share the same lock, then only one can be executed at a
-time" (discussions, About locks).
+Two jobs share a lock. Worker A starts the first and is paused with SIGSTOP for longer than the
+stall timeout (30 seconds by default). The job is retried as shown in "Retry stalled jobs", and
+worker B runs it while sending regular heartbeats. A resumes, and its task either returns
+("succeeds", the default) or raises and is retried ("fails"). Worker C starts while B is still
+running. Neither B nor C is ever paused.
 
-All settings are the library's defaults. Its tables are made if there are none. Exits with 1 if the
-guarantee was broken, 0 if it held.
+If C receives a job with the same lock, this documented guarantee is violated: "If a group of jobs
+share the same lock, then only one can be executed at a time" (Discussions, "About locks").
+
+All settings are the defaults. The script creates procrastinate's tables if they are missing. Exits
+with status 1 if the guarantee was violated, or 0 if it held.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ app = procrastinate.App(connector=procrastinate.PsycopgConnector())
 
 @app.task(name="work", pass_context=True, retry=True)
 async def work(context: procrastinate.JobContext, folder: str, fails: bool) -> None:
-    """Log the start, and end when a file with this worker's name is there."""
+    """Log the start of the job, then run until a file named after this worker appears."""
     me = str(context.worker_name)
     with (Path(folder) / "log").open("a") as log:
         log.write(f"{me} starts job {context.job.id}, attempt {context.job.attempts}\n")
@@ -43,27 +44,27 @@ async def work(context: procrastinate.JobContext, folder: str, fails: bool) -> N
         await asyncio.sleep(0.1)
     (Path(folder) / me).unlink()
     if fails:
-        raise RuntimeError("the job fails and is to be tried again")
+        raise RuntimeError("deliberate failure to trigger a retry")
 
 
 def worker(name: str, queue: str) -> subprocess.Popen[bytes]:
-    """Start a worker in a process of its own."""
+    """Start a worker in a separate process."""
     return subprocess.Popen(
         [sys.executable, __file__, "worker", name, queue], stderr=subprocess.DEVNULL
     )
 
 
 def wait(what: str, seen: Callable[[], bool]) -> None:
-    """Wait until it is seen."""
+    """Poll until `seen` returns True. Exit after `LIMIT` seconds."""
     end = time.monotonic() + LIMIT
     while not seen():
         if time.monotonic() > end:
-            sys.exit(f"waited {LIMIT:g} s for {what}")
+            sys.exit(f"timed out after {LIMIT:g} s waiting for {what}")
         time.sleep(0.1)
 
 
 async def defer(queue: str, folder: str, fails: bool) -> None:
-    """Defer two jobs with one lock."""
+    """Enqueue two jobs that share a lock."""
     async with app.open_async():
         if not await app.check_connection_async():
             await app.schema_manager.apply_schema_async()
@@ -73,7 +74,7 @@ async def defer(queue: str, folder: str, fails: bool) -> None:
 
 
 async def retry_stalled_jobs(queue: str) -> int:
-    """Do what the page says, and count the jobs."""
+    """Retry stalled jobs as the documentation shows, and return their count."""
     async with app.open_async():
         stalled_jobs = list(await app.job_manager.get_stalled_jobs(queue=queue))
         for job in stalled_jobs:
@@ -82,7 +83,7 @@ async def retry_stalled_jobs(queue: str) -> int:
 
 
 def main() -> int:
-    """Run the schedule."""
+    """Run the scenario and return the exit status."""
     ends = sys.argv[1] if len(sys.argv) > 1 else "succeeds"
     queue = f"queue-{os.getpid()}-{time.time_ns()}"
     workers: list[subprocess.Popen[bytes]] = []
@@ -109,12 +110,16 @@ def main() -> int:
             while starts("C") == 0 and time.monotonic() < end:
                 time.sleep(0.1)
             broken = starts("C") > 0
-            print(log.read_text() + "B has not ended its run")
+            print(log.read_text() + "B is still running its job")
         finally:
             for process in workers:
                 process.kill()
                 process.wait()
-    print("broken: B and C run jobs with one lock at once" if broken else "the guarantee held")
+    print(
+        "reproduced: B and C ran jobs with the same lock concurrently"
+        if broken
+        else "not reproduced: the guarantee held"
+    )
     return int(broken)
 
 

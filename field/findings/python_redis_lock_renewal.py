@@ -1,14 +1,16 @@
 #!/usr/bin/env python3
-"""One refused renewal ends python-redis-lock's auto_renewal: another process gets the lock.
+"""Check whether one failed renewal permanently stops python-redis-lock's `auto_renewal`.
 
-Its README: "keep renewing it automatically to ensure the lock is held for as long as the Python
-process is running". Here the process runs all the time, and Redis refuses writes for a moment in
-the middle (as a server does that waits for its replica); the renewing thread ends with the error,
-nothing starts it again, and the lock runs out.
-
-Give it a Redis of its own in REDIS_URL: it changes a setting there, and puts it back.
     REDIS_URL=redis://127.0.0.1:6379/0 python3 python_redis_lock_renewal.py
-It exits 1 if the promise was broken.
+
+The library's README says: "keep renewing it automatically to ensure the lock is held for as long as
+the Python process is running". Here the process keeps running while Redis briefly rejects writes,
+as it does when waiting for a replica. The error terminates the renewal thread, which is never
+restarted. The lock expires and another process acquires it.
+
+Use a dedicated Redis server: the script sets `min-replicas-to-write` to 1 and then to 0. Exits with
+status 1 if the other process acquired the lock, 0 if it did not, or 2 if the lock was already held
+or the other process failed.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ GRANTED = 9
 
 
 def another() -> None:
-    """Try for a while, in a process of its own, and exit with GRANTED if the lock was granted."""
+    """Try to acquire the lock for three TTLs. Exit with status `GRANTED` on success."""
     logging.disable()  # of each try
     client = redis.Redis.from_url(os.environ["REDIS_URL"])
     lock = redis_lock.Lock(client, "finding", expire=EXPIRE)
@@ -41,12 +43,12 @@ def another() -> None:
 
 
 def main() -> int:
-    """Hold the lock, renewed, and see whether another process gets it."""
+    """Hold the lock with automatic renewal and check whether another process acquires it."""
     client = redis.Redis.from_url(os.environ["REDIS_URL"])
     lock = redis_lock.Lock(client, "finding", expire=EXPIRE, auto_renewal=True)
     start = time.monotonic()
     if not lock.acquire(blocking=False):
-        print("the lock is held by somebody else")
+        print("lock 'finding' is already held; use a dedicated Redis server")
         return 2
     rival = multiprocessing.get_context("spawn").Process(target=another)
     rival.start()
@@ -57,13 +59,13 @@ def main() -> int:
     finally:
         client.config_set("min-replicas-to-write", 0)  # to here
     left = client.pttl("lock:finding")
-    print(f"Redis takes writes again, and the lock has {left} ms left")
+    print(f"Redis accepts writes again; the lock expires in {left} ms")
     rival.join()
-    print(f"after {time.monotonic() - start:.1f} s this process still runs;", end=" ")
+    print(f"after {time.monotonic() - start:.1f} s this process is still running;", end=" ")
     if rival.exitcode == GRANTED:
-        print("the other process was granted the lock")
+        print("the other process acquired the lock")
         return 1
-    print("the other process was not let in")
+    print("the other process did not acquire the lock")
     return 0 if rival.exitcode == 0 else 2
 
 

@@ -1,16 +1,18 @@
 #!/usr/bin/env python3
-"""See what a Redis that has lost its data does to two locks: fencekit and pottery.
+"""Check how fencekit and pottery behave after a Redis server loses its data.
 
     python3 redis_emptied.py fencekit
     python3 redis_emptied.py pottery
 
-"fencekit": A takes the lock, its Redis is started again without its data, and B takes the lock and
-writes. A's late write goes through the gate, too, since tokens begin anew and equal ones pass.
-"pottery": one of three servers is down as A takes the lock. It comes back, another one is started
-again without its data, and B is given the lock that A holds.
+fencekit: Worker A acquires the lock. Redis restarts without its data, and B acquires the lock and
+writes. The gate also accepts A's stale write, because the token counter has restarted and the gate
+accepts an equal token.
 
-It starts servers of its own, as `redis-server` does by default but for the file that it would save.
-Exits with 1 if that has happened, 0 if not.
+pottery: A acquires the lock while one of three servers is down. That server comes back, and another
+restarts without its data. B then acquires the lock that A still holds.
+
+The script starts its own Redis servers, with default settings except that snapshots are disabled.
+Exits with status 1 if it reproduces the behavior, 0 if it does not, or 2 for invalid arguments.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ LIMIT = 30.0  # seconds, for a server to start
 
 
 class Server:
-    """A Redis without a port, which keeps nothing when it ends."""
+    """A Redis server on a Unix socket, with persistence disabled."""
 
     def __init__(self, place: Path, name: str) -> None:
         self.path = place / name
@@ -41,7 +43,7 @@ class Server:
         self.start()
 
     def start(self) -> None:
-        """Start it, empty, and wait until it answers."""
+        """Start an empty server and wait until it responds."""
         options = ("--port", "0", "--unixsocket", str(self.path), "--save", "")
         command = ("redis-server", *options, "--dir", str(self.path.parent))
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
@@ -56,13 +58,13 @@ class Server:
                 time.sleep(0.05)
 
     def stop(self) -> None:
-        """End it, with all that it had."""
+        """Kill the server, discarding its data."""
         self.process.kill()
         self.process.wait()
 
 
 def fencekit(place: Path, ending: ExitStack) -> bool:
-    """Tell whether the late write was let through."""
+    """Return whether the gate accepted the stale write."""
     from fencekit import DistributedLock, FencedOutError, FenceGate
 
     server = Server(place, "redis")
@@ -72,18 +74,18 @@ def fencekit(place: Path, ending: ExitStack) -> bool:
     server.stop()
     server.start()
     theirs = locks.acquire("job", ttl=timedelta(minutes=1))
-    print("the tokens of A and B:", ours.token.value, theirs.token.value)
+    print("fencing tokens of A and B:", ours.token.value, theirs.token.value)
     gate.set_if_fresh(theirs.token, "document", "new")
     try:
         gate.set_if_fresh(ours.token, "document", "old")
     except FencedOutError as error:
-        print("A's late write was refused:", error)
-    print("the document is", server.client.get("document"))
+        print("A's stale write was rejected:", error)
+    print("stored value:", server.client.get("document"))
     return bool(server.client.get("document") == "old")
 
 
 def pottery(place: Path, ending: ExitStack) -> bool:
-    """Tell whether two have the lock."""
+    """Return whether both workers acquired the lock."""
     from pottery import Redlock
 
     servers = [Server(place, name) for name in "abc"]
@@ -93,7 +95,7 @@ def pottery(place: Path, ending: ExitStack) -> bool:
     def take(worker: str) -> bool:
         masters = {server.client for server in servers}
         taken = Redlock(key="job", masters=masters, auto_release_time=60).acquire(blocking=False)
-        print(f"{worker} is given the lock: {taken}")
+        print(f"{worker} acquired the lock: {taken}")
         return taken
 
     servers[0].stop()
@@ -105,7 +107,7 @@ def pottery(place: Path, ending: ExitStack) -> bool:
 
 
 def main() -> int:
-    """Ask one of them."""
+    """Test the library named on the command line and return the exit status."""
     asked = {"fencekit": fencekit, "pottery": pottery}
     if len(sys.argv) != 2 or sys.argv[1] not in asked:
         print(__doc__)
