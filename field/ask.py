@@ -1,18 +1,20 @@
 #!/usr/bin/env python3
-"""Ask locks that people use what they do when their holder is stopped, and say what was seen.
+"""Test how lock libraries behave when a worker is paused or killed, or a server crashes.
 
-    python3 field/ask.py                             all of them, about five minutes
-    python3 field/ask.py redis-py filelock           these two
-    python3 field/ask.py --check field/answers.json  compare the answers with those on record
-    python3 field/ask.py filelock --output field/answers.json   put one's answers there
+    python3 field/ask.py                    # test all locks (about five minutes)
+    python3 field/ask.py redis-py filelock  # test two locks
+    python3 field/ask.py --check field/answers.json
+    python3 field/ask.py filelock --output field/answers.json
 
-A and B are processes; A is stopped by SIGSTOP, B takes over, A goes on by SIGCONT. The servers are
-real ones, on loopback, started by examples/serve.py and killed by SIGKILL. field/README.md says how
-to install the libraries, what each question is, and has the answers as a table.
+Requires POSIX signals. Starts temporary servers on the loopback interface, and
+skips any lock whose library or server is unavailable. See field/README.md for
+installation, a description of each test and the recorded results.
 
-A library or a server that is not installed is left out, and named. Exit status: 0 all that were
-asked have answered, and as on record; 1 an answer differs, or a control did not come out the other
-way; 2 could not be asked, or left out although it is on record. Needs POSIX signals.
+Exit status:
+    0  the tests completed and, with --check, match the recorded results
+    1  a result differs from the record, or a control gave an unexpected result
+    2  invalid arguments or results file, a test could not be completed, no lock
+       was tested, or a lock recorded in the --check file was skipped
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ import argparse
 import json
 import signal
 import sys
+import textwrap
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 from typing import Final
@@ -35,28 +38,48 @@ import night  # noqa: E402
 import serve  # noqa: E402
 from locks import CATALOGUE, load  # noqa: E402
 from night import Answers  # noqa: E402
-from table import went_through  # noqa: E402
+from table import label, went_through  # noqa: E402
 
 from run_experiment import text  # noqa: E402
 
 AT_ONCE: Final = 5  # locks that are asked side by side; most of a night is waiting
-SHOWN: Final = {  # the questions whose answers the screen shows, and a column's width
-    "number": 6, "zombie": 8, "release": 7, "extend": 8, "told": 10, "holder": 9, "two at once": 11,
-}  # fmt: skip
-NAME: Final = 26  # columns
+SHOWN: Final = {  # result key: column heading and width in the progress table
+    "number": ("Token", 5),
+    "zombie": ("Stale write", 11),
+    "release": ("Stale release", 14),
+    "extend": ("Stale renewal", 13),
+    "told": ("Loss detection", 14),
+    "holder": ("Freed after kill", 16),
+    "two at once": ("Overlap", 8),
+}
+NAME: Final = max(map(len, CATALOGUE))  # width of the first column
 
 
 def main() -> int:
     """Run the command line."""
-    parser = argparse.ArgumentParser(description="Ask locks what they do in a zombie's night.")
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(CATALOGUE)}")
-    parser.add_argument("--check", type=Path, metavar="FILE", help="compare with this record")
+    parser = argparse.ArgumentParser(
+        description=__doc__,
+        epilog=textwrap.fill(f"Lock names: {', '.join(CATALOGUE)}", 80, break_on_hyphens=False),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument(
-        "--output", type=Path, metavar="FILE", help="put the answers into this record"
+        "names",
+        nargs="*",
+        metavar="NAME",
+        help="locks to test (default: all)",
+    )
+    parser.add_argument(
+        "--check", type=Path, metavar="FILE", help="compare the results with those recorded in FILE"
+    )
+    parser.add_argument(
+        "--output",
+        type=Path,
+        metavar="FILE",
+        help="save the results to FILE as JSON, keeping its entries for other locks",
     )
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in CATALOGUE]:
-        parser.error(f"no such lock: {', '.join(unknown)}")
+        parser.error(f"unknown lock: {', '.join(unknown)} (see --help for the list)")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         recorded = read(options.check) if options.check else None
@@ -84,12 +107,13 @@ def say(wrong: list[str], trouble: dict[str, str], recorded: Answers | None, fou
     failed = [name for name, why in trouble.items() if why.startswith("failed")]
     missing = [name for name in trouble if recorded is not None and name in recorded]
     if wrong:
-        print(f"NOT AS EXPECTED: {len(wrong)} answers")
+        print(f"FAILED: {len(wrong)} unexpected result(s)")
         return 1
     if failed or missing or not found:
-        print(f"NOT ALL ASKED: {', '.join(trouble) or 'nothing'}")
+        print(f"INCOMPLETE: could not test {', '.join(trouble) or 'any lock'}")
         return 2
-    print(f"{'AS ON RECORD' if recorded is not None else 'ASKED'}: {len(found)} locks")
+    comparison = "; all results match the record" if recorded is not None else ""
+    print(f"OK: tested {len(found)} lock(s){comparison}")
     return 0
 
 
@@ -112,9 +136,9 @@ def ask_all(names: list[str]) -> tuple[Answers, dict[str, str]]:
         try:
             kinds[name] = load(name)
         except ImportError as error:
-            trouble[name] = f"left out: {error.name or error} is not installed"
+            trouble[name] = f"skipped: {error.name or error} is not installed"
     longest_first = sorted(kinds, key=lambda name: -kinds[name].limit)
-    print(row("", list(SHOWN)))
+    print(row("Lock", [heading for heading, _ in SHOWN.values()]))
     with ThreadPoolExecutor(AT_ONCE) as pool:
         futures = {pool.submit(ask, name): name for name in longest_first}
         try:
@@ -123,7 +147,7 @@ def ask_all(names: list[str]) -> tuple[Answers, dict[str, str]]:
                 try:
                     found[name] = future.result()
                 except serve.ServerError as error:
-                    trouble[name] = f"left out: {error}"
+                    trouble[name] = f"skipped: {error}"
                 except night.NightError as error:
                     trouble[name] = f"failed: {error}"
                 print(line(name, found.get(name)), flush=True)
@@ -138,12 +162,12 @@ def line(name: str, answers: Answers | None) -> str:
     """Say in one line what a lock answered, below the questions."""
     if answers is None:
         return name
-    return row(name, [answers["answers"].get(what, "-") for what in SHOWN])
+    return row(name, [label(key, answers["answers"].get(key, "-")) for key in SHOWN])
 
 
 def row(name: str, cells: list[str]) -> str:
     """Align what is said of a lock."""
-    wide = [cell.ljust(width) for cell, width in zip(cells, SHOWN.values(), strict=True)]
+    wide = [cell.ljust(width) for cell, (_, width) in zip(cells, SHOWN.values(), strict=True)]
     return " ".join([name.ljust(NAME), *wide]).rstrip()
 
 
@@ -156,15 +180,15 @@ def differences(recorded: Answers, found: Answers) -> list[str]:
     for name, now in found.items():
         then = recorded.get(name)
         if then is None:
-            wrong.append(f"{name}: not on record")
+            wrong.append(f"{name}: no recorded results (add them with --output)")
             continue
         for part in ("title", "asked", "server", "promise", "page", "promises"):
             if then[part] != now[part]:
-                wrong.append(f"{name}: {part}: {now[part]!r}, on record {then[part]!r}")
+                wrong.append(f"{name}: {part}: got {now[part]!r}, recorded {then[part]!r}")
         for what in {**then["answers"], **now["answers"]}:
             before, after = then["answers"].get(what), now["answers"].get(what)
             if before != after:
-                wrong.append(f"{name}: {what}: {after!r}, on record {before!r}")
+                wrong.append(f"{name}: {what}: got {after!r}, recorded {before!r}")
     return wrong
 
 
@@ -173,9 +197,9 @@ def read(path: Path) -> Answers:
     try:
         found = json.loads(path.read_text(encoding="utf-8"))
     except ValueError as error:
-        raise ValueError(f"{path}: {error}") from None
+        raise ValueError(f"{path}: invalid JSON: {error}") from None
     if not isinstance(found, dict) or not all(isinstance(each, dict) for each in found.values()):
-        raise ValueError(f"{path}: no answers")
+        raise ValueError(f"{path}: expected a JSON object that maps lock names to results")
     return found
 
 

@@ -1,7 +1,7 @@
-"""What the controls must answer: an adapter or a schedule can be wrong too.
+"""Expected results for the control locks, which validate the tests themselves.
 
-For each question one lock that is known to keep its promise, and one that is known to be broken,
-must come out opposite ways. If they don't, the night has not tested what it says.
+In each test, a correct lock and a broken lock must produce opposite results. Otherwise the test or
+an adapter is faulty.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ EXPECTED: Final = {
 
 
 def wrong(answers: dict[str, dict[str, str]]) -> list[str]:
-    """Name each control among these answers that did not come out as it must."""
+    """Return a message for each control result that differs from the expected one."""
     found = []
     for question, (holds, good, broken, bad) in EXPECTED.items():
         for lock, expected in ((holds, good), (broken, bad)):
             if lock in answers and answers[lock].get(question) != expected:
-                got = answers[lock].get(question, "no answer")
-                found.append(f"{lock}: {question}: {got}, where the control must say {expected}")
+                got = answers[lock].get(question, "no result")
+                found.append(f"{lock}: {question}: expected {expected!r} from control, got {got!r}")
     return found

@@ -1,12 +1,12 @@
-"""Put a lock that is an SQLite file through two nights more: read by its own worker, and forked.
+"""Test whether a lock stored in SQLite survives a direct read of the database file and a fork.
 
-SQLite keeps processes apart by POSIX locks, and these belong to a process: one that closes any
-descriptor of a file loses all that it holds on it, and a forked one has none of its parent's.
-SQLite can't see either. Whoever closes the file next takes itself for the last and removes the
-write-ahead log that is in use; what is answered from then on goes into a file that is gone.
+SQLite relies on POSIX advisory locks, which belong to a process. Closing any descriptor for a file
+drops all of that process's locks on it, and a forked child inherits none. SQLite detects neither
+case. The next process to close the database assumes that it is the last user and deletes the WAL,
+so the affected process commits to a deleted file.
 
-Nobody is stopped here, and nothing expires. Each lock is first asked the same where nothing is
-wrong: another process reads the file, and what was open is closed before the fork.
+No worker is paused and no lock expires. Each test first runs a safe variant, in which another
+process reads the file or the database is closed before the fork.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ MOMENT: Final = 0.5  # seconds for a take that nobody stands in the way of
 
 
 def ask(lock: str, answers: Answers, lanes: Answers) -> None:
-    """Ask one lock, and add to what it has answered; raises like `night.ask`."""
+    """Test one lock, adding results to `answers` and traces to `lanes`. Raises like `night.ask`."""
     night = _Night(lock, load(lock), answers, lanes)
     schedules: dict[str, Callable[..., None]] = {
         "file read": night.read,
@@ -53,7 +53,7 @@ def ask(lock: str, answers: Answers, lanes: Answers) -> None:
     for question, schedule in schedules.items():
         schedule(question, harmless=True)
         if answers[question] != "kept":
-            raise NightError(f"{question}: {answers[question]}, though nothing was wrong")
+            raise NightError(f"{question}: {answers[question]} in the safe variant of the test")
         schedule(question, harmless=False)
 
 
@@ -86,7 +86,7 @@ class _Night:
             b = partial(pass_on, a)
             for name in self.names:  # it is open now, or that was refused
                 if self.take(b, name)["said"] == "yes":
-                    must(b("release", name), "a release")
+                    must(b("release", name), "release")
             a.say("close", "")
             self.use(a)
             self.step(question, "A", "fork B", "")
@@ -108,8 +108,8 @@ class _Night:
     def use(self, actor: Actor) -> None:
         """Have an actor take all and give them back."""
         for name in self.names:
-            must(self.take(actor.say, name), "a take")
-            must(actor.say("release", name), "a release")
+            must(self.take(actor.say, name), "acquisition")
+            must(actor.say("release", name), "release")
 
     def take(self, say: Say, name: str) -> Answers:
         """Take it, which nobody stands in the way of."""
@@ -125,7 +125,7 @@ class _Night:
             if "error" in answer:
                 errors.append(words(answer))
                 continue
-            must(answer, "a take")
+            must(answer, "acquisition")
             if got["said"] == "yes":
                 lost.append(loss)
         self.answers[question] = ", ".join(lost) or ("refused" if errors else "kept")

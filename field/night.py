@@ -1,7 +1,7 @@
-"""Direct one lock's night: processes that are stopped, continued and killed, and their servers.
+"""Test one lock by pausing, resuming and killing worker processes and servers.
 
-A question is a schedule of a few steps. A step waits for what the step before it led to, never for
-a while: that a time to live is over is known from a second lock, taken later and free again.
+Each step waits for the result of the previous step instead of sleeping. To confirm that a lock has
+expired without touching it, a test waits for a second lock, acquired later, to become free.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ PATIENCE: Final = 90.0  # seconds for an answer
 
 
 class NightError(Exception):
-    """A question could not be asked; one line."""
+    """A test could not be completed. The message is one line."""
 
 
 _running: set[Actor] = set()
 
 
 def abandon() -> None:
-    """Kill all workers, so that whoever waits for one of them gives up with a NightError."""
+    """Kill all workers, so that threads waiting for a response raise `NightError`."""
     for actor in tuple(_running):
         actor.kill()
 
@@ -70,7 +70,7 @@ class Actor:
             start_new_session=True,  # Ctrl-C is for us
         )
         if self._process.stdin is None or self._process.stdout is None:
-            raise NightError("a worker has no pipes")
+            raise NightError("worker process has no stdin or stdout pipe")
         self._orders, self._answers = self._process.stdin, self._process.stdout
         _running.add(self)
 
@@ -92,8 +92,8 @@ class Actor:
             self.kill()
             self._errors.seek(0)
             said = self._errors.read().decode(errors="replace").strip().splitlines()
-            why = f"ended: {said[-1] if said else 'it said nothing'}"
-            raise NightError(f"a worker {why if ready else f'gave no answer in {PATIENCE:g} s'}")
+            why = f"exited: {said[-1] if said else 'no error output'}"
+            raise NightError(f"worker {why if ready else f'did not respond within {PATIENCE:g} s'}")
         found: Answers = json.loads(line)
         return found
 
@@ -185,10 +185,13 @@ def a_place(lock: str, kind: type[Lock], durable: bool = False) -> Iterator[Plac
 
 
 def ask(lock: str) -> Answers:
-    """Ask one lock all that applies to it; answers words, and what was said step by step.
+    """Run the applicable tests on one lock and return its metadata, results and traces.
 
-    Raises NightError or serve.ServerError where it could not be asked, ImportError if the library
-    is not installed.
+    Raises:
+        NightError: A test could not be completed.
+        serve.ServerError: A required server could not be started.
+        ImportError: The library is not installed.
+
     """
     kind = load(lock)
     night = _Night(lock, kind)
@@ -245,19 +248,19 @@ class _Night:
     def number_after_a_release(self, a: Actor) -> None:
         """Take it, give it up, take it again."""
         a.say("prepare", "number", count=1)
-        first = must(a.take("number", LONG), "the first take")["number"]
+        first = must(a.take("number", LONG), "first acquisition")["number"]
         if first is None:
             self.found["number"] = "none"
             return
         self.found["number"] = "given"
         if a.say("release", "number")["said"] == "yes":
-            again = must(a.take("number", LONG, PATIENCE / 2), "a take after a release")["number"]
+            again = must(a.take("number", LONG, PATIENCE / 2), "reacquisition")["number"]
             self.found["after a release"] = rises(first, again)
 
     def taken_over(self, a: Actor, b: Actor, name: str) -> bool:
         """A takes it and is stopped; B tries until it is in, or for the limit."""
         a.say("prepare", name, count=1)
-        held = must(a.take(name, self.ttl), "A's take")
+        held = must(a.take(name, self.ttl), "acquisition by A")
         a.stop()
         got = b.take(name, self.long, self.kind.limit * self.ttl)
         self.step(name, "A", "take", numbered(held))
@@ -270,7 +273,7 @@ class _Night:
     def again(self, a: Actor, b: Actor, name: str) -> None:
         """Another takeover like the first, after which A is awake."""
         if not self.taken_over(a, b, name):
-            raise NightError(f"B got in once, and not again ({name})")
+            raise NightError(f"B took over in the first test but not in test {name!r}")
         a.wake()
         self.step(name, "A", "wakes", "")
 
@@ -290,7 +293,7 @@ class _Night:
         self.step(name, "A", "write old", words(self.wrote))
         left = b.say("read", name)["value"]
         if left not in ("new", "old"):
-            raise NightError(f"the document holds {left!r}")
+            raise NightError(f"protected resource contains {left!r}, expected 'new' or 'old'")
         theirs = a.say("sink", name, value="old")
         if theirs["said"] == "not offered":
             return ("accepted" if left == "old" else "refused"), "none"
@@ -326,9 +329,11 @@ class _Night:
             return
         for name in ("untaken", "witness"):
             a.say("prepare", name, count=1)
-            must(a.take(name, self.ttl), "A's take")
+            must(a.take(name, self.ttl), "acquisition by A")
         a.stop()
-        must(b.take("witness", self.long, self.kind.limit * self.ttl), "B's take of the later lock")
+        must(
+            b.take("witness", self.long, self.kind.limit * self.ttl), "takeover of the second lock"
+        )
         a.wake()
         said = a.say("extend", "untaken")
         self.step("untaken", "A", "extend", words(said))
@@ -361,18 +366,18 @@ class _Night:
         """A finishes one piece of work, takes another, and is killed."""
         for name in ("finished", "holder"):
             a.say("prepare", name, count=1)
-        must(a.take("finished", HOLDER), "A's take")
+        must(a.take("finished", HOLDER), "acquisition by A")
         recorded = a.say("finish", "finished")["said"]
-        must(a.take("holder", HOLDER), "A's take")
+        must(a.take("holder", HOLDER), "acquisition by A")
         early = b.take("holder", self.long)["said"] == "yes"
         if early and self.kind.expires:
-            raise NightError("B got in while A held it")
+            raise NightError("B acquired the lock while A held it")
         a.kill()
         self.found["holder"] = "while it lives" if early else self.after_the_kill(b)
         if recorded == "not offered":
             self.found["finished"] = "none"
         elif recorded == "no":
-            raise NightError("A could not finish its work")
+            raise NightError("A could not record its work as completed")
         else:
             again = clear(b.take("finished", self.long, PATIENCE / 2, REFUSALS))
             self.found["finished"] = "freed" if again["said"] == "yes" else "kept"
@@ -390,10 +395,10 @@ class _Night:
         with place.actors(2) as (a, b):
             name = question
             a.say("prepare", name, count=1)
-            held = must(a.take(name, LONG), "A's take")
+            held = must(a.take(name, LONG), "acquisition by A")
             self.step(name, "A", "take", numbered(held))
             if b.take(name, LONG)["said"] == "yes":
-                raise NightError("B got in while A held it")
+                raise NightError("B acquired the lock while A held it")
             for actor in (a, b):  # a ZooKeeper that is starting may never answer a client
                 actor.stop()
             place.kill_and_start()
@@ -438,7 +443,7 @@ class _Night:
         with place.actors(1) as (a,):
             for _ in range(times):
                 a.say("prepare", name, count=1)
-                number = must(a.take(name, LONG, PATIENCE / 2), "a take")["number"]
+                number = must(a.take(name, LONG, PATIENCE / 2), "acquisition")["number"]
                 a.say("release", name)
         return int(number)
 
@@ -455,7 +460,7 @@ class _Night:
                 if len(lines) > 2:  # one went in after another had left, at least
                     break
             else:
-                raise NightError(f"it was granted less than twice: {counts}")
+                raise NightError(f"contention test had fewer than two acquisitions: {counts}")
         self.found["two at once"] = "yes" if most_inside(lines) > 1 else "never"
 
     def step(self, question: str, actor: str, does: str, said: str) -> None:
@@ -484,7 +489,7 @@ def must(answer: Answers, what: str) -> Answers:
 def clear(answer: Answers) -> Answers:
     """Answer it if it is a grant or a clear refusal; an error says nothing about the lock."""
     if answer["said"] != "yes" and answer["refused"] < REFUSALS:
-        raise NightError(f"no clear answer: {words(answer)}: {answer.get('text', '')}")
+        raise NightError(f"acquisition was inconclusive: {words(answer)}: {answer.get('text', '')}")
     return answer
 
 
@@ -505,4 +510,4 @@ def rises(before: int, after: int) -> str:
 
 
 def _versions(kind: type[Lock]) -> str:
-    return f"{kind.package} {metadata.version(kind.package)}" if kind.package else "As it is here"
+    return f"{kind.package} {metadata.version(kind.package)}" if kind.package else "this repository"

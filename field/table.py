@@ -1,19 +1,18 @@
 #!/usr/bin/env python3
-"""Write what is on record in answers.json into both READMEs, between their marks.
+"""Generate the tables in field/README.md and the summary in README.md from answers.json.
 
-    python3 field/table.py           write it
-    python3 field/table.py --check   only compare; exit status 1 if it differs
+    python3 field/table.py          # update both files
+    python3 field/table.py --check  # exit with status 1 if they are out of date
 
-A cell is one word, or two where a setting decides. A word that lets the old worker through is
-marked: the documentation promises nothing there, or it promises better and that was not kept.
+The keys and values in answers.json are stable identifiers. This module translates them for display.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import re
 import sys
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -29,8 +28,8 @@ from experiment.marks import put  # noqa: E402
 
 Record = dict[str, Any]
 
-NOT_PROMISED: Final = "not promised"
-NOT_KEPT: Final = "**promised, not kept**"
+NOT_PROMISED: Final = "no guarantee"
+NOT_KEPT: Final = "**guarantee not met**"
 GONE: Final = ("granted twice", "work lost", "granted twice, work lost")
 # What lets the old worker through, or stands in the way for ever.
 THROUGH: Final[dict[str, tuple[str, ...]]] = {
@@ -51,9 +50,89 @@ THROUGH: Final[dict[str, tuple[str, ...]]] = {
     "forked, inherited": GONE,
     "forked, opened anew": GONE,
 }
-# The questions whose schedules are drawn, each schedule once.
-DRAWN: Final = ("zombie", "release", "extend", "server", "file read", "forked, opened anew")
+# The tests whose failures are shown as traces, and the headings of those traces.
+DRAWN: Final = {
+    "zombie": "Stale write",
+    "release": "Stale release",
+    "extend": "Stale renewal",
+    "server": "Server crash",
+    "file read": "File read",
+    "forked, opened anew": "Fork",
+}
 DURABLE: Final = ", most durable"
+
+# Display text for recorded values. LABELS_BY_TEST takes precedence; other values appear unchanged.
+LABELS: Final = {
+    "none": "n/a",
+    "refused": "rejected",
+    "waits": "no takeover",
+    "rises": "increases",
+    "starts again": "resets",
+    "by itself": "notification",
+    "if it asks": "polling",
+    "at release": "on release",
+    "at its write": "on write",
+    "at once": "immediately",
+    "after ttl": "after TTL",
+    "while it lives": "before the kill",
+    "work lost": "completion lost",
+    "granted twice, work lost": "granted twice, completion lost",
+}
+FILE_LABELS: Final = {"kept": "safe", "refused": "raises"}
+LABELS_BY_TEST: Final = {
+    "number": {"given": "yes", "none": "no"},
+    "release": {"kept": "no effect", "freed": "frees B's lock"},
+    "extend": {"revived": "accepted"},
+    "server": {"kept": "survives", "freed": "lost"},
+    "finished": {"kept": "survives", "freed": "lost"},
+    "two at once": {"never": "not seen", "yes": "seen"},
+    "file read": FILE_LABELS,
+    "forked, inherited": FILE_LABELS,
+    "forked, opened anew": FILE_LABELS,
+    "told how": {
+        "no": "ownership check is false",
+        "its on_lost callback": "`on_lost` callback",
+        "its on_expired hook": "`on_expired` hook",
+        "its listener: SUSPENDED": "listener receives `SUSPENDED`",
+        "its on_compromise: owner-changed": "`on_compromise` reports `owner-changed`",
+        "its on_compromise: evicted": "`on_compromise` reports `evicted`",
+        "its handler is cancelled: LeaseLostError": "handler is cancelled with `LeaseLostError`",
+    },
+}
+VARIANT_LABELS: Final = {
+    "extend untaken": "without takeover",
+    f"server{DURABLE}": "durable settings",
+    f"after a crash{DURABLE}": "durable settings",
+    "after a restore and recovery": "after recovery",
+    "forked, opened anew: told": "after fork",
+}
+STEP_LABELS: Final = {
+    "take": "acquire",
+    "take lock": "acquire",
+    "take work": "claim job",
+    "finish work": "complete job",
+    "extend": "renew",
+    "is stopped": "(paused)",
+    "wakes": "(continues)",
+    "write new": "write 'new'",
+    "write old": "write 'old'",
+    "write new with its number to FencedSink": "write 'new' to FencedSink",
+    "write old with its number to FencedSink": "write 'old' to FencedSink",
+    "the server is killed and started": "(the server is killed and restarted)",
+    "open it": "open database",
+    "open it anew": "open new connection",
+    "close it, open it": "close and reopen database",
+    "read the file": "read database file directly",
+    "open the file, close it": "open and close database",
+    "yes": "ok",
+    "yes, with a number": "ok, with token",
+    "no": "rejected",
+}
+
+
+def label(test: str, value: str) -> str:
+    """Return the display text for a recorded result."""
+    return LABELS_BY_TEST.get(test, {}).get(value, LABELS.get(value, value))
 
 
 def went_through(lock: Record) -> dict[str, list[list[str]]]:
@@ -71,7 +150,7 @@ def schedules(record: Record) -> dict[str, tuple[str, str]]:
     for lock in record.values():
         for question, steps in went_through(lock).items():
             number = sum(question == other for other, _ in found.values()) + 1
-            found.setdefault(drawn(steps), (question, f"{question} {number}"))
+            found.setdefault(drawn(steps), (question, f"{DRAWN[question]} {number}"))
     return found
 
 
@@ -94,22 +173,24 @@ def linked(record: Record) -> Record:
 
 
 def cell(lock: Record, question: str, *more: str) -> str:
-    """Say what a lock answered: under the usual settings, and what `more` settings change."""
-    answers = lock["answers"]
-    said = {answers[each]: None for each in (question, *more) if each in answers}
-    through = {*said} & {*THROUGH.get(question, ())}
-    text = " / ".join(said) or "-"
-    if through and question in lock.get("shown", {}):
-        anchor = re.sub(r"[^\w ]", "", lock["shown"][question]).replace(" ", "-")
-        text = re.sub("|".join(through), rf"[\g<0>](#{anchor})", text)
-    if through:
-        text += f", {NOT_KEPT if question in lock['promises'] else NOT_PROMISED}"
-    return text
+    """Format a test result, followed by those variants in `more` whose result differs."""
+    parts: dict[str, str] = {}
+    for key in (question, *more):
+        if key not in lock["answers"]:
+            continue
+        value = lock["answers"][key]
+        text = result = label(question, value)
+        if value in THROUGH.get(question, ()):
+            if heading := lock.get("shown", {}).get(question):
+                text = f"[{text}](#{heading.lower().replace(' ', '-')})"
+            text += f" ({NOT_KEPT if question in lock['promises'] else NOT_PROMISED})"
+        parts.setdefault(result, text if key == question else f"{VARIANT_LABELS[key]}: {text}")
+    return "; ".join(parts.values()) or "-"
 
 
 def table(heads: dict[str, Callable[[Record], str]], record: Record) -> str:
     """Make a table with a row for each lock that was asked any of it."""
-    rows = [["lock", *heads], ["---"] * (len(heads) + 1)]
+    rows = [["Lock", *heads], ["---"] * (len(heads) + 1)]
     for lock in record.values():
         cells = [make(lock) for make in heads.values()]
         if set(cells) != {"-"}:
@@ -118,39 +199,44 @@ def table(heads: dict[str, Callable[[Record], str]], record: Record) -> str:
 
 
 NIGHT: Final[dict[str, Callable[[Record], str]]] = {
-    "zombie": lambda lock: cell(lock, "zombie"),
-    "with its number": lambda lock: cell(lock, "with its number"),
-    "release": lambda lock: cell(lock, "release"),
-    "extend": lambda lock: cell(lock, "extend", "extend untaken"),
-    "told": lambda lock: cell(lock, "told"),
-    "server killed": lambda lock: cell(lock, "server", f"server{DURABLE}"),
-    "two at once": lambda lock: cell(lock, "two at once"),
+    "Stale write": lambda lock: cell(lock, "zombie"),
+    "With FencedSink": lambda lock: cell(lock, "with its number"),
+    "Stale release": lambda lock: cell(lock, "release"),
+    "Stale renewal": lambda lock: cell(lock, "extend", "extend untaken"),
+    "Loss detection": lambda lock: cell(lock, "told"),
+    "Lock after server crash": lambda lock: cell(lock, "server", f"server{DURABLE}"),
+    "Overlap": lambda lock: cell(lock, "two at once"),
 }
 NUMBERS: Final[dict[str, Callable[[Record], str]]] = {
-    "number": lambda lock: cell(lock, "number"),
-    "after a release": lambda lock: cell(lock, "after a release"),
-    "after an expiry": lambda lock: cell(lock, "after an expiry"),
-    "server killed": lambda lock: cell(lock, "after a crash", f"after a crash{DURABLE}"),
-    "backup put back": lambda lock: cell(lock, "after a restore", "after a restore and recovery"),
-    "holder killed": lambda lock: cell(lock, "holder"),
-    "finished work": lambda lock: cell(lock, "finished"),
+    "Token": lambda lock: cell(lock, "number"),
+    "Token after release": lambda lock: cell(lock, "after a release"),
+    "Token after expiry": lambda lock: cell(lock, "after an expiry"),
+    "Token after server crash": lambda lock: cell(lock, "after a crash", f"after a crash{DURABLE}"),
+    "Token after restore": lambda lock: cell(
+        lock, "after a restore", "after a restore and recovery"
+    ),
+    "Freed after kill": lambda lock: cell(lock, "holder"),
+    "Completion record": lambda lock: cell(lock, "finished"),
 }
 FILES: Final[dict[str, Callable[[Record], str]]] = {
-    "file read": lambda lock: cell(lock, "file read"),
-    "forked, inherited": lambda lock: cell(lock, "forked, inherited"),
-    "forked, opened anew": lambda lock: cell(lock, "forked, opened anew"),
-    "told": lambda lock: cell(lock, "file read: told", "forked, opened anew: told"),
+    "File read": lambda lock: cell(lock, "file read"),
+    "Fork, inherited connection": lambda lock: cell(lock, "forked, inherited"),
+    "Fork, new connection": lambda lock: cell(lock, "forked, opened anew"),
+    "Error reported": lambda lock: cell(lock, "file read: told", "forked, opened anew: told"),
 }
 PROMISES: Final[dict[str, Callable[[Record], str]]] = {
-    "asked": lambda lock: f"[{lock['asked']}](locks/{lock['module']}.py)",
-    "it promises": lambda lock: f"{lock['promise']} ([source]({lock['page']}))",
-    "A hears of its loss": lambda lock: how_told(lock["answers"]),
+    "Version tested": lambda lock: f"[{lock['asked']}](locks/{lock['module']}.py)",
+    "Documented guarantee": lambda lock: f"{lock['promise']} ([source]({lock['page']}))",
+    "Loss detection": lambda lock: how_told(lock["answers"]),
 }
 
 
 def how_told(answers: dict[str, str]) -> str:
-    """Say how the old worker hears that it lost."""
-    return f"{answers['told']}: `{answers['told how']}`" if "told how" in answers else "-"
+    """Describe how a stale worker detects that it has lost the lock."""
+    if "told how" not in answers:
+        return "-"
+    detail = LABELS_BY_TEST["told how"].get(answers["told how"], f"`{answers['told how']}`")
+    return f"{label('told', answers['told'])}: {detail}"
 
 
 def drawn(steps: list[list[str]]) -> str:
@@ -158,36 +244,55 @@ def drawn(steps: list[list[str]]) -> str:
     actors = sorted({actor for actor, _, _ in steps if actor})
     rows = [actors]
     for actor, does, said in steps:
-        text = f"{does}: {said}" if said else does
+        text = ": ".join(STEP_LABELS.get(part, part) for part in (does, said) if part)
         rows.append([text if each == actor else "" for each in actors] if actor else [text])
     lanes = iter(aligned([row for row in rows if len(row) == len(actors)]))
     return "\n".join(next(lanes) if len(row) == len(actors) else f" {row[0]}" for row in rows)
 
 
+def third_party(record: Record) -> list[Record]:
+    """Return the recorded configurations, excluding this project and the controls."""
+    excluded = ("leases-", "broken-", "control-")
+    return [lock for name, lock in record.items() if not name.startswith(excluded)]
+
+
 def summary(record: Record) -> str:
-    """Say in three lines what matters most, of the locks that are other people's."""
-    ours = ("leases-", "broken-", "control-")
-    theirs = [lock for name, lock in record.items() if not name.startswith(ours)]
-
-    def those(question: str, answer: str) -> list[Record]:
-        return [lock for lock in theirs if lock["answers"].get(question) == answer]
-
-    through, refused, waits = (
-        len(those("zombie", answer)) for answer in ("accepted", "refused", "waits")
+    """Summarize the stale-write test in one self-contained bullet."""
+    locks = third_party(record)
+    counts = Counter(lock["answers"]["zombie"] for lock in locks)
+    guaranteed = sum(
+        lock["answers"]["zombie"] == "accepted" and "zombie" in lock["promises"] for lock in locks
     )
-    freed = sorted({lock["asked"].split()[0] for lock in those("release", "freed")})
-    on_redis = [lock for lock in theirs if lock["server"].startswith("redis")]
-    forgot = sum(lock["answers"]["server"] == "freed" for lock in on_redis)
-    numbers = [lock["answers"].get("after a crash") for lock in on_redis]
-    again, of = numbers.count("starts again"), len(numbers) - numbers.count(None)
-    return "\n".join(
-        [
-            f"- Of {len(theirs)} locks and settings, {through} let A's late write through, "
-            f"{refused} refused it, {waits} kept B out meanwhile.",
-            f"- Woken, A's release frees B's lock in {', '.join(freed)}.",
-            f"- Redis as it comes, killed, forgot {forgot} locks of {len(on_redis)} and started "
-            f"{again} fencing tokens of {of} again.",
-        ]
+    return (
+        f"- We paused a worker while it held a lock in {len(locks)} configurations of third-party "
+        f"lock and queue libraries. In {counts['accepted']}, a second worker took over, and the "
+        "first worker overwrote the newer data when it resumed "
+        f"({guaranteed or 'none'} of these locks claim to prevent that on their own). "
+        f"In {counts['refused']}, the stale write was rejected. "
+        f"In {counts['waits']}, the paused worker kept the lock, so the second worker had to wait."
+    )
+
+
+def detailed_summary(record: Record) -> str:
+    """Summarize the stale-write, stale-release and Redis crash tests."""
+    locks = third_party(record)
+    packages = {
+        lock["asked"].split()[0] for lock in locks if lock["answers"].get("release") == "freed"
+    }
+    accepted = [lock["answers"] for lock in locks if lock["answers"]["zombie"] == "accepted"]
+    fenced = sum(results["with its number"] == "refused" for results in accepted)
+    on_redis = [lock["answers"] for lock in locks if lock["server"].startswith("redis")]
+    lost = sum(results["server"] == "freed" for results in on_redis)
+    tokens = [results["after a crash"] for results in on_redis if "after a crash" in results]
+    return (
+        f"{summary(record)}\n"
+        f"- Of the {len(accepted)} configurations that accepted the stale write, {fenced} provide "
+        "a number that stopped it when the destination checked that number as a fencing token.\n"
+        "- A stale worker's release freed the new holder's lock in at least one configuration of "
+        f"each of these libraries: {', '.join(sorted(packages))}.\n"
+        "- When Redis was killed and restarted with its default settings, the lock was lost in "
+        f"{lost} of {len(on_redis)} Redis configurations. The fencing token reset in "
+        f"{tokens.count('starts again')} of the {len(tokens)} that provide one."
     )
 
 
@@ -196,6 +301,7 @@ def blocks(record: Record) -> dict[str, dict[str, str]]:
     shown = linked(record)
     heads = {"night": NIGHT, "numbers": NUMBERS, "files": FILES, "promises": PROMISES}
     made = {name: table(columns, shown) for name, columns in heads.items()}
+    made["summary"] = detailed_summary(record)
     made["schedules"] = "\n\n".join(
         f"### {heading}\n\n```text\n{text}\n```"
         for text, (_, heading) in sorted(schedules(record).items(), key=lambda one: one[1][1])
@@ -205,16 +311,26 @@ def blocks(record: Record) -> dict[str, dict[str, str]]:
 
 def main() -> int:
     """Run the command line."""
-    parser = argparse.ArgumentParser(description="Write field/README.md's tables.")
-    parser.add_argument("--check", action="store_true", help="only compare")
+    parser = argparse.ArgumentParser(
+        description="Generate the tables in field/README.md and the summary in README.md "
+        "from field/answers.json."
+    )
+    parser.add_argument(
+        "--check",
+        action="store_true",
+        help="write nothing; exit with status 1 if either file is out of date",
+    )
     options = parser.parse_args()
     record = json.loads((HERE / "answers.json").read_text(encoding="utf-8"))
     if list(record) != list(CATALOGUE):
-        print("field/answers.json has other locks than the catalogue: field/ask.py --output")
+        print(
+            "field/answers.json does not list the same locks as CATALOGUE; "
+            "run python3 field/ask.py --output field/answers.json"
+        )
         return 1
     differ = put(blocks(record), write=not options.check)
     if options.check and differ:
-        print(f"not as in field/answers.json: {', '.join(differ)}; python3 field/table.py")
+        print(f"generated blocks are out of date ({', '.join(differ)}); run python3 field/table.py")
     return int(options.check and bool(differ))
 
 

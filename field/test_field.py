@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Pin how the field judges; it asks no lock but ours and controls: python3 field/test_field.py"""
+"""Test the comparison harness, without third-party libraries: python3 field/test_field.py"""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class ControlsTest(unittest.TestCase):
     def test_a_control_that_gave_no_answer_is_named(self) -> None:
         altered = copy.deepcopy(ANSWERS)
         del altered["broken-careless"]["two at once"]
-        self.assertIn("no answer", "".join(controls.wrong(altered)))
+        self.assertIn("no result", "".join(controls.wrong(altered)))
 
     def test_each_question_of_the_tables_has_a_control(self) -> None:
         asked = set(table.THROUGH) | {"extend untaken"}
@@ -89,7 +89,7 @@ class RecordTest(unittest.TestCase):
         altered = copy.deepcopy(RECORD)
         altered["leases-claim"]["answers"]["zombie"] = "accepted"
         found = ask.differences(RECORD, altered)
-        self.assertEqual(found, ["leases-claim: zombie: 'accepted', on record 'refused'"])
+        self.assertEqual(found, ["leases-claim: zombie: got 'accepted', recorded 'refused'"])
 
     def test_another_version_or_promise_is_a_difference(self) -> None:
         for part in ("title", "asked", "server", "promise", "page", "promises"):
@@ -133,14 +133,16 @@ class StatusTest(unittest.TestCase):
 
     def test_answers_as_on_record_are_0(self) -> None:
         status, told = self.run_it(RECORD, {}, "--check", str(HERE / "answers.json"))
-        self.assertEqual((status, told), (0, f"AS ON RECORD: {len(RECORD)} locks\n"))
+        self.assertEqual(
+            (status, told), (0, f"OK: tested {len(RECORD)} lock(s); all results match the record\n")
+        )
 
     def test_an_answer_that_differs_is_1(self) -> None:
         altered = copy.deepcopy(RECORD)
         altered["leases-etcd"]["answers"]["server"] = "freed"
         status, told = self.run_it(altered, {}, "--check", str(HERE / "answers.json"))
         self.assertEqual(status, 1)
-        self.assertIn("leases-etcd: server: 'freed', on record 'kept'", told)
+        self.assertIn("leases-etcd: server: got 'freed', recorded 'kept'", told)
 
     def test_a_control_that_comes_out_wrong_is_1_without_a_record_too(self) -> None:
         altered = copy.deepcopy(RECORD)
@@ -149,18 +151,18 @@ class StatusTest(unittest.TestCase):
 
     def test_what_is_left_out_is_2_if_it_is_on_record(self) -> None:
         rest = {name: RECORD[name] for name in RECORD if name != "leases-etcd"}
-        trouble = {"leases-etcd": "left out: etcd is not installed"}
+        trouble = {"leases-etcd": "skipped: etcd is not installed"}
         status, told = self.run_it(rest, trouble, "--check", str(HERE / "answers.json"))
         self.assertEqual(status, 2)
-        self.assertIn("leases-etcd: left out: etcd is not installed", told)
+        self.assertIn("leases-etcd: skipped: etcd is not installed", told)
         self.assertEqual(self.run_it(rest, trouble)[0], 0)
 
     def test_a_night_that_failed_is_2(self) -> None:
         rest = {name: RECORD[name] for name in RECORD if name != "leases-etcd"}
-        self.assertEqual(self.run_it(rest, {"leases-etcd": "failed: a worker ended"})[0], 2)
+        self.assertEqual(self.run_it(rest, {"leases-etcd": "failed: worker exited"})[0], 2)
 
     def test_nothing_asked_is_2(self) -> None:
-        self.assertEqual(self.run_it({}, {"leases-etcd": "left out: no etcd"})[0], 2)
+        self.assertEqual(self.run_it({}, {"leases-etcd": "skipped: no etcd"})[0], 2)
 
     def test_no_record_to_compare_with_is_2(self) -> None:
         with contextlib.redirect_stderr(io.StringIO()) as told:
@@ -179,10 +181,23 @@ class TableTest(unittest.TestCase):
         other = copy.deepcopy(one)
         other["lanes"]["zombie"][0][1] = "write older"
         found = table.schedules({"redis-py": one, "again": one, "filelock": other})
-        self.assertEqual([heading for _, heading in found.values()], ["zombie 1", "zombie 2"])
+        self.assertEqual(
+            [heading for _, heading in found.values()], ["Stale write 1", "Stale write 2"]
+        )
         shown = table.linked({"redis-py": one, "filelock": other})["filelock"]
-        self.assertEqual(table.cell(shown, "zombie"), "[accepted](#zombie-2), not promised")
-        self.assertEqual(table.cell(shown, "release"), "kept")
+        self.assertEqual(table.cell(shown, "zombie"), "[accepted](#stale-write-2) (no guarantee)")
+        self.assertEqual(table.cell(shown, "release"), "no effect")
+
+    def test_summary_counts_only_third_party_locks(self) -> None:
+        names = ("redis-py", "huey-redis", "fencekit", "leases-claim", "broken-careless")
+        record = {name: RECORD[name] for name in names}
+        self.assertEqual(
+            re.findall(r"\d+|none", table.summary(record)), ["3", "2", "none", "1", "0"]
+        )
+
+    def test_summary_counts_unmet_guarantees(self) -> None:
+        record = {"example": lock({"zombie": "accepted"}, "zombie")}
+        self.assertIn("(1 of these locks", table.summary(record))
 
     def test_it_has_at_most_eight_columns(self) -> None:
         for heads in (table.NIGHT, table.NUMBERS):
@@ -194,27 +209,30 @@ class TableTest(unittest.TestCase):
                 table.cell(lock({"zombie": "accepted"}, *promises), "zombie")
                 for promises in ((), ("zombie",))
             ],
-            ["accepted, not promised", "accepted, **promised, not kept**"],
+            ["accepted (no guarantee)", "accepted (**guarantee not met**)"],
         )
 
     def test_a_word_that_keeps_it_out_says_no_more(self) -> None:
-        self.assertEqual(table.cell(lock({"zombie": "refused"}, "zombie"), "zombie"), "refused")
+        self.assertEqual(table.cell(lock({"zombie": "refused"}, "zombie"), "zombie"), "rejected")
 
     def test_a_setting_that_changes_the_answer_is_shown_beside_it(self) -> None:
         both = {"server": "freed", "server, most durable": "kept"}
         self.assertEqual(
-            table.cell(lock(both), "server", "server, most durable"), "freed / kept, not promised"
+            table.cell(lock(both), "server", "server, most durable"),
+            "lost (no guarantee); durable settings: survives",
         )
         same = {"server": "kept", "server, most durable": "kept"}
-        self.assertEqual(table.cell(lock(same), "server", "server, most durable"), "kept")
+        self.assertEqual(table.cell(lock(same), "server", "server, most durable"), "survives")
 
     def test_what_was_not_asked_is_a_dash(self) -> None:
         self.assertEqual(table.cell(lock({}), "server"), "-")
 
     def test_a_lock_without_an_answer_has_no_row(self) -> None:
         asked, other = (lock(answers) | {"title": "t"} for answers in ({"told": "never"}, {}))
-        made = table.table({"told": table.NIGHT["told"]}, {"asked": asked, "other": other})
-        self.assertEqual(made.splitlines()[2:], ["| t | never, not promised |"])
+        made = table.table(
+            {"told": table.NIGHT["Loss detection"]}, {"asked": asked, "other": other}
+        )
+        self.assertEqual(made.splitlines()[2:], ["| t | never (no guarantee) |"])
 
 
 class ActorTest(unittest.TestCase):

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Be one worker of a night: take orders as lines of JSON, and answer each with another.
+"""Worker process for the lock tests: read commands and write responses as JSON lines.
 
-Started by night.py, in a process of its own, with the lock's name and the folder that is shared:
-this process is stopped, continued and killed together with whatever threads the library started.
+`night.py` starts it with the lock's name and the shared directory. Pausing or killing this process
+also pauses or kills any threads that the library started.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Worker:
             case "recover":
                 return attempt(lambda: self._kind.recover(self._place) or True)
             case other:
-                raise ValueError(f"no such order: {other}")
+                raise ValueError(f"unknown worker command: {other}")
 
     def _lock(self, name: str, ttl: float) -> Lock:
         if name not in self._locks:

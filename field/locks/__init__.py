@@ -1,7 +1,7 @@
-"""The locks that are asked: each in the words of `Lock`, by its own public calls.
+"""Adapters that give every tested lock the same interface, `Lock`.
 
-`CATALOGUE` names them in the table's order. A module is imported only in a process that asks one
-of its locks, so a library that is not installed is missing there and nowhere else.
+`CATALOGUE` lists the adapters in table order. They are imported on demand, so a missing library
+affects only the adapters that use it.
 """
 
 from __future__ import annotations
@@ -14,32 +14,59 @@ __all__ = ["CATALOGUE", "Lock", "NotOffered", "load"]
 
 
 class NotOffered(Exception):
-    """The library has no call for this."""
+    """The library does not provide this operation."""
 
 
 class Lock:
-    """One worker's end of one lock; a call here is the library's own call, and no more.
+    """Base class for an adapter: one worker's handle on one lock.
 
-    A call that the library refuses answers False or raises what the library raises; both are
-    recorded. What a library doesn't have is left as it is here.
+    Each method calls the library's public API and adds no protection of its own. If the library
+    rejects an operation, return False or let its exception propagate; both are recorded. Override
+    only what the library supports: `release`, `extend`, `held`, `finish` and `recover` raise
+    `NotOffered` by default.
 
-    `place` is a folder that all workers share. A server's address is in the environment, as
-    `examples/serve.py` puts it there. `ttl` is the time to live in seconds, where the lock has one.
-    Making the object may connect, and takes nothing.
+    The constructor may connect to a server but must not acquire the lock. Connection settings are
+    in the environment variables that `examples/serve.py` sets.
+
+    Args:
+        place: Directory shared by all workers.
+        name: Name of the lock.
+        ttl: Time to live in seconds, if the lock supports one.
+
+    Attributes:
+        place: The `place` argument.
+        name: The `name` argument.
+        ttl: The `ttl` argument.
+        taken: The item acquired last. Defaults to `name`; a queue adapter sets it to the job's ID.
+        title: Row label in the tables.
+        package: Distribution whose version is recorded, or "" for this project.
+        server: Server to start, as a key of `KINDS` in `examples/serve.py`, or "" for none.
+        durable: Server arguments for maximum durability. If set, the server crash tests are
+            repeated with them.
+        on_file: Whether the lock is stored in a SQLite file. Enables the tests in `file_nights.py`.
+        stopped: Whether to run the tests in `night.py`. False for the SQLite file controls.
+        expires: Whether the lock has a TTL.
+        agreed: Whether all workers must use the same TTL, because a contender applies its own TTL
+            to the current holder.
+        limit: How long a contender tries to take over, as a multiple of the TTL.
+        promise: Summary of what the library's documentation guarantees.
+        page: URL of that documentation, or a path relative to `field/`.
+        promises: The tests that the documented guarantees cover, as result keys in `answers.json`.
+
     """
 
-    title: ClassVar[str]  # as in the table
-    package: ClassVar[str] = ""  # the distribution whose version is asked for; "" is this project
-    server: ClassVar[str] = ""  # of examples/serve.py's kinds; "" has none
-    durable: ClassVar[tuple[str, ...]] = ()  # the server's settings that lose least, if not usual
-    on_file: ClassVar[bool] = False  # it is an SQLite file: file_nights.py has questions too
-    stopped: ClassVar[bool] = True  # night.py has questions; not for a control of the files' alone
-    expires: ClassVar[bool] = True  # it has a time to live; or it is held until the holder is gone
-    agreed: ClassVar[bool] = False  # all must set one time to live: who tries applies their own
-    limit: ClassVar[float] = 8.0  # times to live that the next worker tries for
-    promise: ClassVar[str]  # what its documentation promises, in our words
-    page: ClassVar[str]  # where it does
-    promises: ClassVar[frozenset[str]] = frozenset()  # the questions that this answers
+    title: ClassVar[str]
+    package: ClassVar[str] = ""
+    server: ClassVar[str] = ""
+    durable: ClassVar[tuple[str, ...]] = ()
+    on_file: ClassVar[bool] = False
+    stopped: ClassVar[bool] = True
+    expires: ClassVar[bool] = True
+    agreed: ClassVar[bool] = False
+    limit: ClassVar[float] = 8.0
+    promise: ClassVar[str]
+    page: ClassVar[str]
+    promises: ClassVar[frozenset[str]] = frozenset()
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
         self.place, self.name, self.ttl = place, name, ttl
@@ -47,56 +74,57 @@ class Lock:
 
     @classmethod
     def prepare(cls, place: Path, name: str, count: int) -> None:
-        """Put `count` pieces of work called `name` where they are taken from; a lock needs none."""
+        """Enqueue `count` jobs under `name`, using the shared directory `place` (queues only)."""
 
     def take(self) -> bool:
-        """Try once, without waiting; True if it is ours."""
+        """Try once to acquire the lock, without blocking. Return True on success."""
         raise NotImplementedError
 
     def release(self) -> bool:
-        """Give it up unfinished, so that the next worker may have it; True if that was taken."""
+        """Release the lock without completing the work. Return True on success."""
         raise NotOffered
 
     @property
     def number(self) -> int | None:
-        """What came with the lock that a receiver could compare; None if nothing did."""
+        """The integer from the last acquisition that can serve as a fencing token, or None."""
         return None
 
     def extend(self) -> bool:
-        """Make it last a `ttl` from now; True if the library says that it does."""
+        """Renew the lock for `ttl` seconds from now. Return True if the library reports success."""
         raise NotOffered
 
     def held(self) -> bool:
-        """Ask the library whether it is still ours."""
+        """Return whether the library reports that this worker still holds the lock."""
         raise NotOffered
 
     def heard(self) -> str:
-        """Say what the library told us without being asked, such as "its listener: LOST"; or ""."""
+        """Describe the library's notification that the lock was lost, or return "" if none came."""
         return ""
 
     def write(self, value: str) -> bool:
-        """Write to the document that the lock guards; True if that was taken.
+        """Write `value` to the protected resource. Return True if the write was accepted.
 
-        Overridden where the library checks the writes itself; elsewhere it has no part in them.
+        The default writes a plain file with no check. Override this method and `read` if the
+        library can check writes.
         """
         (self.place / f"document-{self.name}").write_text(value, encoding="utf-8")
         return True
 
     def read(self) -> str:
-        """Read that document."""
+        """Return the value stored in the protected resource."""
         return (self.place / f"document-{self.name}").read_text(encoding="utf-8")
 
     def finish(self) -> bool:
-        """Record that the work is done; True if that was taken."""
+        """Record the work as completed. Return True on success."""
         raise NotOffered
 
     @classmethod
     def recover(cls, place: Path) -> None:
-        """Do what the documentation says is to be done once after a backup was put back."""
+        """Run the documented recovery procedure after `place` and the servers are restored."""
         raise NotOffered
 
     def close(self) -> None:
-        """Give back connections; not the lock."""
+        """Close connections without explicitly releasing the lock."""
 
 
 CATALOGUE: Final[dict[str, str]] = {  # name on the command line: module:class
@@ -151,9 +179,9 @@ CATALOGUE: Final[dict[str, str]] = {  # name on the command line: module:class
 
 
 def load(name: str) -> type[Lock]:
-    """Import a lock's class; raises ImportError if its library is not installed."""
+    """Import the adapter class for `name`. Raise ImportError if its library is not installed."""
     module, _, kind = CATALOGUE[name].partition(":")
     found = getattr(importlib.import_module(f"locks.{module}"), kind)
     if not (isinstance(found, type) and issubclass(found, Lock)):
-        raise TypeError(f"{CATALOGUE[name]} is no Lock")
+        raise TypeError(f"{CATALOGUE[name]} is not a subclass of Lock")
     return found

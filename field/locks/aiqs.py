@@ -1,4 +1,4 @@
-"""aiq-runtime: effects that are leased, one SQLite file for each subscription."""
+"""Adapters for aiq-runtime's leased effects, with one SQLite file per subscription."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ SUBSCRIPTION: Final = f"{AGENT}:1:effects"
 
 
 class GivenUp(Exception):
-    """A handler gives its work up."""
+    """Raised by a handler to abandon its work."""
 
 
 class Effects(Lock):
-    """What both ways to take an effect have in common: the store, and the requests in it."""
+    """Base class that opens the event store and enqueues effect requests."""
 
     package = "aiq-runtime"
     on_file = True
@@ -78,15 +78,18 @@ class Effects(Lock):
 
 
 class Dispatcher(Effects):
-    """DurableEffectDispatcher with lease_options, whose handler waits for what is to be done.
+    """`DurableEffectDispatcher` with `lease_options` and a handler that the test controls.
 
-    The options are renewed by the dispatcher at a third of their time to live, as its defaults are.
-    A handler that returns events commits them, one that raises gives its lease back. The fencing
-    token isn't handed to a handler. True from run_once() says that the request is done, by anybody.
+    The dispatcher renews the lease every third of the TTL, the same ratio as its defaults. If the
+    handler returns events, they are committed; if it raises, the lease is released. The handler
+    does not receive the fencing token. True from `run_once()` means that the request was completed,
+    possibly by another worker.
     """
 
     title = "aiq-runtime dispatcher"
-    promise = "a stale worker's result is rejected at commit; effects outside may repeat"
+    promise = (
+        "A stale worker's result is rejected at commit. External side effects may be repeated."
+    )
     page = "https://github.com/kroq86/aiq/blob/main/CHANGELOG.md"
     promises = frozenset({"zombie", "holder", "finished", "two at once"})
 
@@ -156,15 +159,18 @@ class Dispatcher(Effects):
 
 
 class Store(Effects):
-    """The same protocol by the calls of SQLiteEventStore that the dispatcher makes.
+    """The `SQLiteEventStore` methods that the dispatcher uses, called directly.
 
-    try_claim_effect() and confirm_effect_claim(), renew_effect_claim(), release_effect_claim() and
-    commit_fenced_subscription_batch(). Its changelog calls these handles internal. The number is
-    the lease's fencing_token.
+    These are `try_claim_effect`, `confirm_effect_claim`, `renew_effect_claim`,
+    `release_effect_claim` and `commit_fenced_subscription_batch`. The library's changelog describes
+    these handles as internal. The token is the lease's `fencing_token`.
     """
 
     title = "aiq-runtime store"
-    promise = "stale ownership and commits are rejected; tokens rise across release and takeover"
+    promise = (
+        "Stale ownership and stale commits are rejected. Tokens increase across release and "
+        "takeover."
+    )
     page = "https://github.com/kroq86/aiq/blob/main/docs/release-evidence-0.5.md"
     promises = frozenset({"number", "zombie", "extend", "holder", "finished", "two at once"})
 

@@ -1,7 +1,4 @@
-"""Two locks that are plainly broken: each question must come out the other way with one of them.
-
-They exist to be shown to fail. Nobody should use them.
-"""
+"""Deliberately broken locks that show that the tests can detect failures. Do not use them."""
 
 from __future__ import annotations
 
@@ -14,13 +11,13 @@ from . import Lock
 
 
 class Careless(Lock):
-    """A key in a server's memory, looked at first and set then; its number counts down."""
+    """A Redis key with a non-atomic check and set, no owner check and a decreasing token."""
 
-    title = "control: careless"
+    title = "control: unsafe Redis lock"
     package = "redis"
     server = "redis"
     durable = ("--save", "")
-    promise = "nothing: it is broken by intent"
+    promise = "None. This control is deliberately broken."
     page = "locks/broken.py"
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
@@ -58,9 +55,9 @@ class Careless(Lock):
 
 
 class Everlasting(Lock):
-    """A file that only its maker removes, whether or not it lives."""
+    """A lock file that never expires, even if its holder dies."""
 
-    title = "control: everlasting"
+    title = "control: lock file without expiry"
     expires = False
     limit = 4.0
     promise = Careless.promise

@@ -1,4 +1,4 @@
-"""diskcache: the lock of its recipes, on a cache in the shared folder."""
+"""Adapters for diskcache's `Lock` recipe, on a cache in the shared directory."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from . import Lock
 
 
 class Plain(Lock):
-    """Lock(cache, key) without expire, which is the default; no eviction, as its docstring says.
+    """`Lock(cache, key)` with no expiry (the default) and eviction disabled, as documented.
 
-    acquire() has no single try, so locked() is asked first. locked() doesn't tell whose it is. An
-    inherited cache notices a fork and opens a connection anew, which holds; a second one beside it
-    does not.
+    `acquire()` always blocks, so the adapter checks `locked()` first. `locked()` does not identify
+    the holder. An inherited cache detects a fork and reconnects safely. A second cache opened
+    alongside it in the child is not safe.
     """
 
     title = "diskcache Lock"
@@ -23,7 +23,7 @@ class Plain(Lock):
     on_file = True
     expires = False
     limit = 4.0
-    promise = "a lock across processes and threads, if its key is not evicted"
+    promise = "The lock works across processes and threads, provided that its key is not evicted."
     page = "http://www.grantjenks.com/docs/diskcache/tutorial.html"
     promises = frozenset({"two at once", "forked, inherited", "forked, opened anew"})
 
@@ -47,7 +47,7 @@ class Plain(Lock):
 
 
 class Expire(Plain):
-    """The same with expire=; its release deletes the key, whoever's it is."""
+    """`Lock(cache, key, expire=ttl)`. A release deletes the key regardless of its holder."""
 
     title = "diskcache Lock, expire"
     expires = True

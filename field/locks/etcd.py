@@ -1,4 +1,7 @@
-"""etcd through etcd3gw: a key with a lease, etcd's lock service, and the client's own lock."""
+"""Adapters for etcd through etcd3gw: a leased key, the lock service and the client's `Lock`.
+
+etcd enforces a minimum lease duration of two seconds.
+"""
 
 from __future__ import annotations
 
@@ -32,16 +35,19 @@ def encoded(text: str) -> str:
 
 
 class Key(Lock):
-    """Etcd3Client.lease and create, Lease.refresh and revoke; the number is the create revision.
+    """A leased key: `Etcd3Client.lease` and `create`, `Lease.refresh` and `revoke`.
 
-    A write is a transaction that compares the key's create revision and puts the document, also a
-    key. etcd lets a lease live for two seconds at least.
+    The token is the key's create revision. A write is a transaction that compares this revision and
+    stores the value under another key.
     """
 
     title = "etcd, key with a lease"
     package = "etcd3gw"
     server = "etcd"
-    promise = "a lease alone excludes nobody; writes to etcd that compare the revision do"
+    promise = (
+        "A lease alone does not provide mutual exclusion. Writes to etcd that compare the "
+        "revision do."
+    )
     page = "https://etcd.io/docs/v3.5/learning/why/"
     promises = frozenset(
         {"number", "zombie", "with its number", "extend", "extend untaken", "holder", "server"}
@@ -59,7 +65,7 @@ class Key(Lock):
     def ours(self) -> Lease:
         """Name the lease that it was taken with."""
         if self.lease is None:
-            raise RuntimeError("nothing was taken")
+            raise RuntimeError(f"lock {self.name!r} has not been acquired")
         return self.lease
 
     def take(self) -> bool:
@@ -113,15 +119,17 @@ class Key(Lock):
 
 
 class Service(Key):
-    """The RPCs Lock and Unlock of etcd's lock service, /v3/lock/lock, called by Etcd3Client.post.
+    """The Lock and Unlock RPCs of etcd's lock service, called through `Etcd3Client.post`.
 
-    Lock waits, so that a try is a call with a short timeout, after which its lease is revoked. The
-    number is the create revision of the key that Lock answers; a write is a transaction that
-    compares it. etcd lets a lease live for two seconds at least.
+    Lock blocks, so the adapter uses a short timeout and revokes the lease if the call times out.
+    The token is the create revision of the returned key. A write is a transaction that compares it.
     """
 
     title = "etcd, lock service"
-    promise = "its key in a transaction lets updates to etcd only happen while holding the lock"
+    promise = (
+        "Using the lock's key in a transaction ensures that updates to etcd happen only while the"
+        " lock is held."
+    )
     page = "https://etcd.io/docs/v3.5/dev-guide/api_concurrency_reference_v3/"
     promises = frozenset({"number", "zombie", "with its number", "holder", "server"})
 
@@ -147,16 +155,16 @@ class Service(Key):
 
 
 class Client(Lock):
-    """etcd3gw.lock.Lock by Etcd3Client.lock: acquire, refresh, is_acquired, release.
+    """`etcd3gw.lock.Lock`, using `acquire`, `refresh`, `is_acquired` and `release`.
 
-    refresh answers the seconds that are left, or -1. etcd lets a lease live for two seconds at
-    least. The lock hands out no number; its key has a revision, as every key of etcd.
+    `refresh` returns the remaining seconds, or -1. The lock exposes no token, although its key has
+    a revision like every etcd key.
     """
 
     title = "etcd3gw, Lock"
     package = "etcd3gw"
     server = "etcd"
-    promise = "nothing beyond the names of its calls"
+    promise = "None stated beyond the method names."
     page = "https://docs.openstack.org/etcd3gw/latest/"
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
@@ -168,7 +176,7 @@ class Client(Lock):
     def ours(self) -> ClientLock:
         """Name the lock that was taken."""
         if self.lock is None:
-            raise RuntimeError("nothing was taken")
+            raise RuntimeError(f"lock {self.name!r} has not been acquired")
         return self.lock
 
     def take(self) -> bool:

@@ -1,4 +1,4 @@
-"""fencekit: a lock with a token, and a gate in the same Redis."""
+"""Adapters for fencekit: a lock with fencing tokens and a write gate on one Redis server."""
 
 from __future__ import annotations
 
@@ -24,16 +24,19 @@ DAY = timedelta(hours=24)
 
 
 class Gated(Lock):
-    """`DistributedLock.acquire`, `release` and `extend`; writes go through `FenceGate`.
+    """`DistributedLock.acquire`, `release` and `extend`, with writes through `FenceGate`.
 
-    The document is a key of Redis that `set_if_fresh` writes, and is read as any other key.
+    The protected resource is a Redis key, written with `set_if_fresh` and read with a plain GET.
     """
 
     title = "fencekit, lock and FenceGate"
     package = "fencekit"
     server = "redis"
     durable = ("--appendonly", "yes", "--appendfsync", "always")
-    promise = "monotonic tokens; a stale holder's write through the gate is refused; no failover"
+    promise = (
+        "Tokens increase monotonically, and the gate rejects a stale holder's write. Safety under"
+        " Redis failover is not guaranteed."
+    )
     page = "https://github.com/ahmed5145/fencekit/blob/main/DESIGN.md"
     promises = frozenset(
         {"number", "zombie", "with its number", "release", "extend", "extend untaken", "holder"}
@@ -50,7 +53,7 @@ class Gated(Lock):
     def lease(self) -> LockHandle:
         """The handle of the last take that was granted."""
         if self.handle is None:
-            raise RuntimeError("nothing was taken")
+            raise RuntimeError(f"lock {self.name!r} has not been acquired")
         return self.handle
 
     def take(self) -> bool:
@@ -84,13 +87,16 @@ class Gated(Lock):
 
 
 class Guarded(Gated):
-    """The same behind `IdempotencyGuard.try_begin_or_reclaim`, in the README's order.
+    """`Gated`, preceded by `IdempotencyGuard.try_begin_or_reclaim` as in fencekit's README.
 
-    `mark_done` records that the work is done, for a day.
+    `mark_done` keeps the completion record for one day.
     """
 
-    title = "fencekit, also IdempotencyGuard"
-    promise = "the same; finished work is not begun again while its record lives"
+    title = "fencekit, lock, FenceGate and IdempotencyGuard"
+    promise = (
+        "In addition to the guarantees of the lock and FenceGate, completed work is not started "
+        "again until its record expires."
+    )
     promises = Gated.promises | {"finished"}
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:

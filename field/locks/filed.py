@@ -1,7 +1,7 @@
-"""Two controls in an SQLite file, for file_nights.py: one that must lose, and one that must keep.
+"""Controls for the SQLite file tests in `file_nights.py`: one must fail and one must pass.
 
-They differ in one thing. SQLite's locks last for as long as a connection is open, and so does what
-a read or a fork takes from them.
+They differ only in how long a connection stays open. A file read or a fork can invalidate SQLite's
+file locks only while a connection is open.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from . import Lock
 
 
 class KeptOpen(Lock):
-    """A row that only its maker removes, by one connection that stays open."""
+    """A lock stored as a table row and accessed through one persistent connection."""
 
-    title = "control: a file kept open"
+    title = "control: persistent SQLite connection"
     on_file = True
     stopped = False
-    promise = "nothing: it is here to lose"
+    promise = "None. This control is expected to fail the SQLite file tests."
     page = "locks/filed.py"
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
@@ -55,10 +55,10 @@ class KeptOpen(Lock):
 
 
 class OpenedAnew(KeptOpen):
-    """The same by a connection for each call."""
+    """`KeptOpen` with a new connection for each call."""
 
-    title = "control: a file opened for each call"
-    promise = "nothing: it is here to keep"
+    title = "control: one SQLite connection per call"
+    promise = "None. This control is expected to pass the SQLite file tests."
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
         super().__init__(place, name, ttl)

@@ -1,4 +1,4 @@
-"""filelock: the locks of one package, on files of one folder."""
+"""Adapters for the filelock package, with lock files in the shared directory."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Native(Lock):
     package = "filelock"
     expires = False
     limit = 4.0
-    promise = "the operating system holds the lock, and frees it when the process exits"
+    promise = "The operating system maintains the lock and frees it when the process exits."
     page = "https://py-filelock.readthedocs.io/en/latest/concepts.html"
     promises = frozenset({"holder", "two at once"})
 
@@ -52,10 +52,13 @@ class Native(Lock):
 
 
 class Soft(Native):
-    """SoftFileLock with the defaults: a file that names its holder; is_lock_held_by_us asks it."""
+    """`SoftFileLock` with default settings. `is_lock_held_by_us` reads the holder from the file."""
 
     title = "filelock SoftFileLock"
-    promise = "a dead holder's file is taken over on the same host, a living one's not"
+    promise = (
+        "On the same host, the lock file is taken over if its holder has died, but not while the "
+        "holder is alive."
+    )
     promises = frozenset({"holder"})
 
     def made(self, path: str) -> BaseFileLock:
@@ -63,17 +66,20 @@ class Soft(Native):
 
     def held(self) -> bool:
         if not isinstance(self.lock, SoftFileLock):
-            raise TypeError(f"{type(self.lock).__name__} can't be asked")
+            raise TypeError(f"{type(self.lock).__name__} has no ownership check")
         return self.lock.is_lock_held_by_us
 
 
 class Lifetime(Soft):
-    """SoftFileLock(lifetime=...), which warns; the lifetime of the one who tries is what counts."""
+    """`SoftFileLock(lifetime=ttl)`, which emits a warning. The contender's lifetime applies."""
 
     title = "filelock SoftFileLock, lifetime"
     expires = True
     agreed = True
-    promise = "an old lock may be taken while its holder runs; no strict exclusion"
+    promise = (
+        "A lock older than its lifetime can be taken over while its holder is running. Mutual "
+        "exclusion is not strict."
+    )
 
     def made(self, path: str) -> BaseFileLock:
         with warnings.catch_warnings():
@@ -82,13 +88,16 @@ class Lifetime(Soft):
 
 
 class Strict(Native):
-    """StrictSoftFileLock with the defaults; a dead holder's claims are an operator's to remove.
+    """`StrictSoftFileLock` with default settings. An operator must remove a dead holder's claims.
 
-    Its documentation recommends it where overlap is unsafe.
+    The filelock documentation recommends it where overlapping holders are unsafe.
     """
 
     title = "filelock StrictSoftFileLock"
-    promise = "never overlaps a paused holder; a dead one's claims wait for an operator"
+    promise = (
+        "A new holder never overlaps a paused one. A dead holder's claims remain until an "
+        "operator removes them."
+    )
     promises = frozenset({"zombie", "two at once"})
 
     def made(self, path: str) -> BaseFileLock:
@@ -96,16 +105,19 @@ class Strict(Native):
 
 
 class Lease(Soft):
-    """SoftFileLease with lease_duration and its own heartbeat thread, a third of that.
+    """`SoftFileLease`, whose heartbeat thread runs every third of `lease_duration`.
 
-    All who contend must set the same duration. What it lost is in `compromise`, which a release
-    sets too, and its on_compromise is called by the heartbeat.
+    All contenders must use the same duration. The heartbeat calls `on_compromise` when the lease is
+    lost. `compromise` records the loss, including one detected during a release.
     """
 
     title = "filelock SoftFileLease"
     expires = True
     agreed = True
-    promise = "overlap is allowed; the loser is told; its token names a claim, and doesn't fence"
+    promise = (
+        "Holders may overlap, and a holder that loses the lease is notified. The token identifies"
+        " a claim and is not a fencing token."
+    )
     promises = frozenset({"holder", "told"})
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
@@ -124,22 +136,26 @@ class Lease(Soft):
 
     def release(self) -> bool:
         if not isinstance(self.lock, SoftFileLease):
-            raise TypeError(f"{type(self.lock).__name__} is no lease")
+            raise TypeError(f"{type(self.lock).__name__} is not a SoftFileLease")
         self.lock.release()
         return self.lock.compromise is None
 
 
 class ReadWrite(Lock):
-    """SoftReadWriteLock.acquire_write(blocking=False), with a stale_threshold and a third of it.
+    """`SoftReadWriteLock.acquire_write`, with a heartbeat every third of `stale_threshold`.
 
-    `generation` is the number that its documentation says to fence with. It is the threshold of the
-    one who tries that counts. What it lost is in `compromise`; on_compromise is called.
+    The token is `generation`, which the documentation recommends for fencing. The contender's
+    threshold applies. When the lock is lost, the library sets `compromise` and calls
+    `on_compromise`.
     """
 
     title = "filelock SoftReadWriteLock, write"
     package = "filelock"
     agreed = True
-    promise = "a store that rejects lower generations refuses an evicted writer; the loser is told"
+    promise = (
+        "A store that rejects lower generations rejects an evicted writer. The evicted writer is "
+        "notified."
+    )
     page = "https://py-filelock.readthedocs.io/en/latest/concepts.html"
     promises = frozenset({"with its number", "holder", "told", "two at once"})
 

@@ -1,4 +1,4 @@
-"""fleetwright: units of work in one SQLite file, leased."""
+"""Adapter for fleetwright, which leases units of work stored in one SQLite file."""
 
 from __future__ import annotations
 
@@ -12,17 +12,21 @@ from . import Lock
 
 
 class Fleet(Lock):
-    """claim(), heartbeat(), release() and finish(), each with the unit's token; a kind per lock.
+    """`claim`, then `heartbeat`, `release` and `finish` with `unit.token`; one work kind per lock.
 
-    Its document is the result that is handed to finish(), which the library checks; what a worker
-    writes elsewhere it can't. There is a number: `attempts`, which its documentation says to key
-    on, and doesn't call a fencing token; release() takes one back. leased() tells who holds what.
+    The protected resource is the result passed to `finish`, which the library checks. It cannot
+    check writes made elsewhere. The adapter uses `attempts` as the fencing token. The documentation
+    recommends keying on it but does not call it a fencing token, and `release` decrements it.
+    `leased` lists the current holders.
     """
 
     title = "fleetwright"
     package = "fleetwright"
     on_file = True
-    promise = "finish is False for a lost lease; it comes back when its worker dies"
+    promise = (
+        "`finish` returns False if the lease was lost. Work becomes available again when its "
+        "worker dies."
+    )
     page = "https://github.com/narimannemo/fleetwright"
     promises = frozenset({"zombie", "extend", "told", "holder", "finished", "two at once"})
 

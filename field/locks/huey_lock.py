@@ -1,4 +1,4 @@
-"""huey's lock for tasks, on SQLite and on Redis."""
+"""Adapters for huey's task lock, on SQLite and on Redis."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from . import Lock
 
 
 class OnSQLite(Lock):
-    """`SqliteHuey.lock_task(name)`, entered and left by its `acquire` and `release`.
+    """`SqliteHuey.lock_task(name)`, using `acquire` and `release`.
 
-    This storage has no time to live. `is_locked` says whether anybody holds it, not whether we do,
-    and is left out for that. A killed worker's lock stays until somebody flushes it (its consumer's
-    `-f`). The consumer closes the file before it forks workers; whoever forks a program that has
-    enqueued something has to do the same, by `huey.storage.close()`.
+    This storage has no TTL. The adapter does not use `is_locked`, which does not identify the
+    holder. A killed worker's lock remains until it is flushed (the consumer's `-f` option). The
+    consumer closes the database before it forks workers. A program that forks after enqueueing a
+    task must do the same, with `huey.storage.close()`.
     """
 
     title = "huey lock_task, SQLite"
@@ -26,7 +26,7 @@ class OnSQLite(Lock):
     on_file = True
     expires = False
     limit = 4.0
-    promise = "a task does not run twice at a time; a consumer may flush old locks"
+    promise = "A task does not run concurrently with itself. A consumer can flush old locks."
     page = "https://huey.readthedocs.io/en/latest/guide.html"
     promises = frozenset({"two at once"})
 
@@ -53,9 +53,9 @@ class OnSQLite(Lock):
 
 
 class OnRedis(OnSQLite):
-    """`RedisExpireHuey.lock_task(name, ttl=ttl)`, the Redis storage whose ttl works on any server.
+    """`RedisExpireHuey.lock_task(name, ttl=ttl)`, the storage whose TTL works on any Redis server.
 
-    The lock's value is the same for all, and its release asks nothing.
+    All holders store the same value, and a release does not check ownership.
     """
 
     title = "huey lock_task, Redis, ttl"
@@ -64,7 +64,7 @@ class OnRedis(OnSQLite):
     durable = ("--appendonly", "yes", "--appendfsync", "always")
     expires = True
     limit = 8.0
-    promise = "a task does not run twice at a time; the lock is free after its ttl"
+    promise = "A task does not run concurrently with itself. The lock is freed after its TTL."
     promises = frozenset({"two at once", "holder"})
 
     def made(self) -> Any:

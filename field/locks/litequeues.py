@@ -1,4 +1,4 @@
-"""litequeue: a queue in one SQLite file; its own is recommended for each queue."""
+"""Adapter for litequeue, with one SQLite file per queue as the library recommends."""
 
 from __future__ import annotations
 
@@ -10,19 +10,22 @@ from . import Lock
 
 
 class Queue(Lock):
-    """pop(), after a retry() of what list_locked() says has been locked for too long.
+    """`pop`, after calling `retry` on the messages that `list_locked` reports as overdue.
 
-    retry() gives it up, done() finishes it. It is the threshold of the one who sweeps that counts.
-    There is a number: the message's lock_time, the wall clock's nanoseconds when it was popped,
-    which the library gives for timing and doesn't call a fencing token. get() tells whether the
-    message is as it was popped. 0.9 is the last version that Python 3.11 gets.
+    `retry` releases a message and `done` completes it. The contender's threshold applies. The
+    adapter uses `lock_time`, the wall-clock time of the pop in nanoseconds, as the token. The
+    library provides it for timing and does not call it a fencing token. `get` shows whether the
+    message has changed since the pop. Version 0.9 is the last that supports Python 3.11.
     """
 
     title = "litequeue 0.9"
     package = "litequeue"
     on_file = True
     agreed = True
-    promise = "lists what has been locked for too long, and frees what it is told to"
+    promise = (
+        "The queue lists messages that have been locked for too long, and unlocks a message on "
+        "request."
+    )
     page = "https://github.com/litements/litequeue"
     promises = frozenset({"finished"})
 

@@ -1,4 +1,4 @@
-"""mithril-locks, on Redis and on SQLite."""
+"""Adapters for mithril-locks, on Redis and on SQLite."""
 
 from __future__ import annotations
 
@@ -16,18 +16,21 @@ from . import Lock
 
 
 class OnRedis(Lock):
-    """`Lock(name, backend=RedisBackend(client), ttl=ttl)`, one object for each take.
+    """`Lock(name, backend=RedisBackend(client), ttl=ttl)`, with a new object per acquisition.
 
-    `renew` extends it, `state` says whether it is still ours, and the callback of its hooks for
-    an expiry is what it tells by itself. `state` goes by the holder's clock: after a crash of Redis
-    it still said that the lock was ours while another worker had it.
+    `renew` extends the lock, `state` reports ownership, and the `on_expired` hook notifies the
+    holder. `state` relies on the holder's clock: after a Redis crash it still reported ownership
+    while another worker held the lock.
     """
 
     title = "mithril-locks, Redis"
     package = "mithril-locks"
     server = "redis"
     durable: ClassVar[tuple[str, ...]] = ("--appendonly", "yes", "--appendfsync", "always")
-    promise = "tokens that the resource must check; the counter must be made durable"
+    promise = (
+        "The lock issues tokens, which the protected resource must check. The token counter must "
+        "be made durable."
+    )
     page = "https://github.com/RohanDalton/mithril"
     promises = frozenset({"number", "with its number", "holder"})
     auto_renewal: ClassVar[bool] = False
@@ -85,14 +88,14 @@ class OnRedis(Lock):
 
 
 class Renewed(OnRedis):
-    """The same with `auto_renewal=True`: a thread of the process renews it."""
+    """`OnRedis` with `auto_renewal=True`, which renews the lock from a background thread."""
 
     title = "mithril-locks, Redis, auto_renewal"
     auto_renewal = True
 
 
 class OnSQLite(OnRedis):
-    """The same on `SQLiteBackend`, with an engine on a file that the processes share."""
+    """The lock on `SQLiteBackend`, with a database file shared by all processes."""
 
     title = "mithril-locks, SQLite"
     server = ""

@@ -1,4 +1,4 @@
-"""leases.py, and the stores of examples/, which have the same contract."""
+"""Adapters for this project: `leases.py` and the equivalent stores in `examples/`."""
 
 from __future__ import annotations
 
@@ -23,10 +23,13 @@ def now() -> int:
 class Claim(Lock):
     """`claim`, and a sink in the same file; after a restore it needs `reconcile`."""
 
-    title = "ours: leases.py, claim"
+    title = "this project: SQLite, claim"
     on_file = True
-    promise = "an epoch is granted once; a write below the sink's fence changes nothing"
-    page = "../README.md#what-is-promised"
+    promise = (
+        "Each epoch (fencing token) is granted once. A write changes nothing if its epoch is "
+        "lower than the highest that the sink has seen."
+    )
+    page = "../README.md#guarantees"
     promises = frozenset(
         {
             "number", "zombie", "with its number", "release", "extend", "extend untaken", "holder",
@@ -90,7 +93,7 @@ class Claim(Lock):
 class TakeOver(Claim):
     """`take_over`, which seals the sink before it hands out the lease."""
 
-    title = "ours: leases.py, take_over"
+    title = "this project: SQLite, take_over"
 
     def take(self) -> bool:
         ttl = self._milliseconds()
@@ -102,10 +105,10 @@ class TakeOver(Claim):
 class Postgres(TakeOver):
     """`take_over` with both stores in PostgreSQL."""
 
-    title = "ours: on PostgreSQL"
+    title = "this project: PostgreSQL"
     server = "postgres"
     on_file = False
-    page = "../docs/stores.md#several-machines"
+    page = "../docs/guides/postgresql.md"
 
     @classmethod
     def opened(cls, place: Path) -> tuple[Any, Any]:
@@ -116,10 +119,10 @@ class Postgres(TakeOver):
 class Etcd(TakeOver):
     """`take_over` with both stores in etcd."""
 
-    title = "ours: on etcd"
+    title = "this project: etcd"
     server = "etcd"
     on_file = False
-    page = Postgres.page
+    page = "../docs/guides/etcd.md"
 
     @classmethod
     def opened(cls, place: Path) -> tuple[Any, Any]:
@@ -130,10 +133,10 @@ class Etcd(TakeOver):
 class Mixed(TakeOver):
     """`take_over` with the leases in etcd and the fence in PostgreSQL."""
 
-    title = "ours: leases in etcd, fence in PostgreSQL"
+    title = "this project: leases in etcd, sink in PostgreSQL"
     server = "mixed"
     on_file = False
-    page = Postgres.page
+    page = Etcd.page
 
     @classmethod
     def opened(cls, place: Path) -> tuple[Any, Any]:

@@ -1,4 +1,4 @@
-"""persist-queue: its queue with acknowledgements, on SQLite."""
+"""Adapters for persist-queue's `SQLiteAckQueue`."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from . import Lock
 
 
 class Resume(Lock):
-    """get(block=False, raw=True), nack() and ack(), with the defaults.
+    """`get(block=False, raw=True)`, `nack` and `ack`, with default settings.
 
-    auto_resume, which is on: a queue that is opened gives back all that isn't acknowledged. Each
-    worker opens it when it comes to it.
+    `auto_resume` is on by default, so opening the queue requeues every unacknowledged item. Each
+    worker opens the queue on first use.
     """
 
     title = "persist-queue SQLiteAckQueue"
@@ -22,7 +22,10 @@ class Resume(Lock):
     on_file = True
     expires = False
     limit = 4.0
-    promise = "for threads; its author says that several processes are not supported"
+    promise = (
+        "The queue is intended for threads. Its author states that multiple processes are not "
+        "supported."
+    )
     page = "https://github.com/peter-wangxu/persist-queue/issues/132"
     promises = frozenset({"finished"})
     resumes: ClassVar[bool] = True
@@ -58,9 +61,9 @@ class Resume(Lock):
 
 
 class NoResume(Resume):
-    """The same with auto_resume=False, and nobody who calls resume_unack_tasks().
+    """The queue with `auto_resume=False` and no calls to `resume_unack_tasks`.
 
-    Two may still be given the same item, since it is read first and marked then.
+    Two workers can still receive the same item, because reading and marking it are separate steps.
     """
 
     title = "persist-queue SQLiteAckQueue, auto_resume off"

@@ -1,4 +1,4 @@
-"""portalocker's lock on Redis, which is a subscription."""
+"""Adapters for portalocker's `RedisLock`, which is implemented as a pub/sub subscription."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from . import Lock
 class Subscribed(Lock):
     """`RedisLock(channel, connection, on_lost=..., interrupt_on_lost=False)`.
 
-    It has no time to live: it is held until the subscription's connection is gone, or until the
-    holder leaves another one's question unanswered for `unavailable_timeout` (one second) and its
-    connection is killed for that. `connection` has the settings that RedisLock would give it.
-    Nothing is stored, so nothing survives a restart of Redis, whatever its settings. Eight at once
-    get in rarely: they make way for each other.
+    The lock has no TTL. It is held until the subscription's connection closes. A contender kills
+    that connection if the holder does not respond within `unavailable_timeout` (one second).
+    `connection` has the settings that `RedisLock` would use. The lock stores no data, so it never
+    survives a Redis restart. Eight simultaneous contenders rarely acquire it, because they yield to
+    each other.
     """
 
     title = "portalocker RedisLock"
     package = "portalocker"
     server = "redis"
     expires = False
-    promise = "free once the connection is gone; the holder is told by a callback"
+    promise = "The lock is freed when its connection is lost. A callback notifies the holder."
     page = "https://portalocker.readthedocs.io/en/latest/redis.html"
     promises = frozenset({"told", "holder", "two at once"})
     fencing: ClassVar[bool] = False
@@ -72,11 +72,13 @@ class Subscribed(Lock):
 
 
 class Fencing(Subscribed):
-    """The same with `fencing=True`: `fence_token` comes from a counter, lost with its data."""
+    """`RedisLock` with `fencing=True`. The `fence_token` counter resets if Redis loses its data."""
 
     title = "portalocker RedisLock, fencing"
     durable = ("--appendonly", "yes", "--appendfsync", "always")
-    promise = "each exclusive grant has a larger token, which the resource must check"
+    promise = (
+        "Each exclusive acquisition gets a larger token, which the protected resource must check."
+    )
     promises = Subscribed.promises | {"number", "with its number"}
     fencing = True
 

@@ -1,4 +1,4 @@
-"""PostgreSQL's own locks, through psycopg 3: advisory locks, and a row held over the work."""
+"""Adapters for PostgreSQL advisory locks and row locks, through psycopg 3."""
 
 from __future__ import annotations
 
@@ -15,10 +15,9 @@ PUT = """
 
 
 class Session(Lock):
-    """pg_try_advisory_lock on a connection of its own, pg_advisory_unlock, and pg_locks to ask.
+    """`pg_try_advisory_lock` and `pg_advisory_unlock` on a dedicated autocommit connection.
 
-    The connection commits each statement. The lock is the session's, and the document is
-    elsewhere.
+    The ownership check queries `pg_locks`. The protected resource is a file outside the database.
     """
 
     title = "PostgreSQL, session advisory lock"
@@ -26,7 +25,10 @@ class Session(Lock):
     server = "postgres"
     expires = False
     limit = 4.0
-    promise = "exclusive; held until it is unlocked or the session ends, cleaned up then"
+    promise = (
+        "The lock is exclusive. It is held until it is unlocked or the session ends, and is then "
+        "cleaned up."
+    )
     page = "https://www.postgresql.org/docs/current/explicit-locking.html"
     promises = frozenset({"holder", "two at once"})
 
@@ -46,7 +48,7 @@ class Session(Lock):
     def ours(self) -> psycopg.Connection[tuple[object, ...]]:
         """Name the session that took it last."""
         if self.connection is None:
-            raise RuntimeError("nothing was taken")
+            raise RuntimeError(f"lock {self.name!r} has not been acquired")
         return self.connection
 
     def take(self) -> bool:
@@ -80,24 +82,27 @@ class Session(Lock):
 
 
 class SessionTimeout(Session):
-    """The same with idle_session_timeout at the time to live: the server ends an idle session."""
+    """`Session` with `idle_session_timeout` set to the TTL."""
 
     title = "PostgreSQL, session advisory lock, idle_session_timeout"
     expires = True
     limit = 8.0
-    promise = "the server ends a session that was idle for longer, and its locks with it"
+    promise = (
+        "The server terminates a session that is idle for longer than the timeout, which releases"
+        " its locks."
+    )
     page = "https://www.postgresql.org/docs/current/runtime-config-client.html"
     timeout = "idle_session_timeout"
 
 
 class Transaction(Session):
-    """pg_try_advisory_xact_lock; a write goes into a table and is committed, which ends the lock.
+    """`pg_try_advisory_xact_lock`, released by a rollback.
 
-    To give it up unfinished is to roll back.
+    A write updates a table and commits, which also releases the lock.
     """
 
     title = "PostgreSQL, transaction advisory lock"
-    promise = "exclusive; released at the end of the transaction, and not before"
+    promise = "The lock is exclusive. It is released at the end of the transaction, and not before."
     autocommit = False
 
     @classmethod
@@ -129,25 +134,26 @@ class Transaction(Session):
 
 
 class TransactionTimeout(Transaction):
-    """The same with idle_in_transaction_session_timeout at the time to live."""
+    """`Transaction` with `idle_in_transaction_session_timeout` set to the TTL."""
 
     title = "PostgreSQL, transaction advisory lock, idle_in_transaction_session_timeout"
     expires = True
     limit = 8.0
-    promise = "the server ends a session that was idle in a transaction for longer"
+    promise = (
+        "The server terminates a session that is idle in a transaction for longer than the timeout."
+    )
     page = "https://www.postgresql.org/docs/current/runtime-config-client.html"
     timeout = "idle_in_transaction_session_timeout"
 
 
 class SkipLocked(Transaction):
-    """SELECT ... FOR UPDATE SKIP LOCKED LIMIT 1 of a table of jobs, in a transaction over the work.
+    """`SELECT ... FOR UPDATE SKIP LOCKED` on a job table, in a transaction that spans the work.
 
-    A write goes into a table in that transaction, and is committed together with the job's removal.
-    To give it up unfinished is to roll back.
+    A write updates a table, deletes the job and commits. A release rolls back.
     """
 
     title = "PostgreSQL, SELECT FOR UPDATE SKIP LOCKED"
-    promise = "a locked row is skipped; locked until the transaction ends"
+    promise = "Locked rows are skipped. A row stays locked until the transaction ends."
     page = "https://www.postgresql.org/docs/current/sql-select.html"
     promises = frozenset({"two at once"})
 
@@ -186,11 +192,13 @@ class SkipLocked(Transaction):
 
 
 class SkipLockedTimeout(SkipLocked):
-    """The same with idle_in_transaction_session_timeout at the time to live."""
+    """`SkipLocked` with `idle_in_transaction_session_timeout` set to the TTL."""
 
     title = "PostgreSQL, SELECT FOR UPDATE SKIP LOCKED, idle_in_transaction_session_timeout"
     expires = True
     limit = 8.0
-    promise = "the server ends a session that was idle in a transaction for longer"
+    promise = (
+        "The server terminates a session that is idle in a transaction for longer than the timeout."
+    )
     page = "https://www.postgresql.org/docs/current/runtime-config-client.html"
     timeout = "idle_in_transaction_session_timeout"

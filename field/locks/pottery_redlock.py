@@ -1,4 +1,4 @@
-"""pottery's Redlock."""
+"""Adapter for pottery's `Redlock`."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from . import Lock
 
 
 class Pottery(Lock):
-    """`Redlock(key=, masters=, auto_release_time=ttl)` on three servers, a new one for each take.
+    """`Redlock` with `auto_release_time=ttl` on three servers, with a new object per acquisition.
 
-    It asks for five in production; `raise_on_redis_errors` makes an error of the servers an error
-    and not a refusal. The rest is the default, such as at most three extensions. Its value is
-    random, and no number. The answers are of all three killed; with one of them started again empty
-    the lock was kept.
+    pottery recommends five servers in production. `raise_on_redis_errors` distinguishes server
+    errors from a refused acquisition. Other settings are the defaults, including the limit of three
+    extensions. The lock's value is random and cannot serve as a fencing token. The recorded crash
+    test kills all three servers; when only one was restarted without its data, the lock survived.
     """
 
-    title = "pottery Redlock, three Redis"
+    title = "pottery Redlock, three Redis servers"
     package = "pottery"
     server = "redis3"
     durable = ("--appendonly", "yes", "--appendfsync", "always")
-    promise = "safe and reliable, without a single point of failure"
+    promise = "The lock is safe and reliable, without a single point of failure."
     page = "https://github.com/brainix/pottery"
     promises = frozenset({"holder", "two at once"})
 

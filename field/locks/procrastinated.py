@@ -1,4 +1,4 @@
-"""procrastinate: a job of a queue in PostgreSQL, and its documented retry of stalled jobs."""
+"""Adapter for the procrastinate job queue on PostgreSQL, with its documented stalled-job retry."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ app = procrastinate.App(connector=procrastinate.PsycopgConnector(min_size=1, max
 
 
 class GivenUp(Exception):
-    """The task ends by an error, so that its job is tried again."""
+    """Raised by the task so that its job is retried."""
 
 
 class Turn:
@@ -63,21 +63,23 @@ class Loop:
 
 
 class Procrastinate(Lock):
-    """App.run_worker_async(wait=False) in a thread; the task returns, or raises and is tried again.
+    """`App.run_worker_async(wait=False)` in a thread, running jobs that share a lock.
 
-    A try to take it does first what the page on stalled jobs says, get_stalled_jobs and retry_job.
-    The jobs have a lock. A heartbeat comes every 2 seconds and a worker is stalled after 6, in
-    place of 10 and 30, so that B waits that long. The number is the job's attempts, by name a count
-    and no fencing token, and one more, since they begin with 0. Whether it is held is asked of
-    JobManager.list_jobs_async: the job's status and its worker. The documentation speaks of stalled
-    workers as terminated ones.
+    The task returns to complete the job, or raises to have it retried. Each acquisition first calls
+    `get_stalled_jobs` and `retry_job`, as the documentation shows. That documentation describes
+    stalled workers as terminated ones. The heartbeat interval is 2 seconds and the stall timeout is
+    6 seconds (defaults: 10 and 30).
+
+    The adapter uses `attempts + 1` as the token. The library provides `attempts` as a zero-based
+    count, not as a fencing token. The ownership check reads the job's status and worker from
+    `JobManager.list_jobs_async`.
     """
 
     title = "procrastinate, job with a lock"
     package = "procrastinate"
     server = "postgres"
     limit = 20.0
-    promise = "of jobs that share a lock, only one is executed at a time"
+    promise = "If several jobs share a lock, only one is executed at a time."
     page = "https://procrastinate.readthedocs.io/en/stable/discussions.html"
     promises = frozenset({"holder", "release", "two at once"})
 
@@ -110,7 +112,7 @@ class Procrastinate(Lock):
     def ours(self) -> Job:
         """Name the job that was taken."""
         if self.turn is None or self.turn.job is None:
-            raise RuntimeError("nothing was taken")
+            raise RuntimeError(f"lock {self.name!r} has not been acquired")
         return self.turn.job
 
     def take(self) -> bool:
@@ -153,7 +155,7 @@ class Procrastinate(Lock):
     async def end(self, error: Exception | None) -> bool:
         """Let the worker take no more jobs, end the task, and wait for the worker's end."""
         if self.turn is None or self.turn.worker is None:
-            raise RuntimeError("nothing was taken")
+            raise RuntimeError(f"lock {self.name!r} has not been acquired")
         self.turn.worker.cancel()
         if error is None:
             self.turn.end.set_result(None)

@@ -1,4 +1,4 @@
-"""python-redis-lock."""
+"""Adapter for python-redis-lock."""
 
 from __future__ import annotations
 
@@ -13,18 +13,19 @@ from . import Lock
 
 
 class Renewed(Lock):
-    """`redis_lock.Lock(client, name, expire=ttl, auto_renewal=True)`, as its README shows it.
+    """`redis_lock.Lock(client, name, expire=ttl, auto_renewal=True)`, as in the library's README.
 
-    A lock object is used for one take, and asked with `get_owner_id`; its id is random, and no
-    number. A daemon thread of the process renews it every two thirds of the time; without
-    `auto_renewal` the answers are the same. Any error ends the thread for good.
+    Each acquisition uses a new object, and `get_owner_id` checks ownership. The ID is random and
+    cannot serve as a fencing token. A daemon thread renews the lock every two thirds of the TTL,
+    and any error terminates that thread permanently. The results are the same without
+    `auto_renewal`.
     """
 
     title = "python-redis-lock, auto_renewal"
     package = "python-redis-lock"
     server = "redis"
     durable = ("--appendonly", "yes", "--appendfsync", "always")
-    promise = "renewed, so that it is held as long as the Python process runs"
+    promise = "The lock is renewed so that it is held as long as the Python process runs."
     page = "https://github.com/ionelmc/python-redis-lock"
     promises = frozenset({"holder"})
 

@@ -1,4 +1,4 @@
-"""redis-py's own lock."""
+"""Adapter for the lock included in redis-py."""
 
 from __future__ import annotations
 
@@ -12,17 +12,20 @@ from . import Lock
 
 
 class RedisPy(Lock):
-    """`Redis.lock(name, timeout=ttl)`; `extend` replaces what is left of the time.
+    """`Redis.lock(name, timeout=ttl)` with default settings. `extend` replaces the remaining TTL.
 
-    All settings are the default. The lock's token is random, and no number; the server compares it,
-    so that a late release or extension is refused.
+    The lock's token is random and cannot serve as a fencing token. The server compares it, so a
+    stale release or renewal is rejected.
     """
 
     title = "redis-py Lock"
     package = "redis"
     server = "redis"
     durable = ("--appendonly", "yes", "--appendfsync", "always")
-    promise = "its timeout is its longest life; to leave it when no longer owned raises"
+    promise = (
+        "The timeout is the lock's maximum lifetime. Exiting the `with` block raises an exception"
+        " if the lock is no longer owned."
+    )
     page = "https://redis.readthedocs.io/en/latest/lock.html"
     promises = frozenset({"release", "holder"})
 

@@ -1,4 +1,4 @@
-"""ZooKeeper through kazoo: its lock recipe."""
+"""Adapters for kazoo's ZooKeeper lock recipe."""
 
 from __future__ import annotations
 
@@ -14,20 +14,23 @@ from . import Lock
 
 
 class KazooLock(Lock):
-    """KazooClient.Lock: acquire(blocking=False), contenders, release; add_listener to be told.
+    """`KazooClient.Lock`, using `acquire`, `contenders`, `release` and a connection listener.
 
-    The session's timeout is the time to live. The number is the czxid of the lock's node (ZnodeStat
-    calls it creation_transaction_id); neither kazoo nor ZooKeeper calls it a fencing token.
+    The session timeout serves as the TTL. The token is the lock node's czxid
+    (`ZnodeStat.creation_transaction_id`); neither kazoo nor ZooKeeper calls it a fencing token.
 
-    ZooKeeper 3.8.0 may take a connection as it starts, and never answer it: kazoo then waits for
-    the session's timeout, and the lock is gone, though the server was away for a moment. No worker
-    runs here while its server is down, so that this decides no answer.
+    During startup, ZooKeeper 3.8.0 may accept a connection and never respond. kazoo then waits for
+    the session timeout and loses the lock, even after a brief outage. The tests pause all workers
+    during a restart so that this does not affect the results.
     """
 
     title = "ZooKeeper, kazoo Lock"
     package = "kazoo"
     server = "zookeeper"
-    promise = "exclusive; the listener says when it may be lost, and when it certainly is"
+    promise = (
+        "The lock is exclusive. A listener reports when the lock may have been lost, and when it "
+        "has definitely been lost."
+    )
     page = "https://kazoo.readthedocs.io/en/latest/api/recipe/lock.html"
     promises = frozenset({"told", "two at once"})
 
@@ -76,13 +79,13 @@ class KazooLock(Lock):
 
 
 class KazooLockCheck(KazooLock):
-    """The same, and the document is a node, which a transaction sets and checks the lock's node.
+    """`KazooLock`, writing to a znode in a transaction that also checks the lock node.
 
-    The transaction is the caller's, by KazooClient.transaction, its check and set_data, inside
-    KazooClient.retry; the lock recipe does not speak of it.
+    The adapter builds the transaction with `KazooClient.transaction`, `check` and `set_data`,
+    inside `KazooClient.retry`. The lock recipe does not mention this technique.
     """
 
-    title = "ZooKeeper, kazoo Lock, its node checked in the write's transaction"
+    title = "ZooKeeper, kazoo Lock, lock node checked in the write transaction"
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
         super().__init__(place, name, ttl)
