@@ -1,7 +1,7 @@
-"""Write what bench_leases.py has measured as the blocks of README.md and benchmarks/README.md.
+"""Format the results of bench_leases.py for README.md and benchmarks/README.md.
 
-A block stands between two marks. It is made from a run's JSON alone, so that it can be made and
-compared without measuring. A cell has one number; what depends on a disk has a column for each.
+Each block of Markdown goes between a pair of `<!-- begin NAME -->` and `<!-- end NAME -->` markers.
+The blocks depend only on a run's JSON, so they can be regenerated and checked without measuring.
 """
 
 from __future__ import annotations
@@ -12,8 +12,12 @@ from typing import Any, Final
 Found = dict[str, Any]
 
 OURS, THEIRS = "leases.py", "busy handler"
-SATURATED: Final = ("own resources", "one resource")
-LEFT_OUT: Final = "?"  # a peer was not installed, or a size had no room
+LEFT_OUT: Final = "skipped"  # a missing package, or too little disk space
+TIMES: Final = "\N{MULTIPLICATION SIGN}"
+# Display names for the keys and values of measured.json.
+WORKLOADS: Final = {"own resources": "one per process", "one resource": "one shared"}
+STRATEGIES: Final = {OURS: "leases.py", THEIRS: "SQLite busy handler"}
+DURABILITY: Final = {"kept": "durable", "may be lost": "may be lost", "not stored": "lost"}
 
 
 def blocks(found: Found) -> dict[str, dict[str, str]]:
@@ -27,7 +31,7 @@ def blocks(found: Found) -> dict[str, dict[str, str]]:
 def told_value(value: object) -> str:
     """Show a number with three digits, and quartiles as a range."""
     if isinstance(value, float):
-        return f"{value:,.0f}" if value >= 1000 else f"{value:.3g}"
+        return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
     if isinstance(value, list):
         return "[" + " to ".join(told_value(each) for each in value) + "]"
     return str(value)
@@ -37,68 +41,23 @@ def told_value(value: object) -> str:
 
 
 def speed(found: Found) -> str:
-    """Say what matters most, in three lines."""
+    """Summarize the overhead, throughput and scaling of claims on a real disk."""
     smallest, largest = found["sizes"]
-    disks = found["disks"]
-    called = [f"{span(ratios(disk['calls']).values())} on a {name}" for name, disk in disks.items()]
-    grown = max(
-        ratio
-        for disk in disks.values()
-        for name, ratio in ratios(disk["growth"]).items()
-        if name.endswith(f" at {largest}")
-    )
-    name, disk = list(disks.items())[-1]
-    kept, lost = (other_locks(disk, kept) for kept in (True, False))
-    waits, granted = (
-        [over_theirs(disk, case, key) for disk in disks.values() for case in SATURATED]
-        for key in ("worst ms", "granted a second")
-    )
-    return (
-        f"- A call over its SQL by hand: {', '.join(called)}; "
-        f"in a table of {largest:,} over one of {smallest:,}: at most {told_value(grown)}.\n"
-        f"- Another lock over ours, on a {name}: {named_span(kept)} where its answer outlasts a "
-        f"power cut, from {span(lost.values()).split()[0]} where it may not.\n"
-        f"- 8 processes at once, over SQLite's busy handler: the longest wait at most "
-        f"{told_value(max(waits))}, leases granted {span(granted)}.\n\n"
-        "Times as long, medians of one run: [all figures, and yours](benchmarks/README.md)."
-    )
-
-
-def span(values: Iterable[float]) -> str:
-    """Give the least and the most."""
-    listed = list(values)
-    return f"{told_value(min(listed))} to {told_value(max(listed))}" if listed else LEFT_OUT
-
-
-def named_span(values: dict[str, float]) -> str:
-    """Give the least and the most, and whose they are."""
-    ends = [pick(values, key=values.__getitem__) for pick in (min, max)] if values else []
-    return " to ".join(f"{told_value(values[name])} ({name})" for name in ends) or LEFT_OUT
-
-
-def ratios(part: Found) -> dict[str, float]:
-    """Pick the medians out of a part, which has other facts and what was left out beside them."""
-    return {
-        name: each["ratio"]
-        for name, each in part.items()
-        if isinstance(each, dict) and "ratio" in each
-    }
-
-
-def other_locks(disk: Found, kept: bool) -> dict[str, float]:
-    """Pick the peers that keep their answer over a power cut, or those that may not."""
-    found = disk["peers"]
-    return {
-        name: ratio
-        for name, ratio in ratios(found).items()
-        if (found[name]["after a power cut"] == "kept") is kept
-    }
-
-
-def over_theirs(disk: Found, case: str, key: str) -> float:
-    """Divide a figure of the library's waiting by that of SQLite's busy handler."""
-    ours, theirs = (disk["contention"][f"{case}, {waiting}"][key] for waiting in (OURS, THEIRS))
-    return float(ours / theirs)
+    disk = found["disks"]["disk"]
+    overhead = disk["calls"]["claim"]["ratio"]
+    rate = disk["contention"][f"own resources, {OURS}"]["cycles a second"]
+    bullets = [
+        f"- On disk, a claim takes {overhead:.1f} times as long as the equivalent "
+        "hand-written SQL.",
+        f"- On disk, 8 processes on {found['machine']['cores']} cores claim and release about "
+        f"{float(f'{rate:.2g}'):,.0f} leases per second in total, each on its own resource.",
+    ]
+    if scaling := disk["growth"].get(f"a few bytes, claim at {largest}"):
+        bullets.append(
+            f"- On disk, a claim takes {scaling['ratio']:.2f} times as long in a table of "
+            f"{largest:,} resources as in a table of {smallest:,}."
+        )
+    return "\n".join(bullets)
 
 
 # benchmarks/README.md
@@ -106,7 +65,7 @@ def over_theirs(disk: Found, case: str, key: str) -> float:
 
 def table(found: Found, titles: list[str], rows: Iterable[list[str]]) -> str:
     """Write a table whose last columns are the disks."""
-    return markdown([[*titles, *found["disks"]], *rows])
+    return markdown([[*titles, *(name[0].upper() + name[1:] for name in found["disks"])], *rows])
 
 
 def markdown(rows: list[list[str]]) -> str:
@@ -123,20 +82,23 @@ def parts(found: Found, kind: str) -> list[Found]:
 def median(part: Found, name: str) -> str:
     """Show the median of one thing's ratios."""
     found = part.get(name)
-    return told_value(found["ratio"]) if isinstance(found, dict) else LEFT_OUT
+    return told_value(found["ratio"]) + TIMES if isinstance(found, dict) else LEFT_OUT
 
 
 def machine(found: Found) -> str:
     """Say what the figures were seen on."""
     about = found["machine"]
     rows = [
-        [title, *(told_value(part[key]) for part in parts(found, "about"))]
-        for title, key in (("file system", "file system"), ("one fsync, µs", "fsync, microseconds"))
+        [title, *(told_value(part[key]) + unit for part in parts(found, "about"))]
+        for title, key, unit in (
+            ("File system", "file system", ""),
+            ("Time per `fsync`", "fsync, microseconds", " µs"),
+        )
     ]
     return (
-        f"Python {about['python']}, SQLite {about['sqlite']}, {about['system']}, "
-        f"{about['cores']} cores, in {about['minutes']} minutes.\n\n"
-        f"{table(found, ['measured on'], rows)}"
+        f"The run used Python {about['python']} and SQLite {about['sqlite']} on {about['system']} "
+        f"with {about['cores']} cores, and took {about['minutes']} minutes.\n\n"
+        f"{table(found, ['Storage'], rows)}"
     )
 
 
@@ -144,54 +106,64 @@ def calls(found: Found) -> str:
     """Compare each call with its floor."""
     disks = parts(found, "calls")
     rows = [[name, *(median(part, name) for part in disks)] for name in disks[0]]
-    return table(found, ["call ÷ SQL by hand"], rows)
+    return table(found, ["Call"], rows)
 
 
 def peers(found: Found) -> str:
     """Compare each peer that was installed with the library."""
     disks = parts(found, "peers")
     rows = [
-        [name, peer["after a power cut"], *(median(part, name) for part in disks)]
+        [name, DURABILITY[peer["after a power cut"]], *(median(part, name) for part in disks)]
         for name, peer in disks[0].items()
         if isinstance(peer, dict)
     ]
-    return table(found, ["peer ÷ leases.py", "after a power cut"], rows)
+    return table(found, ["Lock", "Lock state after a power failure"], rows)
 
 
 def contention(found: Found) -> str:
-    """Compare the library's waiting with that of SQLite's busy handler."""
-    disks = found["disks"].values()
+    """Tabulate throughput and worst latency for both waiting strategies."""
+    disks = parts(found, "contention")
     rows = [
-        [case, title, *(told_value(over_theirs(disk, case, key)) for disk in disks)]
-        for case in SATURATED
-        for title, key in (
-            ("cycles", "cycles a second"),
-            ("leases granted", "granted a second"),
-            ("longest wait", "worst ms"),
+        [
+            workload,
+            metric,
+            strategy,
+            *(told_value(part[f"{case}, {waiting}"][key]) + unit for part in disks),
+        ]
+        for case, workload in WORKLOADS.items()
+        for metric, key, unit in (
+            ("cycles (higher is better)", "cycles a second", "/s"),
+            ("leases granted (higher is better)", "granted a second", "/s"),
+            ("slowest call (lower is better)", "worst ms", " ms"),
         )
+        for waiting, strategy in STRATEGIES.items()
     ]
-    return table(found, ["processes on", "leases.py ÷ busy handler"], rows)
+    return table(found, ["Resources", "Metric", "Waiting strategy"], rows)
 
 
 def fairness(found: Found) -> str:
-    """Show how unequal the processes' shares are."""
+    """Tabulate the ratio of the highest cycle count per process to the lowest."""
     disks, key = parts(found, "contention"), "most over fewest cycles"
     rows = [
-        [case, waiting, *(told_value(part[f"{case}, {waiting}"][key]) for part in disks)]
-        for case in SATURATED
-        for waiting in (OURS, THEIRS)
+        [
+            workload,
+            strategy,
+            *(told_value(part[f"{case}, {waiting}"][key]) + TIMES for part in disks),
+        ]
+        for case, workload in WORKLOADS.items()
+        for waiting, strategy in STRATEGIES.items()
     ]
-    return table(found, ["processes on", "most ÷ fewest cycles"], rows)
+    return table(found, ["Resources", "Waiting strategy"], rows)
 
 
 def heartbeat(found: Found) -> str:
-    """Show how many renewals came too late."""
+    """Tabulate the number of late renewals."""
     disks = parts(found, "contention")
     rows = [
-        [waiting, *(told_value(part[f"heartbeat, {waiting}"]["late"]) for part in disks)]
-        for waiting in (OURS, THEIRS)
+        [strategy, *(f"{part[f'heartbeat, {waiting}']['late']} late" for part in disks)]
+        for waiting, strategy in STRATEGIES.items()
     ]
-    return table(found, ["renewals too late"], rows)
+    return table(found, ["Waiting strategy"], rows)
 
 
 def growth(found: Found) -> str:
@@ -203,24 +175,27 @@ def growth(found: Found) -> str:
         for kind in ("a few bytes", "3 KB")
         for name in ("claim", "renew", "write")
     ]
-    return table(found, [f"{largest:,} resources ÷ {smallest:,}", "values"], rows)
+    return (
+        f"Each value is the time of a call with {largest:,} resources divided by its time with "
+        f"{smallest:,}.\n\n{table(found, ['Call', 'Size of sink values'], rows)}"
+    )
 
 
 def startup(found: Found) -> str:
     """Say what an import costs, which depends on no disk."""
     name = "import leases, relative to import sqlite3"
-    cost = median(found["startup"], name)
+    cost = told_value(found["startup"][name]["ratio"])
     return (
-        f"A process that does nothing but `import leases` takes {cost} times as long as one with "
-        "`import sqlite3`."
+        f"A process that only runs `import leases` takes {cost} times as long as one that "
+        "only runs `import sqlite3`."
     )
 
 
 def size(found: Found) -> str:
     """Say what a row takes, which depends on no disk."""
     weights = found["bytes a row"].items()
-    rows = [[*title.split(", "), told_value(weight)] for title, weight in weights]
-    return markdown([["table", "values", "bytes a row"], *rows])
+    rows = [[*title.split(", "), f"{told_value(weight)} bytes"] for title, weight in weights]
+    return markdown([["Table", "Value size", "Overhead per row"], *rows])
 
 
 MAKERS: Final[dict[str, dict[str, Callable[[Found], str]]]] = {
