@@ -1,8 +1,9 @@
-"""Pin that the recipes of examples/README.md do what they say."""
+"""Run the code in the library guides, and test the example worker pools."""
 
 from __future__ import annotations
 
 import asyncio
+import doctest
 import importlib
 import os
 import re
@@ -11,6 +12,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
@@ -24,30 +26,34 @@ from leases import Heartbeat, Lease, LeaseTable, reconcile, take_over
 from tests.spawned import FOREVER
 from tests.support import HERE, DatabaseTest, in_a_thread, lease
 
-README = HERE / "examples" / "README.md"
+GUIDE = HERE / "docs" / "guides" / "library.md"
+RECIPES = GUIDE.with_name("library-recipes.md")
+EXAMPLES = HERE / "examples"
 
 
 class RecipeTest(DatabaseTest):
-    """Runs all of the README's Python as one module, at a tick of the test's own."""
+    """Runs a page's Python blocks as one module, with a clock that the test controls."""
 
+    page = RECIPES
     tick = 0
 
     def setUp(self) -> None:
         super().setUp()
-        if not README.is_file():
-            self.skipTest("examples/ is not here: the product stands alone")
+        if not self.page.is_file():
+            self.skipTest("docs/ is missing")
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
         self.path = self.folder / "jobs.db"
         self.names: dict[str, Any] = {}
         for block in self.blocks("python"):
-            exec(compile(block, str(README), "exec"), self.names)
+            exec(compile(block, str(self.page), "exec"), self.names)
+        self.real_clock = self.names["now"]
         self.names["now"] = lambda: self.tick
         self.leases, self.documents = self.table(), self.sink()
 
     def blocks(self, language: str) -> list[str]:
         return re.findall(
-            rf"```{language}\n(.*?)```", README.read_text(encoding="utf-8"), re.DOTALL
+            rf"```{language}\n(.*?)```", self.page.read_text(encoding="utf-8"), re.DOTALL
         )
 
     def call(self, name: str, *arguments: Any, **options: Any) -> Any:
@@ -57,11 +63,36 @@ class RecipeTest(DatabaseTest):
         return take_over(self.leases, self.documents, "r", owner, now=self.tick, ttl=10)
 
 
+class ClockTest(RecipeTest):
+    def test_clock_returns_unix_milliseconds(self) -> None:
+        self.assertAlmostEqual(self.real_clock() / 1000, time.time(), delta=60)
+
+
+class GuideTest(ClockTest):
+    page = GUIDE
+
+    def test_interactive_example_matches_its_output(self) -> None:
+        (source,) = self.blocks("pycon")
+        example = doctest.DocTestParser().get_doctest(source, self.names, GUIDE.name, None, 0)
+        report: list[str] = []
+        result = doctest.DocTestRunner(verbose=False).run(example, out=report.append)
+        self.assertEqual((result.failed, result.attempted), (0, 3), "".join(report))
+
+    def test_expired_lease_can_write_but_not_complete(self) -> None:
+        def slow_work(lease: Lease) -> str:
+            self.tick = lease.deadline
+            return "late"
+
+        self.assertEqual(self.call("run_once", "r", "A", slow_work), "lost")
+        self.assertEqual(self.sunk(), [("r", 1, 1, 0, "late")])
+        self.assertEqual(self.call("run_once", "r", "B", lambda lease: "new"), "done")
+
+
 class FailingTest(RecipeTest):
-    def attempt(self, work: Callable[[Lease], str], most: int = 3) -> None:
+    def attempt(self, work: Callable[[Lease], str], max_attempts: int = 3) -> None:
         lease = self.take("A")
         self.assertIsNotNone(lease, f"nothing is free at {self.tick}")
-        self.call("attempt", self.leases, lease, work, most=most)
+        self.call("attempt", self.leases, lease, work, max_attempts=max_attempts)
 
     def fails(self, lease: Lease) -> str:
         raise OSError(f"no answer in attempt {lease.epoch}")
@@ -91,14 +122,14 @@ class FailingTest(RecipeTest):
             self.assertIsNotNone(self.take("dies"))
         self.tick = 30
         self.attempt(lambda lease: self.fail("tried once more"))
-        given_up = "given up: RuntimeError('no worker came back')"
+        given_up = "given up: RuntimeError('the last attempt did not finish')"
         self.assertEqual(self.stored()[0][2:], (4, 40, given_up))
 
     def test_any_error_can_be_a_result(self) -> None:
         def fails(lease: Lease) -> str:
             raise ValueError("\0 and \ud800")
 
-        self.attempt(fails, most=1)
+        self.attempt(fails, max_attempts=1)
         self.assertEqual(self.stored()[0][4], r"given up: ValueError('\x00 and \ud800')")
 
     def test_a_worker_without_its_lease_gives_nothing_up(self) -> None:
@@ -111,7 +142,7 @@ class FailingTest(RecipeTest):
 
 class TogetherTest(RecipeTest):
     def go_on(self, lease: Lease) -> Any:
-        return self.call("finish_and_go_on", self.path, lease, "v", "next", ttl=10)
+        return self.call("finish_and_claim_next", self.path, lease, "v", "next", ttl=10)
 
     def test_a_run_is_finished_and_the_next_one_taken_or_neither(self) -> None:
         lease = self.take("A")
@@ -207,9 +238,11 @@ class AsyncWorkerTest(RecipeTest):
 
     def setUp(self) -> None:
         super().setUp()
+        if not EXAMPLES.is_dir():
+            self.skipTest("examples/ is missing")
         if not hasattr(signal, "SIGSTOP"):
             self.skipTest("async_worker.py needs POSIX signals")
-        with mock.patch.object(sys, "path", [str(README.parent), *sys.path]):
+        with mock.patch.object(sys, "path", [str(EXAMPLES), *sys.path]):
             self.module: Any = importlib.import_module("async_worker")
         self.enter(mock.patch.object(self.module, "now", lambda: self.tick))
         self.jobs = self.module.Jobs(str(self.path))
