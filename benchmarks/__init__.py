@@ -1,1 +1,1 @@
-"""The benchmark, its figures, and what writes them; a package so that no other shadows it."""
+"""Benchmarks and fault tests. This file keeps another `benchmarks` package from shadowing them."""

@@ -3,21 +3,21 @@
 # requires-python = ">=3.10"
 # dependencies = ["diskcache", "filelock>=3.29", "huey", "psycopg[binary]>=3.1", "redis"]
 # ///
-"""Measure leases.py beside its floor, beside its peers, under contention and as it grows.
+"""Benchmark leases.py against plain SQL and other locks, under contention and on large tables.
 
     python3 benchmarks/bench_leases.py [--quick] [--json FILE]
     python3 benchmarks/bench_leases.py --table FILE
     python3 benchmarks/bench_leases.py --check FILE
 
-It needs nothing but Python; a peer that is not installed is named and left out. What is compared
-runs in alternation in one run, and what counts is the ratio of two neighbours in time: medians
-with quartiles. Only under contention each side has one run, one side after the other. Everything
-runs on a RAM disk, if there is one, and on the disk of the temporary folder. `--quick` takes less
-than a minute, and shows that the script runs rather than a figure.
+The benchmarks run on a RAM disk (/dev/shm), if available, and in the temporary directory (TMPDIR).
+Only Python is required; other locks that are not installed are reported and skipped.
 
-`--table` prints the blocks of README.md and benchmarks/README.md from the JSON of an earlier run,
-and `--check` names those that stand there otherwise. No exit code depends on a time: it is 0
-unless a call gave another answer than it must, or `--check` found a difference.
+Implementations are timed in alternating rounds, and the result is the median time ratio with its
+quartiles. The contention benchmark instead runs each implementation once. See benchmarks/README.md
+for the full method.
+
+Timings do not affect the exit status. It is 1 if a call returns an incorrect result or `--check`
+finds an outdated table.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import serve
 
 import leases as library
-from benchmarks.tables import blocks, told_value
+from benchmarks.tables import DURABILITY, blocks, told_value
 from experiment.marks import put
 from leases import FencedSink, Lease, LeaseTable, take_over
 from run_experiment import text
@@ -85,6 +85,20 @@ ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence
 """
 FILL: Final = "INSERT INTO lease VALUES (?, 'A', 2, ?, NULL)"
 FILL_SINK: Final = "INSERT INTO sink VALUES (?, 2, 2, 0, ?)"
+# Console labels for the keys and values of the JSON results.
+LABELS: Final = {
+    **DURABILITY,
+    "ratio": "median ratio",
+    "after a power cut": "state after a power failure",
+    "cycles a second": "cycles/s",
+    "granted a second": "leases granted/s",
+    "worst ms": "slowest call (ms)",
+    "most over fewest cycles": "max/min cycles per process",
+    "late": "late renewals",
+    "own resources, leases.py": "one resource per process, leases.py",
+    "own resources, busy handler": "one resource per process, busy handler",
+    "left out: there is no room for them": "skipped: not enough free disk space",
+}
 
 
 class Effort(NamedTuple):
@@ -105,11 +119,17 @@ QUICK: Final = Effort(3, 50, 2, 10, 0.5, (1_000, 10_000), 2)
 
 def main() -> int:
     """Run the command line."""
-    parser = argparse.ArgumentParser(description="Measure leases.py; see the module's docstring.")
-    parser.add_argument("--quick", action="store_true", help="less than a minute, no figures")
-    parser.add_argument("--json", metavar="FILE", help="write what was measured")
-    parser.add_argument("--table", metavar="FILE", help="print the READMEs' blocks from a JSON")
-    parser.add_argument("--check", metavar="FILE", help="compare the READMEs' blocks with a JSON")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--quick",
+        action="store_true",
+        help="run a smoke test in under a minute; timings are unreliable",
+    )
+    parser.add_argument("--json", metavar="FILE", help="save the results to FILE as JSON")
+    parser.add_argument("--table", metavar="FILE", help="print saved results as Markdown tables")
+    parser.add_argument("--check", metavar="FILE", help="check the READMEs against saved results")
     options = parser.parse_args()
     if options.table or options.check:
         return tell(options.table, options.check)
@@ -120,24 +140,28 @@ def main() -> int:
     for name, root in disks().items():
         with tempfile.TemporaryDirectory(prefix="leases-bench-", dir=root) as folder:
             disk = found["disks"][name] = {}
-            show(f"{name}: the folder", about := folder_facts(Path(folder)))
+            show(f"{name}: storage", about := folder_facts(Path(folder)))
             disk["about"] = about
             disk["calls"] = show(
-                f"{name}: each call, relative to its floor", calls(Path(folder), effort)
+                f"{name}: call time divided by that of hand-written SQL (lower is better)",
+                calls(Path(folder), effort),
             )
             disk["peers"] = show(
-                f"{name}: a peer's acquire and release, relative to claim and release of leases.py",
+                f"{name}: time of other locks divided by that of leases.py (above 1 is slower)",
                 peers(Path(folder), root, effort),
             )
             disk["contention"] = show(
-                f"{name}: {PROCESSES} processes for {effort.seconds:g} s",
+                f"{name}: contention among {PROCESSES} processes for {effort.seconds:g} s",
                 contention(Path(folder), effort),
             )
             disk["growth"], weights = growth(Path(folder), effort)
             found["bytes a row"] |= weights  # a disk without room has none
-            show(f"{name}: growth, relative to the smallest size", disk["growth"])
-    show("bytes a row, beside the caller's own text", found["bytes a row"])
-    found["startup"] = show("start-up", startup(effort))
+            show(
+                f"{name}: large-table time divided by small-table time (lower is better)",
+                disk["growth"],
+            )
+    show("storage overhead in bytes per row, by table and value size", found["bytes a row"])
+    found["startup"] = show("process startup time (lower is better)", startup(effort))
     found["machine"]["minutes"] = round((time.monotonic() - began) / 60)
     if options.json:
         Path(options.json).write_text(text(found) + "\n", encoding="utf-8")
@@ -152,7 +176,10 @@ def tell(printed: str | None, compared: str | None) -> int:
                 print(f"<!-- begin {name} -->\n{block}\n<!-- end {name} -->\n")
     if compared:
         differ = put(blocks(json.loads(Path(compared).read_text(encoding="utf-8"))), write=False)
-        print("\n".join(differ) or "each block stands as the JSON has it")
+        print(
+            "\n".join(f"out of date: {block}" for block in differ)
+            or f"the READMEs match {compared}"
+        )
         return 1 if differ else 0
     return 0
 
@@ -163,15 +190,21 @@ def show(title: str, found: dict[str, Any]) -> dict[str, Any]:
     for name, value in found.items():
         told = value
         if isinstance(value, dict):
-            told = ", ".join(f"{key} {told_value(each)}" for key, each in value.items())
-        print(f"  {name}: {told}", flush=True)
+            told = ", ".join(f"{display(key)} = {display(each)}" for key, each in value.items())
+        print(f"  {display(name)}: {display(told)}", flush=True)
     return found
+
+
+def display(value: object) -> str:
+    """Format a key or value of the JSON results for the console."""
+    formatted = told_value(value)
+    return LABELS.get(formatted, formatted).replace("left out:", "skipped:")
 
 
 def check(what: str, answer: object, right: object) -> None:
     """Stop unless a measured call gave the answer that it must."""
     if answer != right:
-        raise SystemExit(f"bench_leases.py: {what} answered {answer!r}, not {right!r}")
+        raise SystemExit(f"bench_leases.py: {what}: expected {right!r}, got {answer!r}")
 
 
 def spread(values: list[float]) -> dict[str, Any]:
@@ -214,13 +247,13 @@ def disks() -> dict[str, Path]:
     found = {"disk": Path(tempfile.gettempdir())}
     ram = Path("/dev/shm")
     if file_system(ram) != "tmpfs" or not os.access(ram, os.W_OK):
-        print("left out: the RAM disk; there is no tmpfs at /dev/shm")
+        print("skipped the RAM disk: /dev/shm is not a writable tmpfs")
     elif shutil.disk_usage(ram).free < RAM_ROOM:
-        print("left out: the RAM disk; /dev/shm has less than 1 GB free")
+        print("skipped the RAM disk: /dev/shm has less than 1 GB free")
     else:
         found = {"RAM disk": ram, **found}
     if file_system(found["disk"]) == "tmpfs":
-        print("the temporary folder lies on a RAM disk too: set TMPDIR to measure a real one")
+        print("the temporary directory is on a RAM disk; set TMPDIR to measure a real disk")
     return found
 
 
@@ -296,7 +329,7 @@ def calls(folder: Path, effort: Effort) -> dict[str, Any]:
             ("ours-sink.db", "floor-sink.db", "sink"),
         ):  # a floor that changed less would be no floor
             left = [stored_rows(folder / name, kind) for name in (floor, ours)]
-            check(f"the floor's {kind} table at the end", *left)
+            check(f"final rows of the baseline's {kind} table", *left)
         return found
 
 
@@ -382,7 +415,7 @@ def list_pairs(
     beating = leases.claim("beating", "A", now=0, ttl=1)
     held = leases.claim("held", "A", now=0, ttl=HOUR)
     if beating is None or held is None:
-        raise SystemExit("bench_leases.py: a fresh resource was not granted")
+        raise SystemExit("bench_leases.py: the claim of a new resource was refused")
     on_lease(GRANT, ("beating", "A", 1, 1))
     on_lease(GRANT, ("held", "A", 1, HOUR))
     sink.write("high", 2, "value")
@@ -661,7 +694,7 @@ def compete(path: Path, case: str, waiting: str, seconds: float) -> list[Share]:
         shares = [answers.get(timeout=seconds + LIMIT) for _ in processes]
         for process in processes:
             process.join(LIMIT)
-            check("a process of the contention", process.exitcode, 0)
+            check("exit status of a contention worker", process.exitcode, 0)
     finally:
         for process in processes:
             process.kill()

@@ -2,18 +2,18 @@
 # requires-python = ">=3.10"
 # dependencies = ["huey", "litequeue"]
 # ///
-"""Measure how many jobs a second the queue does, beside huey and litequeue, and as it grows.
+"""Measure the throughput of the job queue, and compare it with huey and litequeue.
 
     python3 benchmarks/bench_queue.py [--jobs 1000] [--folder FOLDER]
 
-A job does nothing, so that only the queue is measured. Each queue is as durable as ours: what it
-has answered is on the disk. A peer that is not installed is named and left out.
+The jobs are empty, so only the cost of the queue is measured. Every queue is configured to sync its
+commits to disk. Queues that are not installed are reported and skipped.
 
-A job costs ours one sync (strace), with which one is recorded as done and the next one begun. huey
-syncs once, too, as it hands the job out and forgets it; litequeue twice. After a worker's death
-neither tries its job again by itself, and neither has a fence.
+leasekit syncs once per job, in a transaction that completes one job and claims the next. huey syncs
+once, when it dequeues and deletes the job, and litequeue syncs twice. Neither of those two retries
+a job automatically after its worker dies, and neither uses fencing tokens.
 
-The last lines are what one worker of ours takes for a job, with as much as they say in the tables.
+The script also measures one leasekit worker with jobs that publish a file, and with large tables.
 """
 
 from __future__ import annotations
@@ -89,15 +89,18 @@ INSERT INTO {} FROM counted
 
 def main() -> None:
     """Show what each queue does, and what a job of ours takes as it grows."""
-    parser = argparse.ArgumentParser(description="Measure how many jobs a second the queue does.")
-    parser.add_argument("--jobs", type=int, default=1000, help="for each figure")
-    parser.add_argument("--folder", help="where the databases are, if not the temporary folder")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--jobs", type=int, default=1000, help="jobs per run (default: 1000)")
+    parser.add_argument("--folder", help="database directory (default: the temporary directory)")
     options = parser.parse_args()
     programs = {"leasekit": OURS, "huey": HUEY, "litequeue": LITEQUEUE}
     for name in [name for name in ("huey", "litequeue") if not importlib.util.find_spec(name)]:
-        print(f"{name} is not installed")
+        print(f"skipped {name}: not installed")
         del programs[name]
     for workers in 1, 8:
+        print(f"throughput with {workers} worker(s)")
         rounds = [
             {
                 name: speed(program, workers, options.jobs, options.folder)
@@ -108,13 +111,14 @@ def main() -> None:
         for name in programs:
             jobs = statistics.median(times[name] for times in rounds)
             ratio = statistics.median(times["leasekit"] / times[name] for times in rounds)
-            print(f"{workers} workers, {name:9} {jobs:6.0f} jobs a second; ours {ratio:5.2f} times")
+            print(f"  {name:9} {jobs:6.0f} jobs/s (leasekit is {ratio:.2f} times as fast)")
+    print("leasekit with 1 worker")
     speeds = [speed(PUBLISH, 1, options.jobs, options.folder) for _ in range(3)]
-    print(f"{statistics.median(speeds):6.0f} jobs a second that publish a file each")
+    print(f"  {statistics.median(speeds):.0f} jobs/s when each job publishes a file")
     for done, waiting in (1_000, 0), (1_000_000, 0), (1_000_000, 100_000):
         speeds = [speed(OURS, 1, options.jobs, options.folder, done, waiting) for _ in range(3)]
         taken = 1000 / statistics.median(speeds)
-        print(f"{taken:6.1f} ms a job, with {done:9,} done and {waiting:7,} more that wait")
+        print(f"  {taken:.1f} ms per job with {done:,} finished and {waiting:,} delayed jobs")
 
 
 def speed(
@@ -133,7 +137,9 @@ def speed(
             tell(worker)
         ends = [worker.communicate()[0].split() for worker in started]
         if sum(int(count) for count, _ in ends) != jobs:
-            raise SystemExit(f"not each of {jobs} jobs was done once: {ends}")
+            raise SystemExit(
+                f"expected {jobs} completed jobs; (count, end time) per worker: {ends}"
+            )
         return jobs / (max(float(end) for _, end in ends) - began)
 
 
@@ -149,7 +155,7 @@ def start(program: str, folder: str, *words: str) -> subprocess.Popen[str]:
 def hear(worker: subprocess.Popen[str]) -> None:
     """Wait until a worker is ready."""
     if not (worker.stdout and worker.stdout.readline()):
-        raise SystemExit("a worker has failed")
+        raise SystemExit("a worker exited before it was ready")
 
 
 def tell(worker: subprocess.Popen[str]) -> None:

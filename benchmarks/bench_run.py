@@ -1,9 +1,10 @@
-"""Measure what `leases run` adds to a command, beside `flock` and a bare start of Python.
+"""Measure the overhead of `leases run`, compared with `flock` and with Python startup.
 
     python3 benchmarks/bench_run.py [ROUNDS]
 
-All take turns, and medians are shown with their quartiles: in milliseconds, and over the command
-alone. The last line is what `leases run` takes beyond the command and one start of Python.
+Each variant runs once per round (default: 100 rounds). The output gives its median time and
+quartiles in milliseconds, and the median as a multiple of the bare command's. The last line is the
+time of `leases run` minus the times of the bare command and of Python startup.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ def main() -> None:
         python = (sys.executable, "-c", "pass")
         leases = (sys.executable, "-m", "leasekit", "run", "--db", f"{folder}/jobs.db", "name")
         ways = {
-            "the command alone": COMMAND,
-            "a start of Python": python,
+            "bare command": COMMAND,
+            "Python startup": python,
             "leases run": (*leases, *COMMAND),
             "leases run --output": (*leases, *("--output", f"{folder}/o"), *COPY),
         }
@@ -48,10 +49,13 @@ def main() -> None:
     middle = {way: statistics.median(times) for way, times in taken.items()}
     for way, times in taken.items():
         low, _, high = statistics.quantiles(times, n=4)
-        over = middle[way] / middle["the command alone"]
-        print(f"{way:20} {middle[way]:6.1f} ms ({low:.1f} to {high:.1f}), {over:5.1f} times that")
-    rest = middle["leases run"] - middle["the command alone"] - middle["a start of Python"]
-    print(f"leases run, beyond the command and a start of Python: {rest:.1f} ms")
+        over = middle[way] / middle["bare command"]
+        print(
+            f"{way:20} {middle[way]:6.1f} ms (quartiles {low:.1f} to {high:.1f}), "
+            f"{over:.1f} times as long as the bare command"
+        )
+    rest = middle["leases run"] - middle["bare command"] - middle["Python startup"]
+    print(f"overhead of leases run, excluding the command and Python startup: {rest:.1f} ms")
 
 
 def took(command: tuple[str, ...]) -> float:

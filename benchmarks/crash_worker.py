@@ -1,9 +1,9 @@
-"""What crashes.py starts, kills, cuts off and holds to account: some calls, and what they owe.
+"""The worker process that crashes.py tests, and the expected result of each of its operations.
 
     python3 benchmarks/crash_worker.py SOCKET PROGRAMME FOLDER JOURNAL SYNCHRONOUS
 
-Each call's answer is sent to the parent after the call has returned. After an error the worker
-waits for the parent, which looks at the file meanwhile, and makes the same call again.
+The worker acknowledges each operation by sending its return value to the parent. After an
+exception, it waits while the parent inspects the files, and then retries the operation.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ CALLS: Final = (
         ("job", "A", 1, 10, "value"),
     ),
     Step(
-        "claim the next",
+        "claim a second resource",
         lambda worker: worker.table.claim("next", "A", now=0, ttl=10),
         ["next", "A", 1, 10],
         "lease",
@@ -157,7 +157,7 @@ CALLS: Final = (
     ),
     Step("guard", Worker.guard, True, "guard"),
     Step(
-        "write much",
+        "write a large value",
         lambda worker: worker.sink.write("long", 1, LONG),
         "written",
         "sink",

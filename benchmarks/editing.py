@@ -1,20 +1,24 @@
 #!/usr/bin/env python3
-"""Let four writers change one file at the same time, and look for every word that they wrote.
+"""Check that `leases edit` loses no data while four writers change the same file.
 
     python3 benchmarks/editing.py [--seconds 60] [--seed N] [--broken PART]
 
-command   changes it by `leases edit FILE -- COMMAND`
-copy      begins a copy, thinks, and ends it; or takes up what `command` has left behind
-person    knows nothing of leases: reads all of it, thinks, and saves all of it
-log       appends lines, and knows nothing either
+The writers are:
 
-The first two use a database now and then, and are killed now and then. A word says who wrote it,
-and in which millisecond. At the end it must be in the file, or in one that a message has named,
-unless `person` has saved the file without it. The exit code is 1 if a word is lost, if an edit
-ended as none should, or if none was published, merged, refused, in conflict or killed.
+command   edits the file with `leases edit FILE -- COMMAND`
+copy      edits a working copy with `--begin` and `--end`, or submits a copy left by `command`
+person    reads the whole file, waits, and overwrites it, without using leases
+log       appends lines without using leases
 
-With `--broken swap` the system can't exchange two files, and with `--broken look` nobody looks at
-what was replaced. Then words must be lost, or the exit code is 1.
+The first two sometimes use a database and are killed at random. Each change adds a unique word that
+identifies the writer and the time. At the end, every word must be in the file or in a copy that a
+message named, unless `person` overwrote it.
+
+The exit status is 1 if a word is lost, an edit has an unexpected result, or any of these outcomes
+never occurred: published, merged, refused, in conflict, killed.
+
+`--broken` runs a negative control, which exits with status 1 unless it loses words. `swap` disables
+the atomic exchange of two files, and `look` skips the check of the file that was replaced.
 """
 
 from __future__ import annotations
@@ -76,9 +80,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
-    parser.add_argument("--seconds", type=float, default=60)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--broken", choices=[*BROKEN][1:], default="")
+    parser.add_argument("--seconds", type=float, default=60, help="test duration (default: 60)")
+    parser.add_argument("--seed", type=int, default=1, help="random seed (default: 1)")
+    parser.add_argument(
+        "--broken",
+        choices=[*BROKEN][1:],
+        default="",
+        help="disable a safeguard, as a negative control",
+    )
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="editing-") as folder:
         desk = Desk(Path(folder).resolve(), options.seed, BROKEN[options.broken])
@@ -86,12 +95,12 @@ def main() -> int:
         lost = desk.lost()
     for kind in KINDS:
         print(f"{kind:11} {desk.ends[kind]:6,}")
-    print(f"{len(desk.written):,} words looked for, of which `person` destroyed", end=" ")
-    print(f"{len(desk.destroyed):,}; {len(lost):,} lost")
+    print(f"looked for {len(desk.written):,} words: {len(lost):,} lost,", end=" ")
+    print(f"{len(desk.destroyed):,} overwritten by the `person` writer (allowed)")
     for word in lost:
-        print(f"LOST: what `{word[:-7]}` wrote after {int(word[-7:]) / 1000:.3f} s")
+        print(f"LOST: the word that `{word[:-7]}` wrote at {int(word[-7:]) / 1000:.3f} s")
     for wrong in desk.wrongs:
-        print(f"WRONG: {wrong}")
+        print(f"FAILED: {wrong}")
     if options.broken:
         return 0 if lost else 1
     return 1 if lost or desk.wrongs or not all(desk.ends[kind] for kind in KINDS) else 0
@@ -140,7 +149,7 @@ class Desk:
         word, line = self.word("command"), str(self.dice.randint(1, LINES))
         status, paths = self.edit("--", "sh", "-c", self.dice.choice(COMMANDS), word, line)
         if status == Status.LOST and not any(word in words(path) for path in paths):
-            self.wrongs.append(f"{word} was refused, and is not in {[*map(str, paths)]}")
+            self.wrongs.append(f"the refused edit {word} was not saved in {[*map(str, paths)]}")
         self.ends[{0: "published", Status.LOST: "refused"}.get(status, "")] += 1
         self.left |= {path for path in paths if begun_of(path, str(self.file)).exists()}
 
@@ -230,7 +239,9 @@ class Desk:
                 self.ends["killed"] += 1
         # A copy that is left is cleared away as soon as all of it is in the file.
         if status not in (0, Status.LOST, -SIGKILL, Status.WRONG):
-            self.wrongs.append(f"{' '.join(options)} ended with {status}: {told}")
+            self.wrongs.append(
+                f"leases edit {' '.join(options)} exited with status {status}: {told}"
+            )
         paths = [Path(path) for path in re.findall(r"'(/[^']*)'", told)]
         self.named |= {*paths}
         return status, paths

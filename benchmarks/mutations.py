@@ -1,6 +1,7 @@
-"""The mistakes that mutants.py plants: cosmic-ray's, and those that it does not know.
+"""Generate the mutants that mutants.py tests.
 
-Those are a statement left out, and what is wrong inside SQL, which is a string to cosmic-ray.
+This module adds two operators to those of cosmic-ray: one deletes a statement, and the other
+mutates the SQL inside a string literal.
 """
 
 from __future__ import annotations

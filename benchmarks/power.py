@@ -1,11 +1,14 @@
-"""What a power cut can leave of a folder, told from the writes and syncs of a process.
+"""Simulate the states of a directory after a power failure, from an strace log of one process.
 
-A write is kept from the sync of its file on that came after it, a name from that of the folder
-on. What is not kept yet may be there or not, each sector of 512 bytes and each name for itself, so
-that later writes may survive earlier ones. A file that had grown may have anything in what
-was not kept. A sector is written whole or not at all, which SQLite relies on too
-(https://sqlite.org/psow.html). A process's own mapped memory (-shm) is not followed: after a cut
-it holds anything.
+The model makes these assumptions:
+
+- A write becomes durable when its file is synced. Creating, renaming or removing a file becomes
+  durable when the directory is synced.
+- Until then, each 512-byte sector and each directory change survives or is lost independently, so
+  a later write can survive when an earlier one does not.
+- Unsynced space at the end of a file that has grown may contain garbage.
+- Sector writes are atomic and do not damage adjacent data (see https://sqlite.org/psow.html).
+- Memory-mapped writes to the `-shm` file are not traced, so that file may contain anything.
 """
 
 from __future__ import annotations
@@ -101,13 +104,13 @@ def read_log(log: str, folder: str, files: tuple[str, ...] = ()) -> list[Effect]
         if not found:
             if re.match(r"^\d+ +(\+\+\+|---)", line):
                 continue
-            raise LogError(line[:200])
+            raise LogError(f"unsupported strace line: {line[:200]}")
         call, arguments, result = found[1], found[2], found[3]
         if result in ("-1", "?"):
             continue
         texts = [bytes.fromhex(text.replace("\\x", "")) for text, cut in TEXT.findall(arguments)]
         if '"...' in arguments:
-            raise LogError(f"cut short: {line[:200]}")
+            raise LogError(f"truncated strace line: {line[:200]}")
         inside = [_inside(text, folder) for text in texts]
         head = arguments.split(",")[0].strip()
         descriptor = int(head) if head.isdigit() else -1
@@ -154,9 +157,9 @@ def read_log(log: str, folder: str, files: tuple[str, ...] = ()) -> list[Effect]
                     places[descriptor] += int(result)
                 effects.append(Write(file, offset, texts[0][: int(result)]))
             else:
-                raise LogError(line[:200])
+                raise LogError(f"unsupported strace line: {line[:200]}")
         elif any(name is not None for name in inside):
-            raise LogError(line[:200])
+            raise LogError(f"unsupported strace line: {line[:200]}")
     return effects
 
 

@@ -1,4 +1,4 @@
-"""What publishing.py kills, stops and cuts off: runs that replace one file, each after the other.
+"""The worker process that publishing.py tests: consecutive jobs that publish the same file.
 
 python3 benchmarks/publish_worker.py FOLDER RUNS synced|unsynced
 """

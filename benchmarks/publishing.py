@@ -1,21 +1,24 @@
 #!/usr/bin/env python3
-"""Kill, stop and cut off the publishing of a file at each system call, and look at the file.
+"""Check that publishing a file is atomic under crashes, takeovers and power failures.
 
     python3 benchmarks/publishing.py [--quick] [--seed N] [kills] [stops] [cuts]
 
-Needs Linux and `strace`, like crashes.py. The worker is publish_worker.py: two runs replace
-the same file, one after the other, and each is then done for ever.
+The script runs publish_worker.py, in which two consecutive jobs publish the same file and are
+recorded as done. It requires Linux and `strace`. If tracing is unavailable, it prints the reason
+and exits with status 0.
 
-kills   The worker is killed as it makes the nth call on the file, a folder, or the database.
-stops   In its first run it is stopped after the nth call on the file or a folder, another holder
-        replaces the file, and then it wakes. Whoever began last must have the last word.
-cuts    The power is cut after each call: see power.py. Without syncs, as a control, something must
-        be lost.
+kills   Kill the worker at each system call that opens or changes the file, a directory or the
+        database.
+stops   Pause the first job after each such call on the file or a directory, let another worker
+        publish, and resume it. The final file must come from the worker that claimed it last.
+cuts    Simulate a power failure after each file change; power.py describes the model. A negative
+        control without syncs must lose data.
 
-Afterwards the file must be the last that was answered for, or the next, whole; no run may be done
-whose file is not there; and the next holder must leave nothing but its file. `--quick` takes a
-sample, `--seed` another one. The exit code is 1 if something was wrong, or if the control lost
-nothing.
+After a kill or a power failure, the file must be the complete output of the last acknowledged job
+or of the next one. No job may be recorded as done unless its output was published, and the next
+holder must remove all leftover temporary files.
+
+The exit status is 1 if a check fails or the control loses nothing.
 """
 
 from __future__ import annotations
@@ -65,15 +68,19 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parts = {"kills": kills, "stops": stops, "cuts": cuts}
-    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(parts)}; or all")
-    parser.add_argument("--quick", action="store_true", help="a sample, in less than a minute")
-    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument(
+        "parts", nargs="*", metavar="PART", help=f"{', '.join(parts)} (default: all)"
+    )
+    parser.add_argument(
+        "--quick", action="store_true", help="test a random sample (under a minute)"
+    )
+    parser.add_argument("--seed", type=int, default=1, help="random seed (default: 1)")
     options = parser.parse_args()
     if wrong := {*options.parts} - {*parts}:
-        parser.error(f"no such part: {', '.join(sorted(wrong))}")
+        parser.error(f"unknown part: {', '.join(sorted(wrong))} (choose from {', '.join(parts)})")
     chosen = options.parts or [*parts]
     if missing := untraceable():
-        print(f"left out: {', '.join(chosen)}: {missing}")
+        print(f"skipped {', '.join(chosen)}: {missing}")
         return 0
     wrongs = 0
     for part in chosen:
@@ -81,9 +88,9 @@ def main() -> int:
         told = parts[part](random.Random(options.seed), options.quick, complaints)
         print(f"{part:5}  {told}, {time.monotonic() - started:.0f} s", flush=True)
         for complaint, often in complaints.most_common(20):
-            print(f"  WRONG, {often} times: {complaint}")
+            print(f"  FAILED ({often} times): {complaint}")
         wrongs += complaints.total()
-    print(f"{wrongs} complaints" if wrongs else "always the old file or the new one")
+    print(f"{wrongs} checks failed" if wrongs else "the file was always published atomically")
     return 1 if wrongs else 0
 
 
@@ -97,7 +104,7 @@ def kills(dice: random.Random, quick: bool, complaints: Counter[str]) -> str:
             killed += run.killed
             judge(folder, run.done)
     if killed < len(points) * 0.9:  # a thread more or less shifts a count by one
-        complaints[f"only {killed} of {len(points)} kills have come"] += 1
+        complaints[f"only {killed} of {len(points)} kills were injected"] += 1
     return f"killed at {killed} points"
 
 
@@ -107,11 +114,11 @@ def stops(dice: random.Random, quick: bool, complaints: Counter[str]) -> str:
     own = [one for one in all_points(1) if "report.md" in one.file or one.call == "fsync"]
     points, lost = sample(own, dice, quick), 0
     for point in points:
-        with blaming(complaints, f"stopped at {point.call} on {point.file}"):
+        with blaming(complaints, f"paused at {point.call} on {point.file}"):
             lost += overtake(point)
     if not lost:
-        complaints["nobody who was overtaken has lost anything"] += 1
-    return f"stopped at {len(points)} points and overtaken, {lost} times before the end of its run"
+        complaints["no takeover made the paused worker raise LeaseLost"] += 1
+    return f"paused for a takeover at {len(points)} points; the worker lost its lease at {lost}"
 
 
 def overtake(point: Point) -> bool:
@@ -125,7 +132,7 @@ def overtake(point: Point) -> bool:
             run.end()
         last = RIVAL if claim_on_file(folder) == newest else run.done
         if (folder / "report.md").read_text() != text(last):
-            raise Complaint(f"run {last} began last, and has not the last word")
+            raise Complaint(f"the file is not the output of the latest holder, job {last}")
         return run.lost
 
 
@@ -135,8 +142,10 @@ def cuts(dice: random.Random, quick: bool, complaints: Counter[str]) -> str:
     complaints.update(found)
     control, lost = cut(dice, quick, "unsynced")
     if not lost:
-        complaints["the control, without syncs, has lost nothing"] += 1
-    return f"{states} states; control: {control} states, {lost.total()} of them wrong"
+        complaints["the negative control (no syncs) lost no data"] += 1
+    return (
+        f"checked {states} disk states; negative control lost data in {lost.total()} of {control}"
+    )
 
 
 def cut(dice: random.Random, quick: bool, how: str = "synced") -> tuple[int, Counter[str]]:
@@ -152,7 +161,7 @@ def cut(dice: random.Random, quick: bool, how: str = "synced") -> tuple[int, Cou
         done = sum(told.startswith("done") for told in recording.answers(moment))
         for state in recording.states(moment, dice, 2 if quick else 10):
             states += 1
-            with blaming(complaints, f"cut after {done} runs"), ram() as folder:
+            with blaming(complaints, f"power failure after {done} jobs"), ram() as folder:
                 for name, content in state.items():
                     (folder / name).parent.mkdir(exist_ok=True)
                     (folder / name).write_bytes(content)
@@ -179,15 +188,17 @@ def judge(folder: Path, done: int) -> None:
     held = (folder / "report.md").read_bytes().decode(errors="replace")
     there = next((number for number in (done, done + 1) if held == text(number)), None)
     if there is None:
-        raise Complaint(f"the file is neither that of run {done} nor the next: {held[:20]!r}…")
+        raise Complaint(f"the file matches neither job {done} nor job {done + 1}: {held[:20]!r}…")
     finished = {name for name, _, _, result in rows(folder) if result is not None}
     if not {str(number) for number in range(1, done + 1)} <= finished:
-        raise Complaint(f"{done} runs were done, and on record are {sorted(finished)}")
+        raise Complaint(
+            f"{done} jobs were acknowledged, but the database records {sorted(finished)}"
+        )
     if finished - {str(number) for number in range(1, there + 1)}:
-        raise Complaint(f"{sorted(finished)} are done, and the file is that of run {there}")
+        raise Complaint(f"jobs {sorted(finished)} are done, but the file is from job {there}")
     publish(folder)
     if left := [one.name for one in folder.glob(".*")]:
-        raise Complaint(f"beside the file stands still {left}")
+        raise Complaint(f"temporary files were not removed: {left}")
 
 
 def publish(folder: Path) -> None:
@@ -242,14 +253,14 @@ class Run:
         self.done, self.lost = told.count("done"), "lost" in told
         self.killed = self._process.returncode == -signal.SIGKILL
         if self._process.returncode and not self.killed:
-            raise Complaint(f"it failed: {error.splitlines()[-1:]}")
+            raise Complaint(f"the worker failed: {error.splitlines()[-1:]}")
 
     def wait_until_stopped(self) -> None:
         """Return once the worker is stopped."""
         give_up = time.monotonic() + LIMIT
         while "stopped by SIGSTOP" not in self.log():
             if self._process.poll() is not None or time.monotonic() > give_up:
-                raise Complaint("it was never stopped")
+                raise Complaint("the worker exited or timed out before SIGSTOP was injected")
             time.sleep(0.01)
 
     def go_on(self) -> None:

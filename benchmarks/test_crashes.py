@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Hold the judges of crashes.py to account: python3 benchmarks/test_crashes.py
+"""Test that the checks in crashes.py accept valid states and reject invalid ones.
 
-Each is given what it must let pass, and what it must not: a judge that passes all is none.
+python3 benchmarks/test_crashes.py
 """
 
 from __future__ import annotations
@@ -325,34 +325,34 @@ class ToldTest(FolderTest):
         return ("raised", kind, text or f"disk I/O error {self.folder}", own)
 
     def test_an_answer_that_is_not_owed_is_named(self) -> None:
-        with self.assertRaisesRegex(crashes.Complaint, "open the table answered 1, not None"):
+        with self.assertRaisesRegex(crashes.Complaint, "open the table returned 1, expected None"):
             self.outcome(("answered", 1))
 
     def test_an_error_is_a_documented_one_and_names_the_path(self) -> None:
         for wrong in (self.raised("TypeError"), self.raised(text="disk I/O error")):
             with self.assertRaisesRegex(crashes.Complaint, "documented"):
                 self.outcome(wrong)
-        with self.assertRaisesRegex(crashes.Complaint, "ended after 0 answers"):
+        with self.assertRaisesRegex(crashes.Complaint, "exited early, after 0 operations"):
             self.outcome(self.raised(text="disk I/O error", own=True))
 
     def test_what_raised_and_was_done_all_the_same_is_named(self) -> None:
         self.call(3)
         answers = [("answered", step.answer) for step in CALLS[:2]]
-        with self.assertRaisesRegex(crashes.Complaint, "after 2 answers lease"):
+        with self.assertRaisesRegex(crashes.Complaint, "after 2 operations, table lease"):
             self.outcome(*answers, self.raised())
 
     def test_an_object_that_raises_for_ever_is_named(self) -> None:
-        with self.assertRaisesRegex(crashes.Complaint, "does not work any more"):
+        with self.assertRaisesRegex(crashes.Complaint, "still raises after 20 retries"):
             self.outcome(*[self.raised()] * 99)
 
     def test_of_two_syncs_alone_a_failure_may_have_done_its_work(self) -> None:
         wal, rollback, save = crashes.PLANS
         for plan, call, file, late in (
-            (wal, "fdatasync", "leases.db-wal", "log"),
+            (wal, "fdatasync", "leases.db-wal", "WAL"),
             (wal, "pwrite64", "leases.db-wal", ""),
             (wal, "fdatasync", "leases.db", ""),
             (wal, "fdatasync", "the folder", ""),
-            (rollback, "fdatasync", "the folder", "folder"),
+            (rollback, "fdatasync", "the folder", "directory"),
             (rollback, "openat", "the folder", ""),
             (rollback, "fdatasync", "leases.db-journal", ""),
             (save, "fsync", "the folder", ""),
@@ -362,10 +362,10 @@ class ToldTest(FolderTest):
     def test_done_after_a_kill_is_allowed_for_the_logs_sync_alone(self) -> None:
         answers = [("answered", step.answer) for step in CALLS[:2]]
         for on, kept, allowed in (
-            ("leases.db-wal", 2, "nothing of it"),
-            ("leases.db-wal", 3, "found done"),
+            ("leases.db-wal", 2, "left no change"),
+            ("leases.db-wal", 3, "committed despite"),
             ("leases.db-wal", 4, ""),
-            ("leases.db", 2, "nothing of it"),
+            ("leases.db", 2, "left no change"),
             ("leases.db", 3, ""),
         ):
             with tempfile.TemporaryDirectory(prefix="leases-test-") as folder:
@@ -380,11 +380,11 @@ class ToldTest(FolderTest):
 
     def test_a_kill_elsewhere_is_named(self) -> None:
         for log in ("7 fdatasync(3</elsewhere>) = ?", "7 fdatasync(3) = 0", ""):
-            with self.told(log=log), self.assertRaisesRegex(crashes.Complaint, "the kill has"):
+            with self.told(log=log), self.assertRaisesRegex(crashes.Complaint, "SIGKILL was"):
                 crashes.kill(self.plan, self.folder, crashes.Point("fdatasync", 1, "leases.db"))
 
 
-@unittest.skipIf(MISSING, f"nothing can be traced here: {MISSING}")
+@unittest.skipIf(MISSING, f"tracing is unavailable: {MISSING}")
 class TraceTest(unittest.TestCase):
     """A call is killed, or fails, where it is meant to; and what keeps too little is found out."""
 
@@ -404,7 +404,7 @@ class TraceTest(unittest.TestCase):
         (point,) = self.points(plan, "rename")
         with crashes.fresh(plan) as folder:
             told = crashes.fail(plan, folder, point, "ENOSPC", 1, False)
-            self.assertEqual(told, "raised, and answered when asked again")
+            self.assertEqual(told, "succeeded on retry")
             crashes.look(plan, folder, 0)  # by the judge, after it had found the new ones
 
     def test_a_folder_that_is_not_synced_undoes_no_commit(self) -> None:
@@ -413,7 +413,7 @@ class TraceTest(unittest.TestCase):
         for point in points[-4:]:
             with crashes.fresh(plan) as folder:
                 told.add(crashes.fail(plan, folder, point, "EIO", 1, False))
-        self.assertIn("raised by the folder's sync, and found done after a kill", told)
+        self.assertIn("committed despite a failed directory sync", told)
 
     def test_a_point_that_never_comes_is_a_complaint(self) -> None:
         plan = crashes.PLANS[2]

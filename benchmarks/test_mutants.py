@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Hold mutants.py to account, without running a mutant: python3 benchmarks/test_mutants.py"""
+"""Test the mutation tool without running any mutants: python3 benchmarks/test_mutants.py"""
 
 from __future__ import annotations
 
@@ -126,13 +126,13 @@ class TrialTest(unittest.TestCase):
             copy: Any = FakeCopy(Path(folder))
             trial = Trial([copy], pool)
             for ends, what in (
-                ({}, "not seen"),
-                ({"slow": [FAILED]}, "seen by slow"),
-                ({"slow": [1, 1]}, "seen by slow, which did not end"),
-                ({"slow": [1]}, "not seen"),  # it ended when it was asked again
-                ({"middling": [1, 1]}, "seen by middling, which did not end"),
-                ({"fast": [1], "middling": [1, FAILED]}, "seen by middling"),
-                ({"the process": [1]}, "seen by the process, which did not end"),
+                ({}, "survived"),
+                ({"slow": [FAILED]}, "killed by slow"),
+                ({"slow": [1, 1]}, "killed by slow, which timed out or crashed"),
+                ({"slow": [1]}, "survived"),  # it ended when it was asked again
+                ({"middling": [1, 1]}, "killed by middling, which timed out or crashed"),
+                ({"fast": [1], "middling": [1, FAILED]}, "killed by middling"),
+                ({"the process": [1]}, "killed by the process, which timed out or crashed"),
             ):
                 copy.ends = ends
                 self.assertEqual(trial.judge(Mutant("x.py", 1, "", "a = 2")), what)
@@ -176,7 +176,7 @@ class TrialTest(unittest.TestCase):
             for name, end in (("fast", FAILED), ("fast", 1), ("the process", 1)):
                 copy: Any = FakeCopy(Path(folder))
                 copy.ends = {name: [end]}
-                with self.assertRaisesRegex(SystemExit, f"without any mistake {name} fails"):
+                with self.assertRaisesRegex(SystemExit, f"{name} fails on the unmodified code"):
                     Trial([copy], pool)
 
 
@@ -201,13 +201,13 @@ class StatusTest(unittest.TestCase):
     def test_it_is_0_only_if_all_are_seen_that_are_not_listed(self) -> None:
         file = "experiment/guarantees.py"
         (one, *_) = mutants(file, PROJECT.joinpath(file).read_text())
-        self.assertEqual(self.status("seen by a test"), 0)
-        self.assertEqual(self.status("seen by a test", one.name), 0)
-        self.assertEqual(self.status("not seen"), 1)
-        self.assertEqual(self.status("seen by a test", f"{file} gone: a -> b"), 1)
-        self.assertEqual(self.status("not seen", one.name, "--again", "THE LIST"), 0)
-        self.assertEqual(self.status("seen by a test", one.name, "--again", "THE LIST"), 1)
-        self.assertEqual(self.status("seen by a test", "", "--seconds", "-1"), 1)
+        self.assertEqual(self.status("killed by a test"), 0)
+        self.assertEqual(self.status("killed by a test", one.name), 0)
+        self.assertEqual(self.status("survived"), 1)
+        self.assertEqual(self.status("killed by a test", f"{file} gone: a -> b"), 1)
+        self.assertEqual(self.status("survived", one.name, "--again", "THE LIST"), 0)
+        self.assertEqual(self.status("killed by a test", one.name, "--again", "THE LIST"), 1)
+        self.assertEqual(self.status("killed by a test", "", "--seconds", "-1"), 1)
 
 
 class ListTest(unittest.TestCase):

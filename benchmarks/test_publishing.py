@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Hold the judges of publishing.py to account: python3 benchmarks/test_publishing.py
+"""Test that the checks in publishing.py accept valid states and reject invalid ones.
 
-Each is given what it must let pass, and what it must not: a judge that passes all is none.
+python3 benchmarks/test_publishing.py
 """
 
 from __future__ import annotations
@@ -49,22 +49,22 @@ class JudgeTest(unittest.TestCase):
 
     def test_a_run_that_is_done_without_its_file_is_blamed(self) -> None:
         self.file.write_text(text(0))
-        self.assertRaisesRegex(Complaint, "are done, and", judge, self.folder, 0)
+        self.assertRaisesRegex(Complaint, "are done, but", judge, self.folder, 0)
 
     def test_what_is_left_beside_the_file_is_blamed(self) -> None:
         (self.folder / ".other").touch()
-        self.assertRaisesRegex(Complaint, "beside", judge, self.folder, 1)
+        self.assertRaisesRegex(Complaint, "not removed", judge, self.folder, 1)
 
     def test_a_run_that_is_not_on_record_is_blamed(self) -> None:
         self.file.write_text(text(2))
-        self.assertRaisesRegex(Complaint, "on record", judge, self.folder, 2)
+        self.assertRaisesRegex(Complaint, "database records", judge, self.folder, 2)
 
     @unittest.skipIf(MISSING, MISSING)
     def test_an_overtaken_worker_that_can_publish_is_blamed(self) -> None:
         write = next(one for one in all_points(1) if one.call == "write" and "report" in one.file)
         self.assertTrue(overtake(write))
         with mock.patch.object(output, "STEPS", output.STEPS[:-1]):  # the others' places stay
-            self.assertRaisesRegex(Complaint, "last word", overtake, write)
+            self.assertRaisesRegex(Complaint, "latest holder", overtake, write)
 
 
 if __name__ == "__main__":

@@ -2,26 +2,32 @@
 # requires-python = ">=3.10"
 # dependencies = []
 # ///
-"""Let coroutines on one event loop share runs by leases, and stop and kill their process at random.
+"""Use leases.py from asyncio without blocking the event loop.
 
     python3 examples/async_worker.py                        50 coroutines in each of two processes
-    python3 examples/async_worker.py --chaos --seconds 60   stop, continue and kill the processes
+    python3 examples/async_worker.py --chaos --seconds 60   pause, resume and kill the processes
 
-SQLite's calls block, and an object belongs to one thread. So each call goes to a thread, which
-opens what it needs, uses it and closes it; and `async with Kept(…)` is `leases.heartbeat` for a
-coroutine. The first part of this file is to be copied, the rest puts it to the test.
+SQLite calls block, and a lease table or sink works only in the thread that created it. Each call
+therefore runs in a thread pool, where it opens and closes its own connection. The `Kept` class
+wraps `leases.heartbeat` for `async with`. Copy the "Reusable code" section of this file into your
+program; the rest is a test harness.
 
-Again and again another process keeps the database's write lock for two seconds. Meanwhile the
-loops must go on ticking, and no lease may be lost.
+During the test, another process repeatedly holds the database's write lock for two seconds. This
+must not block the event loops or cause a lease to be lost.
 
-    stalls of the loop     how much later than asked a loop woke that had slept a millisecond: the
-                           longest of each 50, of these the median and the longest, while the lock
-                           was kept and otherwise; not while its process was stopped
+The output is that of worker_pool.py, plus the event loop lag: how late a loop wakes from a 1 ms
+sleep. Each sample is the worst of 50 sleeps. The median and maximum are reported with and without
+the write lock held, excluding samples taken while the process was paused.
 
-The other counts are those of worker_pool.py, whose parent, chaos and judge these are.
+Exit status:
 
-Exit status: 0 every run is done, once, nothing was overwritten, no lease lost without a cause and
-no loop held up; 1 otherwise, 2 could not run. Needs POSIX signals.
+    0     every job was completed once, nothing was overwritten, every lost lease has a known
+          cause, and no event loop was blocked for more than 1.5 seconds
+    1     a check failed
+    2     the arguments are invalid, or the pool could not run
+    130   interrupted
+
+Requires POSIX signals.
 """
 
 from __future__ import annotations
@@ -70,48 +76,48 @@ from leases import FencedSink, Heartbeat, Lease, LeaseTable, heartbeat, take_ove
 
 Answer = TypeVar("Answer")
 
-# ---- To be copied
+# ---- Reusable code
 
-TTL = 8000  # milliseconds; longer than the 5 s that a call may wait and a third of it together
-# SQLite lets one write at a time: more threads would only wait, and take their share of the loop's
-# time for it. They are apart from to_thread's, which other work must not wait for.
+TTL = 8000  # milliseconds; must exceed the busy timeout (5 s) plus the renewal interval (TTL / 3)
+# SQLite allows one writer at a time, so more threads would only compete with the event loop for
+# CPU time. A separate pool keeps a locked database from delaying other `asyncio.to_thread` calls.
 THREADS = ThreadPoolExecutor(3)
 
 
 async def in_thread(call: Callable[..., Answer], *arguments: object) -> Answer:
-    """Let a thread make a call that blocks."""
+    """Run a blocking call in the database thread pool and return its result."""
     return await asyncio.get_running_loop().run_in_executor(THREADS, call, *arguments)
 
 
 def now() -> int:
-    """Read the clock that all workers share, in milliseconds."""
+    """Return the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 class Renewing(LeaseTable):
-    """The heartbeats' table: three at a time wait for a busy database, the others for their turn.
+    """A lease table for heartbeats that allows at most three concurrent renewals per process.
 
-    Fifty that waited for it would try all the time, and the loop would wake late for it. One that
-    soon gave up would lose its lease to everybody else's patience.
+    Fifty threads polling a locked database would slow the event loop. A very short busy timeout is
+    not a solution: renewals would lose the lock to calls that wait longer, and leases would expire.
     """
 
     turn = threading.Semaphore(3)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
-        """Renew when its turn has come."""
+        """Wait for the semaphore, then renew the lease."""
         with self.turn:
             return super().renew(lease, now=now, ttl=ttl)
 
 
 class Kept:
-    """`leases.heartbeat` for `async with`."""
+    """An asynchronous context manager that renews a lease with `leases.heartbeat`."""
 
     def __init__(self, path: str, lease: Lease) -> None:
         opens = partial(Renewing, path, timeout=1)
         self.block = heartbeat(opens, lease, ttl=TTL, clock=now)
 
     async def __aenter__(self) -> Heartbeat:
-        return self.block.__enter__()  # it starts a thread, and waits for no call
+        return self.block.__enter__()  # only starts a thread, so it does not block
 
     async def __aexit__(
         self,
@@ -119,36 +125,40 @@ class Kept:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        # It waits for the heartbeat's thread. Shielded, since a call that was cancelled while it
-        # waits for a thread is never made, and the heartbeat would go on.
+        # __exit__ blocks until the heartbeat thread ends. Without the shield, a cancellation could
+        # drop the call while it is still queued, and the heartbeat would keep renewing the lease.
         await asyncio.shield(in_thread(self.block.__exit__, kind, error, trace))
 
 
 class Jobs:
-    """What coroutines do by leases; the calls that block are made in threads."""
+    """Runs coroutines under leases, with the lease table and sink in the database at `path`."""
 
     def __init__(self, path: str) -> None:
         self.path = path
 
     def take(self, run: str, owner: str) -> Lease | None:
-        """Take a run over, in a thread."""
+        """Claim a job and seal the sink. This blocks, so call it through `in_thread`."""
         with LeaseTable(self.path) as leases, FencedSink(self.path) as sink:
             return take_over(leases, sink, run, owner, now=now(), ttl=TTL)
 
     def write(self, lease: Lease, value: str) -> str:
-        """Write the value, in a thread."""
+        """Write a value to the sink. This blocks, so call it through `in_thread`."""
         with FencedSink(self.path) as sink:
             return sink.write(lease.resource, lease.epoch, value)
 
     def complete(self, lease: Lease, value: str) -> bool:
-        """Complete the run, in a thread."""
+        """Record the job's result. This blocks, so call it through `in_thread`."""
         with LeaseTable(self.path) as leases:
             return leases.complete(lease, value, now=now())
 
     async def run_once(
         self, run: str, owner: str, work: Callable[[Heartbeat], Awaitable[str]]
     ) -> str:
-        """Do a run, unless somebody else has it or it is done."""
+        """Claim the job `run` as `owner`, await `work(heartbeat)`, and store its result.
+
+        Return "done" on success, "taken or done" if the claim was refused, the sink's outcome
+        (normally "stale") if the write was rejected, or "lost" if the completion was rejected.
+        """
         lease = await in_thread(self.take, run, owner)
         if lease is None:
             return "taken or done"
@@ -156,28 +166,28 @@ class Jobs:
             value = await work(beat)
             outcome = await in_thread(self.write, beat.lease, value)
             if outcome not in ("written", "replay"):
-                return outcome  # "stale": somebody else has it
+                return outcome  # "stale": another worker has taken over
             return "done" if await in_thread(self.complete, beat.lease, value) else "lost"
 
 
-# ---- Put to the test
+# ---- Test harness
 
 CHAOS = Chaos(0.02, (1.1 * TTL / 1000, 1.5 * TTL / 1000))
 COROUTINES = 50  # in each process
-STEP = 0.1  # seconds of work between two looks at the lease, on average
-KEPT, APART = 2.0, 5.0  # seconds that the lock is kept, and that it is not
-BEARABLE = 1500  # milliseconds; a loop that waited for the lock would stand for two seconds
+STEP = 0.1  # average seconds of simulated work between checks of the lease
+KEPT, APART = 2.0, 5.0  # seconds to hold the write lock, and to wait before taking it again
+BEARABLE = 1500  # maximum lag in milliseconds; a loop that blocked on the lock would lag by 2 s
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the pool, hold what it left against the record; answer with the exit status."""
+    """Run the command line and return the exit status."""
     options = read(offer("async_worker.py", __doc__, workers=2, jobs=200), arguments)
     options.store, options.unfenced = "leases", False
     return report("async_worker.py", partial(run, options))
 
 
 def run(options: argparse.Namespace) -> list[str]:
-    """Run the pool on one database; answer what is wrong with what it left."""
+    """Run the pool on one temporary database and return any failure messages."""
     with places(options):
         options.sink_at = options.lease_at
         pool = Pool(options, serve, CHAOS)
@@ -187,8 +197,8 @@ def run(options: argparse.Namespace) -> list[str]:
 
 
 def serve(options: argparse.Namespace, owner: str) -> None:
-    """Let coroutines do runs until all are done, or the parent has died."""
-    os.setpgrp()  # the kernel ends a stopped process of such a group when its parent has died
+    """Run a worker's event loop until all jobs are done or the parent process dies."""
+    os.setpgrp()  # if the parent dies while this worker is paused, the kernel sends it SIGHUP
     with (
         open(f"{options.folder}/{owner}.log", "xb", buffering=0) as record,
         open(f"{options.folder}/{owner}.ticks", "xb", buffering=0) as ticks,
@@ -197,7 +207,7 @@ def serve(options: argparse.Namespace, owner: str) -> None:
 
 
 async def attend(jobs: Recorded, owner: str, ticks: FileIO) -> None:
-    """Find runs for the coroutines, and watch the loop meanwhile."""
+    """Run the job producer, the consumers and the lag monitor."""
     queue = asyncio.Queue[str](1)
     ticking = asyncio.create_task(tick(ticks))
     doing = [follow(jobs, f"{owner}.{number}", queue) for number in range(COROUTINES)]
@@ -206,7 +216,7 @@ async def attend(jobs: Recorded, owner: str, ticks: FileIO) -> None:
 
 
 async def find(jobs: Recorded, queue: asyncio.Queue[str]) -> None:
-    """Offer what is free, until all is done."""
+    """Queue free jobs until all are done, then signal the consumers to stop."""
     parent = multiprocessing.parent_process()
     while parent and parent.is_alive():
         free = await in_thread(jobs.free)
@@ -220,16 +230,16 @@ async def find(jobs: Recorded, queue: asyncio.Queue[str]) -> None:
 
 
 async def follow(jobs: Recorded, owner: str, queue: asyncio.Queue[str]) -> None:
-    """Do one run after the other."""
+    """Run jobs from the queue until an empty name signals the end."""
     while run := await queue.get():
         await jobs.run_once(run, owner, partial(work, jobs.options.seed))
 
 
 async def work(seed: int, beat: Heartbeat) -> str:
-    """Work until it is done or the lease is lost; what is written after that is refused."""
+    """Simulate work, stopping early if the lease is lost, and return the value to write."""
     run, owner, epoch, _ = beat.lease
     pace = random.Random(f"{seed} {run} {epoch}")
-    for _ in range(pace.choice((5, 20, 60, 100))):  # the longest outlast a ttl
+    for _ in range(pace.choice((5, 20, 60, 100))):  # the longest jobs exceed TTL
         if not beat.held():
             break
         await asyncio.sleep(pace.uniform(0, 2 * STEP))
@@ -237,14 +247,14 @@ async def work(seed: int, beat: Heartbeat) -> str:
 
 
 class Recorded(Jobs):
-    """Jobs that keep a record, and insist where a stopped process holds everyone up."""
+    """A `Jobs` that logs each call and retries while a paused process holds the database lock."""
 
     def __init__(self, options: argparse.Namespace, record: FileIO) -> None:
         super().__init__(options.lease_at)
         self.options, self.record = options, record
 
     def free(self) -> list[str] | None:
-        """Name a few runs that nobody holds, the begun ones first; None when all are done."""
+        """Return up to ten free jobs, previously claimed ones first, or None if all are done."""
         with LeaseTable(self.path) as leases:
             rows = {row.resource: row for row in leases.rows()}
         more = len(rows) < self.options.jobs and now() < self.options.until
@@ -256,14 +266,14 @@ class Recorded(Jobs):
         return free[:10] if waiting or more else None
 
     def take(self, run: str, owner: str) -> Lease | None:
-        """Note a claim."""
+        """Claim a job, and log the claim if it is granted."""
         lease = insist(partial(super().take, run, owner))
         if lease is not None:
             note(self.record, "claimed", lease)
         return lease
 
     def write(self, lease: Lease, value: str) -> str:
-        """Note what is asked of the sink, and its answer."""
+        """Write a value, and log the request and its outcome."""
         note(self.record, "ask", lease, value)
         outcome = insist(partial(super().write, lease, value))
         note(self.record, outcome, lease, value)
@@ -272,18 +282,18 @@ class Recorded(Jobs):
         return outcome
 
     def complete(self, lease: Lease, value: str) -> bool:
-        """Note a completion, or that there is none."""
+        """Complete a job, and log the completion or the loss of the lease."""
         done = insist(partial(super().complete, lease, value))
         note(self.record, "completed" if done else "lost", lease, value)
         return done
 
 
-# ---- The lock, and the loops meanwhile
+# ---- Lock contention and event loop lag
 
 
 @contextmanager
 def lock_kept(options: argparse.Namespace) -> Iterator[None]:
-    """Let another process keep the database's write lock again and again."""
+    """Run `keep_lock` in another process for the duration of the block."""
     process = multiprocessing.get_context("spawn").Process(
         target=keep_lock, args=(options.lease_at, f"{options.folder}/locks"), daemon=True
     )
@@ -296,7 +306,7 @@ def lock_kept(options: argparse.Namespace) -> Iterator[None]:
 
 
 def keep_lock(path: str, told: str) -> None:
-    """Keep the write lock for two seconds, and tell from when until when; rest, and once more."""
+    """Repeatedly hold the write lock, and log each start and end time to the file `told`."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     parent = multiprocessing.parent_process()
     with (
@@ -313,7 +323,7 @@ def keep_lock(path: str, told: str) -> None:
 
 
 async def tick(ticks: FileIO) -> None:
-    """Note from when until when the longest stall was how long, a few times a second."""
+    """Log the start time, end time and worst lag of every 50 sleeps, in milliseconds."""
     while True:
         began, longest = now(), 0.0
         for _ in range(50):
@@ -324,7 +334,7 @@ async def tick(ticks: FileIO) -> None:
 
 
 def stalls(options: argparse.Namespace, troubles: list[Trouble]) -> list[str]:
-    """Show how long the loops stood; answer what is wrong with it."""
+    """Print the event loop lag, and return a failure message if it exceeded the limit."""
     locks = [(begin, end) for begin, end in figures(options, "locks")]
     kept, free = [0.0], [0.0]
     for file in Path(options.folder).glob("*.ticks"):
@@ -333,15 +343,15 @@ def stalls(options: argparse.Namespace, troubles: list[Trouble]) -> list[str]:
             if not any(stop.begin <= end and begin <= stop.end for stop in stops):
                 in_lock = any(since <= end and begin <= until for since, until in locks)
                 (kept if in_lock else free).append(longest)
-    told = [f"median {median(one):.1f} ms, longest {max(one):.1f} ms" for one in (kept, free)]
-    print(f"stalls of the loop: {told[0]} while another process kept the lock", end=" ")
-    print(f"({len(locks)} times {KEPT:g} s), {told[1]} otherwise")
+    told = [f"median {median(one):.1f} ms, maximum {max(one):.1f} ms" for one in (kept, free)]
+    print(f"event loop lag with the write lock held ({len(locks)} x {KEPT:g} s): {told[0]}")
+    print(f"event loop lag at other times: {told[1]}")
     worst = max(kept + free)
-    return [f"a loop stood for {worst:.0f} ms"] if worst > BEARABLE else []
+    return [f"an event loop was blocked for {worst:.0f} ms"] if worst > BEARABLE else []
 
 
 def figures(options: argparse.Namespace, file: str) -> list[list[float]]:
-    """Read the complete lines of a file of figures."""
+    """Parse a log of space-separated numbers, dropping an incomplete last line."""
     told = Path(options.folder, file).read_bytes()
     return [list(map(float, line.split())) for line in told[: told.rfind(b"\n") + 1].splitlines()]
 

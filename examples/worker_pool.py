@@ -2,37 +2,46 @@
 # requires-python = ">=3.10"
 # dependencies = []
 # ///
-"""Let a pool of worker processes share runs by leases, and stop and kill them at random.
+"""Share jobs among worker processes with leases, and check that no output is overwritten.
 
-    python3 examples/worker_pool.py                        four workers, 24 runs
-    python3 examples/worker_pool.py --chaos --seconds 60   stop, continue and kill the workers
-    python3 examples/worker_pool.py --chaos --unfenced     the same without a fence: overwrites
-    python3 examples/worker_pool.py --store MODULE         on another store (by name or by path)
+    python3 examples/worker_pool.py                        run 24 jobs on four workers
+    python3 examples/worker_pool.py --chaos --seconds 60   pause, resume and kill workers
+    python3 examples/worker_pool.py --chaos --unfenced     show what happens without fencing
+    python3 examples/worker_pool.py --store MODULE         use another store
 
-A worker takes over a run that nobody holds, writes its document several times while a thread
-renews the lease, and completes the run with the last value it wrote. `--chaos` stops workers for
-longer than a lease lasts, so that others take over and the old ones wake in the middle of their
-work, and kills some for good; a new one takes the place of each. `--unfenced` is the same pool
-with a plain claim and a sink that stores whatever arrives last: heartbeats are no fence.
+Each worker claims a free job, writes to the sink several times while a heartbeat renews the lease,
+and completes the job with the last value that it wrote.
 
-    jobs done              runs that have a result in the lease table
-    takeovers              claims of a run that someone had claimed before
-    stale writes refused   writes that the sink answered with "stale"
-    silent overwrites      finished runs whose document is not what their worker wrote last
-    leases lost            claims that led to no completion, by what the parent did to the worker
-                           meanwhile; without a cause there must be none, as long as it is fenced
+`--chaos` pauses workers until their leases expire, so they resume after another worker has taken
+over. It also kills and replaces workers. `--unfenced` uses a sink in which the last write wins,
+to show that heartbeats alone do not prevent stale writes.
 
-What a worker wrote last is known from its own record, a file that it appends to and syncs before
-and after each write; the sink is not asked. Documents and lease table are read by the parent when
-everyone who was stopped has gone on and has ended, so that each had its chance to overwrite.
-A worker that is stopped inside a transaction holds up everyone whose store is one file, so the
-parent also tries to write while someone is stopped; and it notes when its own short sleeps took
-far too long.
+Output:
 
-Exit status: 0 every run is done, once, nothing was overwritten and no lease lost without a cause;
-1 otherwise, 2 could not run.
-Needs POSIX signals. A store is a module with LeaseTable, FencedSink and fresh(), a context manager
-that yields two locations; without fresh() they are two files in a temporary folder.
+    jobs done              jobs that have a result in the lease table
+    takeovers              claims of a job that had been claimed before
+    stale writes refused   writes for which the sink returned "stale"
+    silent overwrites      completed jobs whose value in the sink is not the last one written by
+                           the worker that completed them
+    leases lost            claims that did not end in a completion, by cause: the worker was paused
+                           or killed, a paused worker held the database lock, or the machine stalled
+
+The check does not rely on the sink's own history. Each worker appends to a synced log before and
+after every write. When all workers have resumed and exited, the parent compares those logs with the
+sink and the lease table.
+
+A store is a module that defines `LeaseTable` and `FencedSink`. It may also define `fresh()`, a
+context manager that yields a location for each; the default is two temporary files.
+
+Exit status:
+
+    0     every job was completed once, nothing was overwritten, and every lost lease has a known
+          cause (causes are not checked with `--unfenced`)
+    1     a check failed
+    2     the arguments are invalid, or the pool could not run
+    130   interrupted
+
+Requires POSIX signals.
 """
 
 from __future__ import annotations
@@ -63,37 +72,37 @@ if find_spec("leases") is None:
     sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from leases import FencedSink, Lease, LeaseTable, Outcome, heartbeat, take_over
 
-TTL = 1000  # milliseconds that a lease lasts
-TIMEOUT = 0.4  # seconds that a busy store is waited for: with a heartbeat less than a ttl
-STEP = 0.04  # seconds of work before each write, on average
-LIMIT = 30.0  # seconds that anything is waited for
-# What a store raises for a wrong call, not for its database: trying again would not help.
+TTL = 1000  # lease duration in milliseconds
+TIMEOUT = 0.4  # busy timeout in seconds; this plus the renewal interval must be less than TTL
+STEP = 0.04  # average seconds of simulated work before each write
+LIMIT = 30.0  # timeout in seconds for retries, progress and process exit
+# These exceptions indicate a programming error rather than an outage, so they are not retried.
 DEFECTS = (ArithmeticError, AttributeError, LookupError, RuntimeError, TypeError, ValueError)
 ACCEPTED = ("written", "replay")
 Answer = TypeVar("Answer")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the pool, hold what it left against the record; answer with the exit status."""
+    """Run the command line and return the exit status."""
     options = parse(arguments)
     return report("worker_pool.py", partial(run, options))
 
 
 def run(options: argparse.Namespace) -> list[str]:
-    """Run the pool in fresh places; answer what is wrong with what it left."""
+    """Run the pool on temporary stores and return any failure messages."""
     with places(options):
         pool = Pool(options, work, CHAOS)
         return pool.run() + judge(options, pool.troubles)
 
 
 def report(program: str, run: Callable[[], list[str]]) -> int:
-    """Run, and print what went wrong; answer with the exit status."""
+    """Call `run`, print its failures or exception, and return the exit status."""
     try:
         failures = run()
     except KeyboardInterrupt:
         print(f"{program}: interrupted", file=sys.stderr)
         return 130
-    except Exception as error:  # a store's errors are its own
+    except Exception as error:  # each store has its own exception types
         told = f"{type(error).__name__}: {error}".split()
         print(f"{program}:", *told, file=sys.stderr)
         return 2
@@ -103,40 +112,46 @@ def report(program: str, run: Callable[[], list[str]]) -> int:
 
 
 class Parser(argparse.ArgumentParser):
-    """Says what is wrong with the options in one line."""
+    """An argument parser that reports usage errors on one line."""
 
     def error(self, message: str) -> NoReturn:
-        """Exit with 2 and the message alone."""
+        """Print the message without the usage text, and exit with status 2."""
         self.exit(2, f"{self.prog}: {message} (see --help)\n")
 
 
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
-    """Read the command line."""
+    """Parse this program's arguments."""
     parser = offer("worker_pool.py", __doc__, workers=4, jobs=24)
     add = parser.add_argument
-    add("--store", default="leases", metavar="MODULE", help="by import name or by path (leases)")
-    add("--unfenced", action="store_true", help="plain claims, and a sink that compares nothing")
+    add("--store", default="leases", metavar="MODULE", help="module name or path (default: leases)")
+    add("--unfenced", action="store_true", help="disable fencing, so the last write wins")
     return read(parser, arguments)
 
 
 def offer(program: str, about: str, workers: int, jobs: int) -> Parser:
-    """Make a parser of the options that every pool has."""
+    """Build a parser for the options shared with async_worker.py."""
     form = argparse.RawDescriptionHelpFormatter
     parser = Parser(program, description=about, formatter_class=form)
     add, until = parser.add_argument, parser.add_mutually_exclusive_group().add_argument
-    add("--workers", type=int, default=workers, metavar="N", help=f"processes at work ({workers})")
-    until("--jobs", type=int, default=jobs, metavar="N", help=f"runs to finish ({jobs})")
-    until("--seconds", type=int, metavar="S", help="begin runs for so long, finish them all")
-    add("--chaos", action="store_true", help="stop, continue and kill workers at random")
-    add("--seed", type=int, default=0, help="of the chaos, and of how long each work is (0)")
+    add(
+        "--workers",
+        type=int,
+        default=workers,
+        metavar="N",
+        help=f"number of worker processes (default: {workers})",
+    )
+    until("--jobs", type=int, default=jobs, metavar="N", help=f"number of jobs (default: {jobs})")
+    until("--seconds", type=int, metavar="S", help="start jobs for S seconds, then finish them")
+    add("--chaos", action="store_true", help="pause, resume and kill workers at random")
+    add("--seed", type=int, default=0, help="random seed for faults and job lengths (default: 0)")
     return parser
 
 
 def read(parser: Parser, arguments: Sequence[str] | None) -> argparse.Namespace:
-    """Read the command line, and look at its numbers."""
+    """Parse the arguments and validate the numeric options."""
     options = parser.parse_args(arguments)
     if min(options.workers, options.jobs, options.seconds or 1) < 1:
-        parser.error("--workers, --jobs and --seconds are at least 1")
+        parser.error("--workers, --jobs and --seconds must be at least 1")
     return options
 
 
@@ -145,7 +160,7 @@ def read(parser: Parser, arguments: Sequence[str] | None) -> argparse.Namespace:
 
 @contextmanager
 def places(options: argparse.Namespace) -> Iterator[None]:
-    """Add fresh places to the options, see that a table and a sink open there; remove them."""
+    """Create temporary stores, add their locations to `options`, and remove them on exit."""
     with tempfile.TemporaryDirectory(prefix="worker_pool-") as options.folder:
         files = f"{options.folder}/leases.db", f"{options.folder}/sink.db"
         fresh = getattr(load(options.store), "fresh", lambda: nullcontext(files))
@@ -160,24 +175,24 @@ def places(options: argparse.Namespace) -> Iterator[None]:
 
 
 def load(module: str) -> ModuleType:
-    """Import a store by its name, or by its path, which ends in .py."""
+    """Import a store by module name, or by path if `module` ends in `.py`."""
     path = Path(module).resolve()
     if path.suffix != ".py":
         return importlib.import_module(module)
     sys.path.insert(0, str(path.parent))
     store = importlib.import_module(path.stem)
     if not path.samefile(store.__file__ or ""):
-        raise ImportError(f"{module} has the name of another, {store.__file__}")
+        raise ImportError(f"{module} is shadowed by {store.__file__}; rename the store module")
     return store
 
 
 def name(number: int) -> str:
-    """Name a run so that names are in the order of their numbers."""
+    """Return a job's resource name, zero-padded so that names sort numerically."""
     return f"run-{number:06}"
 
 
 def now() -> int:
-    """Read the clock that all workers share, in milliseconds."""
+    """Return the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
 
 
@@ -195,10 +210,10 @@ def open_sink(options: argparse.Namespace) -> FencedSink:
 
 
 class UnfencedSink(FencedSink):
-    """The mistake: whatever arrives last is stored, of whatever epoch it is."""
+    """A deliberately unsafe sink in which the last write wins, regardless of its epoch."""
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Outcome:
-        """Store the value as the latest of one endless term."""
+        """Bypass the fence by always writing at epoch 1 with an increasing sequence number."""
         super().write(resource, 1, value, seq=time.time_ns())
         return "written"
 
@@ -207,8 +222,8 @@ class UnfencedSink(FencedSink):
 
 
 def work(options: argparse.Namespace, owner: str) -> None:
-    """Do one run after the other until all are done, or the parent has died."""
-    os.setpgrp()  # the kernel ends a stopped process of such a group when its parent has died
+    """Process jobs until all are done or the parent process dies."""
+    os.setpgrp()  # if the parent dies while this worker is paused, the kernel sends it SIGHUP
     parent = multiprocessing.parent_process()
     with (
         open(f"{options.folder}/{owner}.log", "xb", buffering=0) as record,
@@ -221,7 +236,7 @@ def work(options: argparse.Namespace, owner: str) -> None:
 
 
 class Worker(NamedTuple):
-    """Takes over runs, works, writes and completes, and keeps its own record of it."""
+    """A worker that claims, runs and completes jobs, and logs each step."""
 
     options: argparse.Namespace
     owner: str
@@ -230,7 +245,7 @@ class Worker(NamedTuple):
     sink: FencedSink
 
     def find_run(self) -> bool:
-        """Do a run that is free, or wait a little; False when all runs are done."""
+        """Run one free job, or sleep briefly if there is none. Return False when all are done."""
         rows = insist(lambda: list(self.leases.rows()))
         waiting = [row for row in rows if row.result is None]
         more = len(rows) < self.options.jobs and now() < self.options.until
@@ -244,21 +259,21 @@ class Worker(NamedTuple):
         return bool(waiting or more)
 
     def take(self, run: str) -> Lease | None:
-        """Claim a run, and seal the sink where there is a fence."""
+        """Claim a job and, unless fencing is disabled, seal the sink."""
         if self.options.unfenced:
             return self.leases.claim(run, self.owner, now=now(), ttl=TTL)
         return take_over(self.leases, self.sink, run, self.owner, now=now(), ttl=TTL)
 
     def do(self, lease: Lease) -> None:
-        """Work and write several times, then complete the run, unless the lease is lost."""
+        """Write several values and complete the job, stopping early if the lease is lost."""
         run, owner, epoch, _ = lease
         pace, value = random.Random(f"{self.options.seed} {run} {epoch}"), ""
         opens = partial(open_leases, self.options)
         with heartbeat(opens, lease, ttl=TTL, clock=now) as beat:
-            for seq in range(pace.choice((2, 5, 10, 40))):  # the longest outlast a ttl
+            for seq in range(pace.choice((2, 5, 10, 40))):  # the longest jobs exceed TTL
                 if beat.lost.is_set():
                     return self.note("lost", beat.lease)
-                time.sleep(pace.uniform(0, 2 * STEP))  # the work; a pause in it makes it stale
+                time.sleep(pace.uniform(0, 2 * STEP))  # simulated work; the lease may expire here
                 value = json.dumps({"run": run, "owner": owner, "epoch": epoch, "seq": seq})
                 self.note("ask", lease, value)
                 outcome = insist(partial(self.sink.write, run, epoch, value, seq=seq))
@@ -266,27 +281,29 @@ class Worker(NamedTuple):
                 if outcome == "stale":
                     return self.note("lost", beat.lease)
                 if outcome not in ACCEPTED:
-                    raise RuntimeError(f"{value}: {outcome}, as if someone else had this epoch")
+                    raise RuntimeError(
+                        f"writing {value} returned {outcome!r}; two workers may share this epoch"
+                    )
             done = insist(lambda: self.leases.complete(lease, value, now=now()))
             return self.note("completed" if done else "lost", beat.lease, value)
 
     def note(self, what: str, lease: Lease, value: str = "") -> None:
-        """Append a line to the record."""
+        """Append an event to this worker's log."""
         note(self.record, what, lease, value)
 
 
 def note(record: FileIO, what: str, lease: Lease, value: str = "") -> None:
-    """Append a line to a record, and go on when it is on disk."""
+    """Append an event to a worker's log and sync it to disk."""
     line = json.dumps([what, *lease, value])
     record.write(f"{line}\n".encode())
     os.fsync(record.fileno())
 
 
 def insist(call: Callable[[], Answer]) -> Answer:
-    """Repeat a call that fails with an error of the store, OutcomeUnknown included.
+    """Retry a call after store errors, including `OutcomeUnknown`, for up to `LIMIT` seconds.
 
-    Every call may be repeated: a write that had taken effect is answered with "replay" and a
-    completion with True; a claim with None, and the lease that nobody knows of runs out.
+    Retrying is safe even if the first call took effect. A repeated write returns "replay", and a
+    repeated completion returns True. A repeated claim returns None, and the unused lease expires.
     """
     until = time.monotonic() + LIMIT
     while True:
@@ -298,18 +315,18 @@ def insist(call: Callable[[], Answer]) -> Answer:
         time.sleep(STEP)
 
 
-# ---- The record: who wrote what, whatever the sink says
+# ---- Checking the stores against the workers' logs
 
 
-STOPPED, KILLED = "by being stopped", "by being killed"
-HELD_UP = "while one was stopped that held up all"
-NO_CAUSE = "without a cause"
-STOOD_STILL = "while the machine stood still"
+STOPPED, KILLED = "to a pause", "to a kill"
+HELD_UP = "to a locked database"
+NO_CAUSE = "for no known reason"
+STOOD_STILL = "to a machine stall"
 CAUSES = (STOPPED, KILLED, HELD_UP, STOOD_STILL, NO_CAUSE)
 
 
 class Note(NamedTuple):
-    """A line of a record: what became of a lease, or of a value written under it."""
+    """An event in a worker's log: a claim, a write or its outcome, a completion or a loss."""
 
     what: str
     run: str
@@ -320,7 +337,7 @@ class Note(NamedTuple):
 
 
 class Trouble(NamedTuple):
-    """What the parent did to a process, from when until when; no name: to everyone."""
+    """A fault and its time span. `name` is the affected worker, or empty for all workers."""
 
     what: str
     name: str
@@ -329,13 +346,13 @@ class Trouble(NamedTuple):
 
 
 def records(options: argparse.Namespace) -> bytes:
-    """Read the complete lines of all records: a kill may have cut the last one short."""
+    """Concatenate the workers' logs, dropping any incomplete last lines."""
     files = [path.read_bytes() for path in Path(options.folder).glob("*.log")]
     return b"".join(file[: file.rfind(b"\n") + 1] for file in files)
 
 
 def judge(options: argparse.Namespace, troubles: list[Trouble], ttl: int = TTL) -> list[str]:
-    """Hold documents and lease table against the record: show the counts, answer what is wrong."""
+    """Compare the stores with the logs, print a summary, and return any failure messages."""
     with open_leases(options) as leases, open_sink(options) as sink:
         rows = {row.resource: row for row in leases.rows()}
         documents = {row.resource: row.value for row in sink.rows()}
@@ -351,10 +368,10 @@ def judge(options: argparse.Namespace, troubles: list[Trouble], ttl: int = TTL) 
         if completed[run] > 1:
             failures.append(f"{run}: COMPLETED {completed[run]} TIMES")
         if row.result != wrote:
-            failures.append(f"{run}: its worker wrote {wrote}, its result is {row.result}")
+            failures.append(f"{run}: worker wrote {wrote}, but the recorded result is {row.result}")
         if document != wrote:
             overwrites += 1
-            failures.append(f"{run}: its worker wrote {wrote}, OVERWRITTEN by {document}")
+            failures.append(f"{run}: final value {wrote} was OVERWRITTEN by {document}")
     lost = causes(notes, {(run, row.epoch) for run, row in done.items()}, troubles, ttl)
     print(f"jobs done: {len(done)} of {len(wanted)}")
     print("takeovers:", sum(note.what == "claimed" and note.epoch > 1 for note in notes))
@@ -371,10 +388,10 @@ def judge(options: argparse.Namespace, troubles: list[Trouble], ttl: int = TTL) 
 def causes(
     notes: list[Note], done: set[tuple[str, int]], troubles: list[Trouble], ttl: int
 ) -> dict[Note, str]:
-    """Say of each claim that led to no completion what the parent did to its worker meanwhile.
+    """Map each claim that did not end in a completion to the fault that explains it.
 
-    Meanwhile is from the last renewal to the deadline that it gave, as far as the worker lived to
-    note them, or else from the claim to the next one.
+    The fault must overlap the interval from the last renewal to the deadline. If the worker died
+    before logging the loss, the interval runs from its claim to the next claim of that job.
     """
     claims = {(note.run, note.epoch): note for note in notes if note.what == "claimed"}
     ends = {(note.run, note.epoch): note.deadline for note in notes if note.what == "lost"}
@@ -387,17 +404,17 @@ def causes(
         begin = ends.get((run, epoch), note.deadline) - ttl
         names = (note.owner.partition(".")[0], "")
         found[note] = NO_CAUSE
-        for trouble in sorted(troubles, key=lambda one: one.name):  # its own goes before others'
+        for trouble in sorted(troubles, key=lambda one: one.name):  # worker-specific faults win
             if trouble.name in names and trouble.begin <= end and begin <= trouble.end:
                 found[note] = trouble.what
     return found
 
 
-# ---- The pool, in the parent
+# ---- The supervisor, which runs in the parent process
 
 
 class Chaos(NamedTuple):
-    """How often a worker is disturbed, each tenth of a second, and for how long it is stopped."""
+    """The probability of a fault per worker per 0.1 s, and the range of pauses in seconds."""
 
     rate: float
     stop: tuple[float, float]
@@ -407,7 +424,7 @@ CHAOS = Chaos(0.03, (1.5 * TTL / 1000, 4 * TTL / 1000))
 
 
 class Pool:
-    """The workers' processes, and what chaos does to them."""
+    """A supervisor that starts worker processes and injects faults into them."""
 
     def __init__(
         self,
@@ -418,18 +435,18 @@ class Pool:
         self.options, self.random = options, random.Random(options.seed)
         self.work, self.chaos = work, chaos
         self.workers: list[SpawnProcess] = []
-        self.stopped: dict[SpawnProcess, tuple[int, float]] = {}  # since when, until when
-        self.held_up: int | None = None  # since when nothing could be written
+        self.stopped: dict[SpawnProcess, tuple[int, float]] = {}  # pause start and planned end
+        self.held_up: int | None = None  # when a paused worker began to block all writes
         self.troubles: list[Trouble] = []
         self.spawned = self.stops = self.kills = 0
 
     def run(self) -> list[str]:
-        """Wait until every worker has ended, and answer with what went wrong.
+        """Start the workers, wait for them to exit, and return any failure messages.
 
-        Ctrl-C is blocked meanwhile, here and in the workers, who inherit that: it ends the loop,
-        and is raised when no worker is left.
+        SIGINT is blocked here and in the workers, which inherit the signal mask. Ctrl-C ends the
+        loop, and `KeyboardInterrupt` is raised only after all workers have been cleaned up.
         """
-        resource_tracker.ensure_running()  # Python's own child, whose start unblocks SIGINT
+        resource_tracker.ensure_running()  # starting it later would unblock SIGINT
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
         began = moved = time.monotonic()
         done, failures, told = 0, list[str](), ""
@@ -439,17 +456,17 @@ class Pool:
             while self.workers and not failures and signal.SIGINT not in signal.sigpending():
                 since = now()
                 time.sleep(0.1)
-                if now() > since + 300:  # nobody's heartbeat had its turn then
+                if now() > since + 300:  # the machine stalled, which also delays heartbeats
                     self.troubles.append(Trouble(STOOD_STILL, "", since, now()))
                 clock, before = time.monotonic(), done
                 done = records(self.options).count(b'["completed"')
                 moved = clock if done > before else moved
                 if clock > moved + LIMIT:
-                    failures.append(f"waited {LIMIT:g} s for another run to be done")
+                    failures.append(f"timed out: no job was completed for {LIMIT:g} s")
                 failures += self.reap()
                 if self.options.chaos:
                     self.disturb(clock, done >= self.options.jobs or now() >= self.options.until)
-                told = f"{clock - began:.1f} s: {done} runs done; workers stopped {self.stops} "
+                told = f"{clock - began:.1f} s: {done} jobs done; workers paused {self.stops} "
                 told += f"times, killed {self.kills} times"
                 if sys.stdout.isatty():
                     print(f"\r\x1b[K{told}", end="", flush=True)
@@ -463,7 +480,7 @@ class Pool:
         return failures
 
     def spawn(self) -> SpawnProcess:
-        """Start a worker under a name of its own."""
+        """Start a worker with a unique name."""
         self.spawned += 1
         owner = f"worker-{self.spawned}"
         context = multiprocessing.get_context("spawn")
@@ -473,15 +490,16 @@ class Pool:
         return process
 
     def reap(self) -> list[str]:
-        """Take out who has ended, and name who failed."""
+        """Remove workers that have exited, and return a message for each one that failed."""
         ended = [worker for worker in self.workers if worker.exitcode is not None]
         self.workers = [worker for worker in self.workers if worker not in ended]
-        return [f"{one.name} ended with exit code {one.exitcode}" for one in ended if one.exitcode]
+        return [f"{one.name} exited with status {one.exitcode}" for one in ended if one.exitcode]
 
     def disturb(self, clock: float, over: bool) -> None:
-        """Continue who was stopped for long enough; unless it is over, stop or kill another.
+        """Resume workers whose pause has ended, then possibly pause or kill another.
 
-        One stays awake, so that the others' work is taken over.
+        In a pool of several workers, one keeps running so that it can take over. If `over` is true,
+        resume all workers and inject no more faults.
         """
         self.look()
         for worker in [one for one, (_, until) in self.stopped.items() if over or clock > until]:
@@ -503,19 +521,19 @@ class Pool:
             return
         worker.kill()
         worker.join(LIMIT)
-        if worker.exitcode == -signal.SIGKILL:  # and had not ended just before
+        if worker.exitcode == -signal.SIGKILL:  # otherwise it exited before the signal arrived
             self.kills += 1
             self.troubles.append(Trouble(KILLED, worker.name, since, sys.maxsize))
             self.workers[self.workers.index(worker)] = self.spawn()
 
     def look(self, since: int | None = None) -> None:
-        """Note since when nobody can write: who is stopped may hold the lock of a shared file."""
+        """Try a write to detect and record periods when a paused worker holds the database lock."""
         since = self.held_up or since
         if since is None:
             return
         try:
             with open_leases(self.options) as leases:
-                leases.release(Lease("none", "none", 1, 0), now=0)  # it changes nothing
+                leases.release(Lease("none", "none", 1, 0), now=0)  # a write that matches no row
         except DEFECTS:
             raise
         except Exception:
