@@ -70,16 +70,18 @@ def take(done):
         done(message)
 """
 WORKER: Final = """
-import sys, time
+import os, sys, time
 ends = [0.0]
+def report(): print(len(ends) - 1, ends[-1], flush=True)
 def done(_):
     ends.append(time.monotonic())
-    if len(ends) > int(sys.argv[1]): sys.exit()  # ours would wait for what is due later
+    if len(ends) - 1 == int(sys.argv[1]):
+        report()
+        os._exit(0)  # SystemExit would count as a failed attempt
 print("ready", flush=True)
 sys.stdin.readline()
-try: take(done)
-except SystemExit: pass
-print(len(ends) - 1, ends[-1])
+take(done)
+report()
 """
 GROWN: Final = """
 WITH RECURSIVE counted (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM counted WHERE n < ?)
@@ -129,7 +131,8 @@ def speed(
         start(f"{program}\nput({jobs})", folder).communicate()
         if done:
             grow(f"{folder}/queue.db", done, waiting)
-        started = [start(program + WORKER, folder, str(jobs)) for _ in range(workers)]
+        stop_after = jobs if waiting else 0  # do not wait for the delayed jobs; 0 means no limit
+        started = [start(program + WORKER, folder, str(stop_after)) for _ in range(workers)]
         for worker in started:
             hear(worker)
         began = time.monotonic()
