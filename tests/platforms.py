@@ -23,6 +23,7 @@ POSIX_ONLY = {
         test_command_line.ArgumentsTest.test_a_database_is_never_guessed
         test_command_line.ArgumentsTest.test_a_reader_may_stop_reading
         test_command_line.ArgumentsTest.test_each_verb_explains_itself
+        test_command_line.ArgumentsTest.test_help_lists_environment_and_exit_statuses
         test_command_line.ArgumentsTest.test_wrong_words_change_nothing
         test_command_line.MessageTest.test_a_damaged_database_is_named
         test_command_line.MessageTest.test_a_mistake_of_ours_is_none_of_command

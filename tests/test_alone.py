@@ -214,8 +214,8 @@ class AloneTest(unittest.TestCase):
         self.change("leases.py", "if epoch < row.fence:", "if epoch < row.fence - 1:")
         done = self.run_it("test_leases.py", "SinkTest")
         self.assertEqual(done.returncode, 1)
-        self.assertIn("\nbroken: SinkTest.test_a_worker_that_wakes_cannot_overwrite\n", done.stderr)
-        self.assertIn("left out: what tests/ asks of the command", done.stdout)
+        self.assertIn("\nfailed: SinkTest.test_stale_worker_cannot_overwrite\n", done.stderr)
+        self.assertIn("Running the core tests only.", done.stdout)
 
     def test_a_change_that_loops_for_ever_is_shown_where_it_does(self) -> None:
         self.change("leases.py", "or now >= self._deadline:", "or now < 0:")
@@ -224,10 +224,10 @@ class AloneTest(unittest.TestCase):
         self.change("test_leases.py", timeout, '0.5 if "busy_file" in test.id() else FOREVER')
         done = self.run_it("test_leases.py", "FileTest")
         self.assertEqual(done.returncode, 1)
-        for where in ("leases.py", "test_a_busy_file_is_waited_for_no_longer_than_the_timeout"):
+        for where in ("leases.py", "test_busy_file_raises_after_the_timeout"):
             self.assertIn(where, done.stderr)
         self.assertIn("Timeout" if sys.platform == "win32" else "\nRan 2 tests in ", done.stderr)
-        self.assertNotIn("test_a_claim_that_had_to_wait", done.stderr)  # it would hang as well
+        self.assertNotIn("test_claim_rechecks_the_row", done.stderr)  # it would hang as well
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from leases import FencedSink, LeaseLost, LeaseTable
 from tests.holds import HoldTest, later, write
 from tests.support import DatabaseTest, run_with_mounts
 
-ALONE: Final = "mounted alone.*; mount its folder instead .*leases.db"
+ALONE: Final = "mounted as a single file.*; mount its directory instead .*leases.db"
 # The database as two containers see it: one has its file alone, the other its folder.
 MOUNTS: Final = """
 mkdir file folder link && touch file/leases.db && ln -s ../folder/leases.db link &&

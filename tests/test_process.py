@@ -200,8 +200,8 @@ class ProtocolTest(unittest.TestCase):
         )
         self.assertRegex(done.stderr, written)
         self.assertNotIn('"skipped"', done.stderr)
-        woken = "SinkTest.test_a_worker_that_wakes_cannot_overwrite, since leases.claim: not | here"
-        self.assertIn(f"left out: {woken}\n", done.stderr)
+        woken = "SinkTest.test_stale_worker_cannot_overwrite (leases.claim: not | here)"
+        self.assertIn(f"skipped: {woken}\n", done.stderr)
 
     def test_whoever_has_heard_it_the_line_is_the_same(self) -> None:
         for error, said in (

@@ -230,7 +230,7 @@ class ReleasedManualTest(ExampleTest):
             for session in code_blocks("docs/work.md", "console", root):
                 actual, documented = self.run_session(session)
                 # One column heading of `leases status` has been reworded.
-                self.assertEqual(actual, documented.replace("    yet", "NEWHEAD"))
+                self.assertEqual(actual, documented.replace("   yet", "time left"))
 
     def test_python_examples(self):
         for root in self.manuals():

@@ -32,17 +32,17 @@ class StoreRunsTest(CommandedTest):
         return self.commanded("--process", f"{ANSWERING} {system}", *arguments)
 
     def test_a_class_or_a_test_is_run_alone(self) -> None:
-        whole = "SealTest.test_only_the_call_that_raised_the_fence_says_sealed"
+        whole = "SealTest.test_seal_returns_sealed_only_if_it_raised_the_fence"
         status, _, wrong = self.put("none", whole)
         self.assertEqual(status, 0)
         self.assertIn("Ran 1 test in", wrong)
-        self.assertIn("is none of the tests that a store is put to", self.put("none", "No")[2])
+        self.assertIn("no contract test named 'No' applies", self.put("none", "No")[2])
 
     def test_what_asks_python_is_left_out_by_name(self) -> None:
         status, told, wrong = self.put("none", "ArgumentsTest")
         self.assertEqual(status, 2, wrong)  # nothing of it is left
         self.assertRegex(
-            told, r"\Aleft out: ArgumentsTest, since that asks Python's own side.*\n\Z"
+            told, r"\Askipped: ArgumentsTest \(applies only to Python stores\)\n\Z"
         )
 
     def test_the_careless_example_fails_the_sink_tests(self) -> None:
@@ -75,13 +75,13 @@ class StoreRunsTest(CommandedTest):
         lacks = "sink.seal leases.rows above seq"
         status, told, _ = self.put(f"none {lacks}", "--soak", "0.2", "--seed", "1")
         self.assertEqual(status, 0, told)
-        self.assertIn("left out: seal (since sink.seal: not | here)", told)
+        self.assertIn("skipped: seal (sink.seal: not | here)", told)
         with mock.patch.object(soaking, "shrink", lambda program, _: program):  # which takes long
             status, told, _ = self.put(f"StrictlyHigher {lacks}", "--soak", "9", "--seed", "5")
         self.assertEqual(status, 1, told)
         self.assertIn("Last requests and responses, by process ID:", told)
         self.assertIn("os.environ['LEASES_PROCESS'] = ", told)
-        self.assertRegex(told, r"again: python3 test_leases.py --soak 1 --seed \d+ --process '.*")
+        self.assertRegex(told, r"reproduce: python3 test_leases.py --soak 1 --seed \d+ --process '.*")
 
     def test_a_bug_of_the_tests_has_its_traceback(self) -> None:
         with (
@@ -93,7 +93,7 @@ class StoreRunsTest(CommandedTest):
 
     def test_a_store_is_named_once(self) -> None:
         status, _, wrong = self.commanded("--process", "cat", "--store", "leases")
-        self.assertEqual((status, "name no other" in wrong), (2, True), wrong)
+        self.assertEqual((status, "mutually exclusive" in wrong), (2, True), wrong)
         status, _, wrong = self.commanded("--process", "")
         self.assertEqual((status, "invalid command value: ''" in wrong), (2, True), wrong)
 

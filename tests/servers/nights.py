@@ -132,7 +132,7 @@ class OutageTest(NightTest):
         with self.away():
             time.sleep(3 * TTL)
         self.assert_ended(0, 76, 125)  # then the other one for that name has done its work
-        self.assertNotIn(" failed, ", self.log.read_text())  # no job is to blame
+        self.assertNotIn(" failed (attempt ", self.log.read_text())  # no job is to blame
         self.assert_all_done()
 
     def test_whoever_is_asked_to_end_after_ten_ttl_does_so(self) -> None:

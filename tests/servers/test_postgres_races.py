@@ -265,7 +265,7 @@ class LeaseRaces(Postgres):
         lost = b.thread.submit(guarded)
         self.until(BLOCKED, b.pid)
         gate.opened.set()
-        self.assertRaisesRegex(LeaseLost, "newest is 2", lost.result, LIMIT)
+        self.assertRaisesRegex(LeaseLost, "current epoch: 2", lost.result, LIMIT)
 
     def test_a_claim_that_waited_for_a_completing_block_is_refused(self) -> None:
         table, b = self.enter(LeaseTable(self.lease)), self.actor(HeldTable, self.lease)

@@ -171,7 +171,7 @@ class ServedTest(Queued):
 
     def test_who_looks_at_an_unused_database_makes_no_table(self) -> None:
         for call in (lambda: cancel("a"), lambda: retry("a"), status):
-            self.assertRaisesRegex(FileNotFoundError, "nothing was ever leased", call)
+            self.assertRaisesRegex(FileNotFoundError, "database has no lease tables", call)
         self.assertEqual(
             self.stored("SELECT to_regclass('lease'), to_regclass('leases_job')"), [(None, None)]
         )
@@ -365,7 +365,7 @@ class NoteTest(Addressed, CommandTest):
     """What a worker says before the first name."""
 
     def test_one_before_the_first_name_ends_and_says_so(self) -> None:
-        told = f"leases: nothing was ever added to {os.environ['LEASES' + '_DB']!r}\n"
+        told = f"leases: no jobs have been added to {os.environ['LEASES' + '_DB']!r}\n"
         self.assertEqual(self.leases("work", "false"), (0, "", told))
 
     def test_a_server_that_is_away_as_a_worker_starts_is_waited_for(self) -> None:
