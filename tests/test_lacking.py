@@ -41,6 +41,11 @@ class PartTest(unittest.TestCase):
             told, r"\nstore under test: .*\n(skipped: .*\n)+Checked .*\nREPRODUCED: .*\n\Z"
         )
 
+    def test_check_fails_if_every_requested_scenario_is_skipped(self):
+        status, output = self.told("none", "restored", "--check", str(RESULTS))
+        self.assertEqual(status, 2, output)
+        self.assertNotIn("REPRODUCED", output)
+
     def test_the_search_does_without_a_call_that_is_not_there(self) -> None:
         for lacks, cell, verdict in (
             ("sink", "unfenced split", "broken"),  # the sink that takes everything is read

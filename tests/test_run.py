@@ -15,10 +15,27 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from tests.commands import CommandTest
+from tests.commands import CHANGED, CommandTest
 
 SHOW: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.argv[1:]))")
 ODD: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "--", "", "отчёт 报告", "a=b={name}"
+CANCEL_AFTER_RENAME: Final = """
+from leasekit import cancel
+from leasekit.holding.output import Output
+replace = Output.replace
+Output.replace = lambda output: (replace(output), cancel("a"))"""
+
+
+class LateLossTest(CommandTest):
+    def test_loss_between_publishing_and_completion_reports_the_published_file(self):
+        program = sys.executable, "-c", CHANGED.format(CANCEL_AFTER_RENAME)
+        command = "sh", "-c", 'echo new > "$LEASE_OUTPUT"'
+        status, _, error = self.leases(
+            "run", "a", "--once", "--output", "f", *command, program=program
+        )
+        self.assertEqual((status, self.read("f")), (76, "new\n"))
+        self.assertIn(f"{str(self.folder / 'f')!r} was published", error)
+        self.assertEqual(self.stored("SELECT result FROM lease WHERE resource = 'a'"), [(None,)])
 
 
 class GivenTest(CommandTest):

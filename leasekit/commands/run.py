@@ -93,7 +93,10 @@ def run_held(options: CommandOptions, holding: Holding) -> int:
         return Status.TAKEN
     except LeaseLost as lost:
         what = str(lost) if isinstance(lost, Cancelled) else f"lost the lease on {lost.resource!r}"
-        raise Ended(Status.LOST, f"{what}; nothing was published") from None
+        consequence = "nothing was published"
+        if holding.output and holding.output.published:
+            consequence = f"{holding.output.file!r} was published, but completion was not recorded"
+        raise Ended(Status.LOST, f"{what}; {consequence}") from None
     return 0
 
 

@@ -56,7 +56,7 @@ class Output:
         self.file, self._name = _resolve(output, self.called), os.path.basename(output)
         self._folder = os.path.dirname(self.file)
         self.place, self._token = "", token
-        self._others, self._published = list[str](), False
+        self._others, self.published = list[str](), False
         # One name, however the path was written.
         path = Path(self.file).as_posix().removeprefix("/")
         self.resource = f"{SCHEME}{database.machine if database else ''}/{path}"
@@ -88,7 +88,7 @@ class Output:
     def make(self) -> None:
         """Make a place that was never anybody else's."""
         self.place = place_of(self.file, self._token or new_token(), self.kind)
-        self._token, self._published = "", False
+        self._token, self.published = "", False
         os.mkdir(self.place, 0o700)
         adopt(self.place, self.file)  # tried now, so that what can't be kept shows before the work
 
@@ -109,7 +109,7 @@ class Output:
 
     def publish(self) -> None:
         """Replace the file, once and for good on return; raise LeaseLost if the place is gone."""
-        if self._published:
+        if self.published:
             return
         try:
             if not stat.S_ISREG(os.lstat(self.path).st_mode):
@@ -119,7 +119,7 @@ class Output:
             self.check()
             told = "nothing was written to held.output"
             raise FileNotFoundError(errno.ENOENT, told, str(self.path)) from None
-        self._published = True
+        self.published = True
         # Now, since nobody comes to clean up behind a run that is done and dies before its end.
         shutil.rmtree(self.place, ignore_errors=True)
 
@@ -174,7 +174,7 @@ class Output:
 
     def check(self) -> None:
         """Raise LeaseLost if somebody newer has taken the place away before it was of use."""
-        if self.kept and not self._published and not os.path.isdir(self.place):
+        if self.kept and not self.published and not os.path.isdir(self.place):
             _check_folder(self._folder)
             raise self.kept.loss()
 
