@@ -41,9 +41,7 @@ class StoreRunsTest(CommandedTest):
     def test_what_asks_python_is_left_out_by_name(self) -> None:
         status, told, wrong = self.put("none", "ArgumentsTest")
         self.assertEqual(status, 2, wrong)  # nothing of it is left
-        self.assertRegex(
-            told, r"\Askipped: ArgumentsTest \(applies only to Python stores\)\n\Z"
-        )
+        self.assertRegex(told, r"\Askipped: ArgumentsTest \(applies only to Python stores\)\n\Z")
 
     def test_the_careless_example_fails_the_sink_tests(self) -> None:
         example = HERE / "examples" / "careless_store.py"
@@ -81,7 +79,9 @@ class StoreRunsTest(CommandedTest):
         self.assertEqual(status, 1, told)
         self.assertIn("Last requests and responses, by process ID:", told)
         self.assertIn("os.environ['LEASES_PROCESS'] = ", told)
-        self.assertRegex(told, r"reproduce: python3 test_leases.py --soak 1 --seed \d+ --process '.*")
+        self.assertRegex(
+            told, r"reproduce: python3 test_leases.py --soak 1 --seed \d+ --process '.*"
+        )
 
     def test_a_bug_of_the_tests_has_its_traceback(self) -> None:
         with (

@@ -12,6 +12,8 @@ MAX_SIGNATURE_WIDTH = 88
 PUBLIC_SPELLINGS = {
     "PATIENCE": "5.0",
     "_OMITTED": "...",
+    "_Block": "AbstractContextManager[psycopg.Connection]",
+    "_Clock": "Callable[[], int]",
     "_Duration": "timedelta",
     "_Path": "str | os.PathLike[str]",
     "_Row": "LeaseRow | SinkRow",

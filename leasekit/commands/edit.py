@@ -63,10 +63,10 @@ exit status: that of COMMAND (128 + N if signal N killed it), or:
 {REFUSALS}, or --end needs git and it is not installed
 
 examples:
-  leases edit plan.md -- sh -c 'echo "- call Ann" >> "$LEASE_OUTPUT"'
+  leases edit plan.md -- sh -c 'echo "- add tests" >> "$LEASE_OUTPUT"'
 
   leases edit plan.md --begin draft.md
-  echo "- call Bob" >> draft.md
+  echo "- release" >> draft.md
   leases edit plan.md --end draft.md"""
 
 MARKS: Final = b"<<<<<<< others", b">>>>>>> yours"  # around lines that both have changed

@@ -30,7 +30,7 @@ REFUSALS: Final = f"""\
   {Status.REFUSED:3}  COMMAND could not be executed
   {Status.MISSING:3}  COMMAND was not found"""
 UNWRITTEN: Final = """\
-COMMAND ended well but wrote no $LEASE_OUTPUT; a shell does it so: sh -c '... > "$LEASE_OUTPUT"'"""
+COMMAND succeeded but did not create $LEASE_OUTPUT; try: sh -c '... > "$LEASE_OUTPUT"'"""
 
 
 class CommandOptions(Options):
