@@ -1,1 +1,1 @@
-"""The page that shows the bug and the cure, and the picture of the two nights."""
+"""Generate the interactive page and the README's diagram. See README.md in this directory."""

@@ -28,7 +28,7 @@ const ANSWERS = {
   },
   renew: ({ answer }) =>
     answer ? filled(words().until, { time: time(answer.deadline) }) : words().no,
-  check: ({ ended }) => (ended ? words().no : words().yes),
+  check: ({ ended }) => (ended ? words().invalid : words().valid),
   fence: ({ answer }) => (answer ? filled(words().number, { n: answer.fence }) : words().nothing),
   clock: ({ tick }) => time(tick),
   write: (frame) => (isAccepted(frame) ? words().accepted : words().refused),
@@ -52,7 +52,7 @@ export function phrase(frame, numbered, sink = frame.sink) {
   const answer = ANSWERS[kind(frame)]?.(frame, numbered) ?? say.finished;
   const found = numbered ? compared(frame, sink) : null;
   const numbers = found ? `${found.n} ${found.sign} ${found.seen}` : "";
-  const refused = answer === say.no || answer === say.refused;
+  const refused = [say.no, say.invalid, say.refused].includes(answer);
   return { asked: asks(frame, ""), numbers, answer, refused };
 }
 

@@ -203,7 +203,7 @@ function judged(game, before, after, beliefs, answer) {
 function entry(entries, key) {
   const found = entries.get(key.join());
   if (!found) {
-    throw new Error(`nothing was recorded for ${key}`);
+    throw new Error(`no recorded result for key ${key}`);
   }
   return found;
 }

@@ -54,7 +54,7 @@ export function rich(text) {
 export function the(id) {
   const found = document.getElementById(id);
   if (!found) {
-    throw new Error(`the page has no ${id}`);
+    throw new Error(`the page has no element with id ${id}`);
   }
   return found;
 }

@@ -1,9 +1,9 @@
-"""The page in a real browser, as somebody would drive it who has never seen it.
+"""Base class and helpers for testing the page in a real browser.
 
     python3 -m unittest discover -s tests/browser -t .    needs Playwright, and a Chromium that is
                                                           found on PATH or named in $CHROMIUM
 
-It is opened as a file and without a network, and may not say a word in the console.
+The page is opened offline from a file. Any console message or network request fails the test.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class PageTest(unittest.TestCase):
 
     def check_request(self, url: str, said: list[str]) -> None:
         if not url.startswith(("file:", "data:")):
-            said.append(f"asked for {url}")
+            said.append(f"unexpected request for {url}")
 
 
 def press(page: Page, *names: str) -> None:

@@ -1,4 +1,4 @@
-"""The page for everybody: both languages, each screen, any font, dark, on paper, read aloud."""
+"""Test the page's languages, layout, printing, escaping and accessibility."""
 
 from __future__ import annotations
 
@@ -129,7 +129,12 @@ class PaperTest(PageTest):
         page.emulate_media(media="print")
         self.assertEqual(page.locator("#paper .picture").count(), 2)
         paper = text(page, "#paper")
-        for told in ("The night without a fence", "A’s old report", "1 < 2: refused", "sink.write"):  # noqa: RUF001
+        for told in (
+            "The scenario without fencing",
+            "A’s stale report",  # noqa: RUF001
+            "1 < 2: rejected",
+            "sink.write",
+        ):
             self.assertIn(told, paper)
         for name, is_printed in (
             ("#guarantees table", True), ("#restores table", True), ("#story", False),
@@ -155,7 +160,7 @@ class SafetyTest(PageTest):
             self.assertIn("<img src=x", page.locator("#story-picture").inner_text())
             self.assertEqual(page.locator("img").count(), 0)
 
-    @unittest.skipUnless(os.environ.get("AXE"), "$AXE names no axe.min.js")
+    @unittest.skipUnless(os.environ.get("AXE"), "set $AXE to the path of axe.min.js")
     def test_axe_finds_nothing(self) -> None:
         for scheme in ("light", "dark"):
             for address in ("", "#night=7", "#way=sealed.both&moves=AAttBlfBpA"):

@@ -1,4 +1,4 @@
-"""The game: whoever plays is the scheduler, and the library has given every answer."""
+"""Test the interactive scheduler and the guarantee tables."""
 # ruff: noqa: RUF001 - the page is set with a typographer's marks
 
 from __future__ import annotations
@@ -39,18 +39,18 @@ class AimTest(PageTest):
         for moves in ("AttBA", "AAttBA", "AttBA"):
             play(page, moves)
             self.assertFalse(is_lit(page, "window"))
-            self.assertIn("Done", text(page, "#verdict"))
+            self.assertIn("Goal reached", text(page, "#verdict"))
             page.locator("#onwards").click()
         play(page, "AAttBBA")
         self.assertTrue(is_lit(page, "window"))
         count = f"{RESULTS['guarantees']['sealed']['window']['schedules']:,}"
         self.assertIn(count, text(page, "#verdict"))
-        self.assertIn("nobody can", text(page, "#verdict"))
+        self.assertIn("goal is impossible", text(page, "#verdict"))
 
     def test_the_aim_is_the_players(self) -> None:
         page = self.open()
-        self.assertEqual(text(page, "#aim .light span"), "Get an old report accepted")
-        self.assertIn("not yet", text(page, "#aim"))
+        self.assertEqual(text(page, "#aim .light span"), "Get a stale write accepted")
+        self.assertIn("not reached yet", text(page, "#aim"))
         play(page, "AttBA")
         self.assertIn("A writes, 12:02", text(page, "#aim"))
 
@@ -58,68 +58,81 @@ class AimTest(PageTest):
         page = self.open("#way=sealed")
         play(page, "AAttBA")
         self.assertTrue(is_lit(page, "window"))
-        self.assertTrue(text(page, "#verdict").startswith("B has the job, and hasn’t started"))
+        self.assertTrue(text(page, "#verdict").startswith("B holds the lease but has not started"))
         for place in ("#play-picture .is-leases ~ .bar.is-B", "#play-picture .head.is-B"):
-            self.assertIn("hasn’t started", text(page, place))
+            self.assertIn("not started", text(page, place))
         play(page, "B")
-        self.assertNotIn("hasn’t started", text(page, "#play-picture .head.is-B"))
+        self.assertNotIn("not started", text(page, "#play-picture .head.is-B"))
 
     def test_being_late_alone_does_no_harm(self) -> None:
         page = self.open("#way=sealed")
         play(page, "AAttA")
         self.assertFalse(is_lit(page, "late"))
-        self.assertIn("can’t be prevented", text(page, "#verdict"))
+        self.assertIn("cannot be prevented", text(page, "#verdict"))
         self.assertEqual(page.locator("#play-picture .harm").count(), 0)
 
     def test_it_says_what_would_have_stopped_a_call(self) -> None:
         for address, told in (
-            ("unfenced&moves=AttBA", "Number 4 would have prevented it"),
-            ("unfenced&moves=AttBBA", "Number 3 would have prevented this"),
-            ("check_then_write&moves=AAttBA", "It had asked the list in time"),
-            ("fenced&moves=AttBA", "The file had not seen B’s number yet"),
-            ("sealed.both&moves=lAfApBB", "reconcile would have prevented it"),
-            ("fenced.both&moves=lAfttBpA", "Number 4 with reconcile would have prevented it"),
+            ("unfenced&moves=AttBA", "Strategy 4 would have prevented this"),
+            ("unfenced&moves=AttBBA", "Strategy 3 would have prevented this"),
+            ("check_then_write&moves=AAttBA", "A lost the lease between the check and the write"),
+            ("fenced&moves=AttBA", "The sink had not seen B’s epoch yet"),
+            ("sealed.both&moves=lAfApBB", "reconcile would have prevented this"),
+            ("fenced.both&moves=lAfttBpA", "Strategy 4 with reconcile would have prevented this"),
         ):
             self.assertIn(told, text(self.open(f"#way={address}"), "#verdict"), address)
 
+    def test_lease_check_shows_whether_the_lease_is_valid(self) -> None:
+        for moves, result, rejections in (("AA", "valid", 0), ("AttA", "not valid", 1)):
+            page = self.open(f"#way=check_then_write&moves={moves}")
+            self.assertEqual(text(page, "#play-picture .box.new"), f"checks its lease {result}")
+            self.assertEqual(page.locator("#play-picture .refused").count(), rejections)
+
     def test_it_says_when_it_can_get_worse(self) -> None:
         page = self.open("#way=unfenced&moves=AttBBA")
-        self.assertIn("Done, in 6 moves", text(page, "#verdict"))
+        self.assertIn("Goal reached in 6 steps", text(page, "#verdict"))
         self.assertIn("worse if B", text(page, "#verdict"))
         play(page, "B")
         self.assertFalse(is_lit(page, "split"))
-        self.assertIn("B says “done”: now the list says one thing", text(page, "#verdict"))
+        self.assertIn(
+            "B marks job done: the lease table and the sink now disagree",
+            text(page, "#verdict"),
+        )
         self.assertNotIn("worse", text(page, "#verdict"))
 
     def test_numbers_are_compared_in_sight(self) -> None:
         for address, told, why in (
-            ("fenced&moves=AttBBA", "1 < 2: refused", "A’s number is 1, and the file has seen 2"),
-            ("sealed&moves=AAttBBA", "1 < 2: refused", "A’s number is 1, and the file has seen 2"),
-            ("guarded&moves=AttBA", "1 < 2: refused", "the job is B’s now, with number 2"),
-            ("guarded&moves=AttA", "refused", "A’s time is up"),
-            ("fenced&moves=AAttBB", "2 > 1: accepted", "can’t be done any more"),
+            ("fenced&moves=AttBBA", "1 < 2: rejected", "A’s epoch is 1, and the sink’s fence is 2"),
+            (
+                "sealed&moves=AAttBBA",
+                "1 < 2: rejected",
+                "A’s epoch is 1, and the sink’s fence is 2",
+            ),
+            ("guarded&moves=AttBA", "1 < 2: rejected", "B has taken over with epoch 2"),
+            ("guarded&moves=AttA", "rejected", "A’s lease has expired"),
+            ("fenced&moves=AAttBB", "2 > 1: accepted", "no longer reachable"),
         ):
             page = self.open(f"#way={address}")
             self.assertTrue(text(page, "#play-picture .box.new").endswith(told), address)
             self.assertIn(why, text(page, "#verdict"), address)
 
     def test_it_says_what_is_so_and_no_more(self) -> None:
-        started = "has the job, and hasn’t started"
+        started = "holds the lease but has not started"
         for address, told, untrue in (
-            ("fenced&moves=AttBBA", "1 < 2", "nobody can"),
-            ("guarded&moves=AttA", "Refused", "nobody can"),
-            ("guarded&moves=A", "Until 12:02 the job is A’s", "can’t be done"),
-            ("sealed&moves=A", "It starts once", "Until 12:02"),
-            ("sealed&moves=Att", "A’s time is up", "It starts once"),
-            ("sealed.lease&moves=AttlBBpB", "time is up", started),  # the old list is back
-            ("unfenced&moves=AttBA", "Done, in 5 moves", "orders of events"),
-            ("unfenced&moves=AttBBA", "Done, in 6 moves", "needs no restore"),
-            ("unfenced&aim=overwrite&moves=AttBBBA", "has replaced", "the file another"),
-            ("unfenced&moves=AttBBBA", "the file another", "has replaced"),
-            ("fenced.sink&moves=AttBAfBB", "needs no restore", "worse"),
-            ("sealed.both&moves=lAfApBB&aim=twice", "given out before", "needs no restore"),
-            ("fenced.both_reconciled&moves=AttBA", "Number 4 would", "with reconcile"),
-            ("fenced.lease&moves=AA", "Until 12:02 the job is A’s", "can’t be done"),
+            ("fenced&moves=AttBBA", "1 < 2", "goal is impossible"),
+            ("guarded&moves=AttA", "Rejected", "goal is impossible"),
+            ("guarded&moves=A", "A holds the lease until 12:02", "no longer reachable"),
+            ("sealed&moves=A", "It must seal", "until 12:02"),
+            ("sealed&moves=Att", "A’s lease has expired", "It must seal"),
+            ("sealed.lease&moves=AttlBBpB", "lease has expired", started),  # the old list is back
+            ("unfenced&moves=AttBA", "Goal reached in 5 steps", "interleavings"),
+            ("unfenced&moves=AttBBA", "Goal reached in 6 steps", "without a restore"),
+            ("unfenced&aim=overwrite&moves=AttBBBA", "overwrote", "now disagree"),
+            ("unfenced&moves=AttBBBA", "now disagree", "overwrote"),
+            ("fenced.sink&moves=AttBAfBB", "without a restore", "worse"),
+            ("sealed.both&moves=lAfApBB&aim=twice", "already issued", "without a restore"),
+            ("fenced.both_reconciled&moves=AttBA", "Strategy 4 would", "with reconcile"),
+            ("fenced.lease&moves=AA", "A holds the lease until 12:02", "no longer reachable"),
         ):
             verdict = text(self.open(f"#way={address}"), "#verdict")
             self.assertIn(told, verdict, address)
@@ -129,33 +142,33 @@ class AimTest(PageTest):
         page = self.open()
         page.locator("#guarantees .split button").first.click()
         told = text(page, "#verdict")
-        self.assertIn("orders of events", told)
-        self.assertNotIn("Done, in", told)
+        self.assertIn("interleavings", told)
+        self.assertNotIn("Goal reached in", told)
         press(page, "Undo")
-        self.assertNotIn("orders of events", text(page, "#verdict"))
+        self.assertNotIn("interleavings", text(page, "#verdict"))
 
     def test_a_lease_that_has_run_out_is_free(self) -> None:
-        for moves, told in (("AtA", "A’s until 12:02"), ("AttA", "free since 12:02")):
+        for moves, told in (("AtA", "A, until 12:02"), ("AttA", "expired at 12:02")):
             page = self.open(f"#way=unfenced&moves={moves}")
             self.assertIn(told, text(page, "#play-picture"))
-            self.assertEqual("free since" in text(page, "#play-picture"), "since" in told)
+            self.assertEqual("expired at" in text(page, "#play-picture"), "expired" in told)
 
 
 class GuessTest(PageTest):
     def test_the_answer_comes_with_the_move(self) -> None:
         page = self.open("#way=fenced&moves=AttBB")
         self.assertEqual(text(page, '[data-move="A"]'), "A writes its report")
-        self.assertNotRegex(text(page, "#panel"), "accepted|refused|noted|yes|number")
+        self.assertNotRegex(text(page, "#panel"), "accepted|rejected|recorded|granted|epoch")
         play(page, "A")
-        self.assertIn("refused", text(page, "#play-picture .box.new"))
+        self.assertIn("rejected", text(page, "#play-picture .box.new"))
 
     def test_the_other_lights_come_when_somebody_has_won_or_asks(self) -> None:
-        for act, wanted in ((play, "AttBA"), (press, "What else can go wrong?")):
+        for act, wanted in ((play, "AttBA"), (press, "Show all guarantees")):
             page = self.open()
             self.assertEqual(page.locator(".light:visible").count(), 1)
             act(page, wanted)
             self.assertEqual(page.locator(".light:visible").count(), 6)
-            press(page, "2. The worker checks first")
+            press(page, "2. Check then write")
             self.assertEqual(page.locator(".light:visible").count(), 6)
 
     def test_hints_lead_to_the_aim(self) -> None:
@@ -166,7 +179,7 @@ class GuessTest(PageTest):
                 page.locator(".hinted").click()
         for address in ("unfenced&moves=AAA", "check_then_write&moves=AttBB"):
             page = self.open(f"#way={address}")  # it says so without a hint
-            self.assertIn("can’t be done", text(page, "#verdict"))
+            self.assertIn("no longer reachable", text(page, "#verdict"))
 
     def test_there_is_something_to_go_by_after_each_of_the_first_moves(self) -> None:
         for number in range(1, 6):
@@ -248,7 +261,7 @@ class AddressTest(PageTest):
     def test_old_addresses_go_on_working(self) -> None:
         for address, told in (
             ("#way=fenced&moves=AttBA&aim=window&seen=1yb7xqw", "accepted"),
-            ("#way=sealed.both&moves=lAfApBB&aim=twice&seen=1ia2s6i&more=1", "given out before"),
+            ("#way=sealed.both&moves=lAfApBB&aim=twice&seen=1ia2s6i&more=1", "already issued"),
         ):
             verdict = text(self.open(address), "#verdict")
             self.assertIn(told, verdict)
@@ -256,12 +269,12 @@ class AddressTest(PageTest):
 
     def test_an_address_that_says_something_else_by_now_says_so(self) -> None:
         for address, told in (
-            ("#way=fenced&moves=AttBA&seen=other", "answered otherwise"),
-            ("#way=fenced&moves=AttBABABAB", "can’t happen"),
-            ("#way=fenced&moves=%3Cb%3E", "can’t happen"),
-            ("#way=quorum&moves=A", "doesn’t have"),
-            ("#way=constructor", "doesn’t have"),
-            ("#way=fenced&aim=toString", "doesn’t have"),
+            ("#way=fenced&moves=AttBA&seen=other", "returned different results"),
+            ("#way=fenced&moves=AttBABABAB", "not possible"),
+            ("#way=fenced&moves=%3Cb%3E", "not possible"),
+            ("#way=quorum&moves=A", "unknown strategy or guarantee"),
+            ("#way=constructor", "unknown strategy or guarantee"),
+            ("#way=fenced&aim=toString", "unknown strategy or guarantee"),
         ):
             self.assertIn(told, text(self.open(address), "#verdict"), address)
 

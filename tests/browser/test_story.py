@@ -1,4 +1,4 @@
-"""The story: one night, step by step, and the choice when A wakes."""
+"""Test the step-by-step walkthrough, including the choice of when worker A resumes."""
 # ruff: noqa: RUF001 - the page is set with a typographer's marks
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ class StoryTest(PageTest):
     def test_the_first_screen_shows_how_the_night_ends(self) -> None:
         for size in ({"width": 1280, "height": 800}, PHONE):
             page = self.open(viewport=size)
-            self.assertIn("A’s old report", text(page, "#story-picture"))
+            self.assertIn("A’s stale report", text(page, "#story-picture"))
             self.assertEqual(page.locator("#story-picture .harm").count(), 2)
             self.assertTrue(are_in_sight(page, ["h1", "#next", "#story-picture"]), size)
             self.assertEqual(page.locator("#story-picture .new").count(), 0)  # nothing arrives
@@ -28,21 +28,21 @@ class StoryTest(PageTest):
     def test_next_leads_to_the_end(self) -> None:
         page = self.open()
         press(page, *["Next"] * 7)
-        self.assertIn("Nobody is told", text(page, "#story-says"))
+        self.assertIn("Neither write failed", text(page, "#story-says"))
         self.assertEqual(page.locator("#story-picture .harm").count(), 2)
         page.get_by_role("switch", name="Fence").click()
-        self.assertIn("B’s report stays", text(page, "#story-says"))
+        self.assertIn("B’s report is preserved", text(page, "#story-says"))
         self.assertEqual(page.locator("#story-picture .harm").count(), 0)
         self.assertIn("sink.write", text(page, "#moral"))
         press(page, "Back")
-        self.assertIn("Refused", text(page, "#story-says"))
+        self.assertIn("the write is rejected", text(page, "#story-says"))
 
     def test_it_shows_the_numbers_that_are_compared(self) -> None:
         page = self.open("#night=6&fence=on")
-        self.assertIn("1 < 2: refused", text(page, "#story-picture .box.new"))
-        self.assertIn("1 < 2: refused", page.locator("#story-list li").last.inner_text())
+        self.assertIn("1 < 2: rejected", text(page, "#story-picture .box.new"))
+        self.assertIn("1 < 2: rejected", page.locator("#story-list li").last.inner_text())
         press(page, *["Back"] * 6)
-        self.assertIn("1 < 2: refused", text(page, "#story-picture"))
+        self.assertIn("1 < 2: rejected", text(page, "#story-picture"))
         page = self.open("#night=6&fence=on&wakes=10")
         self.assertIn("2 > 1: accepted", text(page, "#story-picture .box.new"))
 
@@ -52,7 +52,7 @@ class StoryTest(PageTest):
             for time in WAKES:
                 page.get_by_role("radio", name=time).check(force=True)
                 lost.append(page.locator("#story-picture .harm").count() > 0)
-                self.assertEqual("All is well" in text(page, "#story-says"), time != "12:11")
+                self.assertEqual("No data is lost" in text(page, "#story-says"), time != "12:11")
                 self.assertEqual(page.locator("#next").get_attribute("aria-disabled"), "true")
             page.get_by_role("switch", name="Fence").click()
         self.assertEqual(lost, [False, False, True, False, False, False])
@@ -117,13 +117,13 @@ class StoryTest(PageTest):
 
     def test_an_address_leads_to_its_step(self) -> None:
         page = self.open("#night=6&fence=on")
-        self.assertIn("Refused", text(page, "#story-says"))
+        self.assertIn("the write is rejected", text(page, "#story-says"))
         press(page, "Next")
         again = self.open(page.evaluate("location.hash"))
-        self.assertIn("B’s report stays", text(again, "#story-says"))
+        self.assertIn("B’s report is preserved", text(again, "#story-says"))
         page.get_by_role("radio", name="12:05").check(force=True)
         again = self.open(page.evaluate("location.hash"))
-        self.assertIn("had nothing to do", text(again, "#story-says"))
+        self.assertIn("no stale write to reject", text(again, "#story-says"))
         page = self.open("#night=99999&fence=maybe&wakes=toString")
         self.assertTrue(page.get_by_role("radio", name="12:11").is_checked())
         self.open("#night=x")

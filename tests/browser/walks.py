@@ -1,4 +1,4 @@
-"""Games that were played on the page, held against the search, which plays them anew."""
+"""Replay random walks from the page in the model checker, and compare every state."""
 
 from __future__ import annotations
 
