@@ -47,15 +47,15 @@ def speed(found: Found) -> str:
     overhead = disk["calls"]["claim"]["ratio"]
     rate = disk["contention"][f"own resources, {OURS}"]["cycles a second"]
     bullets = [
-        f"- On disk, a claim takes {overhead:.1f} times as long as the equivalent "
-        "hand-written SQL.",
-        f"- On disk, 8 processes on {found['machine']['cores']} cores claim and release about "
-        f"{float(f'{rate:.2g}'):,.0f} leases per second in total, each on its own resource.",
+        f"- A claim takes {overhead:.1f} times as long as the equivalent hand-written SQL.",
+        f"- Eight processes on {found['machine']['cores']} cores claim and release about "
+        f"{float(f'{rate:.2g}'):,.0f} leases per second in total, "
+        "each process using a different name.",
     ]
     if scaling := disk["growth"].get(f"a few bytes, claim at {largest}"):
         bullets.append(
-            f"- On disk, a claim takes {scaling['ratio']:.2f} times as long in a table of "
-            f"{largest:,} resources as in a table of {smallest:,}."
+            f"- A claim takes {scaling['ratio']:.2f} times as long in a table of "
+            f"{largest:,} leases as in a table of {smallest:,}."
         )
     return "\n".join(bullets)
 
