@@ -267,8 +267,9 @@ def summary(record: Record) -> str:
         f"- We paused a worker while it held a lock in {len(locks)} configurations of third-party "
         f"lock and queue libraries. In {counts['accepted']}, a second worker took over, and the "
         "first worker overwrote the newer data when it resumed "
-        f"({guaranteed or 'none'} of these locks claim to prevent that on their own). "
-        f"In {counts['refused']}, the stale write was rejected. "
+        f"({guaranteed or 'none'} of the affected locks claim to prevent that on their own). "
+        f"In {counts['refused']}, the library or its server provided a check that rejected the "
+        "stale write. "
         f"In {counts['waits']}, the paused worker kept the lock, so the second worker had to wait."
     )
 

@@ -52,7 +52,7 @@ def rights_of(path: Path, whom: int) -> int:
     return rights[whom] & (rights[MASK] if whom == GROUP else 7)
 
 
-@unittest.skipUnless(hasattr(os, "setxattr"), "only on Linux does Python know attributes")
+@unittest.skipUnless(hasattr(os, "setxattr"), "extended attributes require Linux")
 class AccessTest(UserTest):
     """What a new content takes over from the old one."""
 

@@ -68,7 +68,7 @@ class MountTest(DatabaseTest):
             LeaseTable(self.path).close()
         self.assertEqual(asked.call_count, 2)
 
-    @unittest.skipIf(os.name == "nt", "Windows opens no folder")
+    @unittest.skipIf(os.name == "nt", "Windows cannot open a directory")
     def test_a_file_is_alone_on_a_mount_of_another_number(self) -> None:
         one, other = (f"pos:\t0\nflags:\t0\nmnt_id:\t{number}\nino:\t7\n" for number in (47, 67))
         self.open_where(one, one)

@@ -285,7 +285,7 @@ class EndTest(CoroutineTest):
         self.assertEqual(self.jobs(), [("a", "open", 1), ("b", "open", 0)])
         self.assert_given_back("a", "b")
 
-    @unittest.skipUnless(os.name == "posix", "Ctrl-C is sent otherwise there")
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_ctrl_c_is_no_attempt(self) -> None:
         add(*"abc")
         self.assertEqual(self.interrupted(INTERRUPTED, 2), ["a", "b"])

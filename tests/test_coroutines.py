@@ -181,7 +181,7 @@ class LoopTest(HoldTest):
 
         asyncio.run(main())
 
-    @unittest.skipUnless(os.name == "posix", "Ctrl-C is sent otherwise there")
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_ctrl_c_gives_back_what_is_held(self) -> None:
         self.assertEqual(sorted(self.interrupted(INTERRUPTED, 5)), [*"abcde"])
         self.assert_given_back(*"abcde")

@@ -109,7 +109,7 @@ class EditTest(CopyTest):
             {".gitignore", ".report.md.begun", "report.md"},
         )
 
-    @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "only Linux tells")
+    @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "it requires Linux")
     def test_who_has_the_file_open_to_write_keeps_it(self) -> None:
         with self.file.open("a") as log:
             self.refused("another process has it open for writing")
@@ -205,7 +205,7 @@ class EditTest(CopyTest):
                 self.fail("it began")
         self.assertEqual((self.told, [*self.folder.glob(".*")]), ([], []))
 
-    @unittest.skipUnless(IS_ROOT, "only root can give files away")
+    @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
     def test_a_colleagues_file_is_refused_before_the_work(self) -> None:
         os.chown(self.file, USER + 1, USER)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "owner and group"):

@@ -151,7 +151,7 @@ class OneStepTest(EditCommandTest):
         self.assertNotIn("--output", self.here("edit", "--help")[1])
 
 
-@unittest.skipUnless(shutil.which("git"), "to merge needs git")
+@unittest.skipUnless(shutil.which("git"), "merging requires git")
 class StepsTest(EditCommandTest):
     """A copy is begun, changed for as long as one likes, and ended."""
 

@@ -261,7 +261,7 @@ class SystemTest(HoldTest):
         signal.alarm(10)
         self.assertEqual([content(path) for path in (link, pipe, self.folder)], [b""] * 3)
 
-    @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "only Linux tells")
+    @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "it requires Linux")
     def test_who_comes_to_write_as_it_is_read_waits_and_is_noticed(self) -> None:
         def read(_: bytes) -> None:
             writer.start()

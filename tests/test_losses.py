@@ -213,7 +213,7 @@ class LossTest(HoldTest):
         self.assertEqual(self.file.read_text(), "new")
 
 
-@unittest.skipUnless(hasattr(signal, "SIGSTOP"), "nothing stops a process here")
+@unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
 class ZombieTest(HoldTest):
     """Monday's run sleeps, Tuesday's replaces the file, and Monday's wakes."""
 

@@ -129,7 +129,7 @@ class KeptTest(UserTest):
             write(held, "new")
         self.assertEqual(stat.S_IMODE(self.file.stat().st_mode), 0o640)
 
-    @unittest.skipUnless(IS_ROOT, "only root can give files away")
+    @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
     def test_the_owner_stays(self) -> None:
         self.file.write_text("old")
         os.chown(self.file, 1234, 2345)
@@ -163,7 +163,7 @@ class KeptTest(UserTest):
 class RefusedTest(UserTest):
     """What can't be written, and that it is said before the work."""
 
-    @unittest.skipUnless(IS_ROOT, "only root can give files away")
+    @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
     def test_a_colleagues_file_is_refused_before_the_work(self) -> None:
         self.file.write_text("old")
         os.chown(self.file, COLLEAGUE, COLLEAGUE)
@@ -172,14 +172,14 @@ class RefusedTest(UserTest):
                 self.fail("it began")
         self.assert_given_back("job", self.file_resource)
 
-    @unittest.skipUnless(IS_ROOT, "only root can be somebody else")
+    @unittest.skipUnless(IS_ROOT, "switching users requires root")
     def test_a_colleagues_database_stays_theirs(self) -> None:
         enter(hold("job"))
         with self.as_user(), self.assertRaisesRegex(PermissionError, "database is not writable"):
             enter(hold("job"))
         self.assertEqual([path.name for path in self.folder.iterdir()], ["jobs.db"])
 
-    @unittest.skipUnless(IS_ROOT, "only root can be somebody else")
+    @unittest.skipUnless(IS_ROOT, "switching users requires root")
     def test_a_database_in_a_colleagues_folder_is_told_as_such(self) -> None:
         (folder := self.folder / "closed").mkdir(mode=0o755)
         enter(hold("job", db=folder / "jobs.db"))
@@ -193,7 +193,7 @@ class RefusedTest(UserTest):
         with self.as_user(), self.assertRaisesRegex(PermissionError, "Permission denied"):
             status(db=folder / "jobs.db")
 
-    @unittest.skipUnless(IS_ROOT, "only root can give files away")
+    @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
     def test_what_a_colleague_left_stops_nobody(self) -> None:
         place = self.folder / ".report.md.leases-abcdefgh"
         place.mkdir(mode=0o700)

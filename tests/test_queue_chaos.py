@@ -53,7 +53,7 @@ work(job, output="done/{{name}}", attempts=99, ttl={TTL})
 """
 
 
-@unittest.skipUnless(hasattr(signal, "SIGSTOP"), "nothing stops a process here")
+@unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
 class ChaosTest(HoldTest):
     """Whatever happens to its workers, each job is done, and its file is its last worker's."""
 

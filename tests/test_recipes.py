@@ -168,18 +168,18 @@ class RemovingTest(RecipeTest):
 
     def test_the_old_rows_go_and_the_fence_stays(self) -> None:
         self.leases.claim("open", "A", now=0, ttl=1)
-        self.call("forget", self.path, 21)
+        self.call("delete_completed", self.path, 21)
         self.assertEqual(self.stored(), [("open", "A", 1, 1, None)])
         self.assertEqual(self.sunk(), [("r", 2, 0, 0, None)])
         self.assertEqual(self.documents.write("r", self.sleeper.epoch, "old"), "stale")
 
     def test_what_is_not_old_stays(self) -> None:
-        self.call("forget", self.path, 20)
+        self.call("delete_completed", self.path, 20)
         self.assertEqual(self.stored(), [("r", "B", 2, 20, "new")])
         self.assertEqual(self.sunk(), [("r", 2, 2, 0, "new")])
 
     def test_a_run_that_is_named_again_after_that_is_done_again_above_the_fence(self) -> None:
-        self.call("forget", self.path, 21)
+        self.call("delete_completed", self.path, 21)
         self.assertEqual(self.take("C"), Lease("r", "C", 3, 20))
 
     def test_deleting_the_sinks_row_lets_an_old_writer_in(self) -> None:
@@ -197,7 +197,7 @@ class RemovingTest(RecipeTest):
         self.assertEqual(first, second)
 
     def test_reconcile_finds_a_forgotten_run_open(self) -> None:
-        self.call("forget", self.path, 21)
+        self.call("delete_completed", self.path, 21)
         reconcile(self.leases, self.documents)
         self.assertEqual(self.stored(), [("r", "", 1002, 0, None)])
 

@@ -138,7 +138,7 @@ def released(test: unittest.TestCase, revision: str) -> Path:
     try:
         done = subprocess.run(command, check=True, capture_output=True, timeout=FOREVER)
     except (OSError, subprocess.CalledProcessError):
-        test.skipTest("the project's history is not here")
+        test.skipTest("the Git history is missing")
     with zipfile.ZipFile(io.BytesIO(done.stdout)) as archive:
         archive.extractall(folder.name)
     return Path(folder.name)

@@ -81,7 +81,7 @@ class SignalTest(ShellTest):
         (self.folder / "go").write_text("\n")
         self.assertEqual(process.wait(LIMIT), 0)
 
-    @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells a process's signals")
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_command_is_deaf_to_no_signal(self) -> None:
         before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         self.addCleanup(signal.pthread_sigmask, signal.SIG_SETMASK, before)

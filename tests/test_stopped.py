@@ -177,7 +177,7 @@ class StoppedTest(CommandTest):
         process.send_signal(signal.SIGCONT)
         self.assertIn('"jobs"', process.communicate()[0])
 
-    @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells who has a lock")
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_who_is_stopped_within_a_transaction_is_named(self) -> None:
         process = self.start("\udcff", program=(sys.executable, "-c", LOCKED))  # no UTF-8
         self.await_stop(process)
@@ -194,7 +194,7 @@ class StoppedTest(CommandTest):
         self.assertEqual(process.wait(), 0)
         self.assertEqual(blocker(str(self.db)), "")
 
-    @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells who has a lock")
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_who_merely_writes_is_named_to_those_it_keeps_out(self) -> None:
         add("a", db=self.db)
         with self.locked():
@@ -208,7 +208,7 @@ class StoppedTest(CommandTest):
             broken = f"file is not a database (database: {self.db})"  # no lock is to blame
             self.assertEqual(explained(sqlite3.DatabaseError(broken)), broken)
 
-    @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells who has a lock")
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_a_lock_that_one_listing_omits_is_still_found(self) -> None:
         add("a", db=self.db)
         listings = ["1: POSIX  ADVISORY  READ 1 00:00:1 0 0\n" * 200]
@@ -219,7 +219,7 @@ class StoppedTest(CommandTest):
         with self.locked(), mock.patch("leasekit.stores.blocking._read", read):
             self.assertIn(f"process {os.getpid()} ", blocker(str(self.db)))
 
-    @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells who has a lock")
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_a_command_is_named_as_it_was_typed(self) -> None:
         number = str(self.start("add", "-q", "--db", "jobs.db").pid)  # waits for names
         self.until(lambda: _command(number), "the system knows its command")

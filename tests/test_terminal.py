@@ -97,7 +97,7 @@ class TerminalTest(CommandTest):
         self.terminal.expect("ready> ")
         self.assertEqual(self.stored("SELECT name FROM leases_job"), [("a",)])
 
-    @unittest.skipUnless(sys.platform == "linux", "elsewhere nothing tells what COMMAND started")
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_past_its_limit_nothing_of_it_works_on(self) -> None:
         (self.folder / "hurried.py").write_text(
             CHANGED.format("child.GRACE = 0.2" + LIMIT_AFTER_START)

@@ -19,13 +19,13 @@ exit status:
     2  invalid arguments
   125  not checked: the database is missing, empty, locked or unreachable
 
-A lost write can leave no trace. If any of versions 0.3.0 to 0.7.0 wrote to a
-SQLite database, stop the workers and run `leases reconcile` once, even if the
+A lost write can leave no trace. If any of versions 0.3.0 through 0.7.0 wrote to
+a SQLite database, stop the workers and run `leases reconcile` once, even if the
 check passes."""
 REBUILD_STEPS: Final = """
 To recover (DB is the database file; run these in its directory):
   1. Stop all workers, including suspended ones. Upgrade any that run
-     versions 0.3.0 to 0.7.0.
+     versions 0.3.0 through 0.7.0.
   2. Copy the readable rows to a new file; unreadable rows are lost:
        leases salvage --db DB new.db
      Or use a backup; everything recorded after it is lost:
@@ -41,7 +41,7 @@ Work whose completion was lost can run again. See docs/operations/recovery.md.""
 RECONCILE_STEPS: Final = """
 To recover:
   1. Stop all workers, including suspended ones. On SQLite, upgrade any that
-     run versions 0.3.0 to 0.7.0.
+     run versions 0.3.0 through 0.7.0.
   2. Run `leases reconcile` on this database, then `leases check` again.
   3. Make a new backup and restart the workers.
 Work whose completion was lost can run again. See docs/operations/recovery.md."""

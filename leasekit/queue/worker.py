@@ -58,9 +58,9 @@ def work(
     worker publishes the output file and then records the job as done. An idle worker waits for jobs
     that other workers are running, because those may fail.
 
-    Execution is at-least-once, so side effects should be idempotent or fenced with `held.epoch`.
+    Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
     Even with `attempts=1`, a job runs again if its worker is shut down during the attempt.
-    Completion is recorded once, and only the latest worker can publish the file.
+    Completion is recorded once, and a stale worker cannot overwrite its successor's file.
 
     An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
     required output, or if its worker dies. The job is retried with exponential backoff (1 s, 4 s,
