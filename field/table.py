@@ -264,13 +264,13 @@ def summary(record: Record) -> str:
         lock["answers"]["zombie"] == "accepted" and "zombie" in lock["promises"] for lock in locks
     )
     return (
-        f"- We paused a worker while it held a lock in {len(locks)} configurations of third-party "
-        f"lock and queue libraries. In {counts['accepted']}, a second worker took over, and the "
-        "first worker overwrote the newer data when it resumed "
-        f"({guaranteed or 'none'} of the affected locks claim to prevent that on their own). "
-        f"In {counts['refused']}, the library or its server provided a check that rejected the "
-        "stale write. "
-        f"In {counts['waits']}, the paused worker kept the lock, so the second worker had to wait."
+        f"- We tested {len(locks)} configurations of other lock and queue libraries by pausing "
+        "the worker that held the lock:\n"
+        f"  - {counts['accepted']} let that worker resume and overwrite its successor's data "
+        f"({guaranteed or 'none'} of these locks promise to prevent stale writes on their own).\n"
+        f"  - {counts['refused']} rejected the stale write, using a check in the library or "
+        "its server.\n"
+        f"  - {counts['waits']} never handed the lock over, so the second worker had to wait."
     )
 
 

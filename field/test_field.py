@@ -197,7 +197,7 @@ class TableTest(unittest.TestCase):
 
     def test_summary_counts_unmet_guarantees(self) -> None:
         record = {"example": lock({"zombie": "accepted"}, "zombie")}
-        self.assertIn("(1 of the affected locks", table.summary(record))
+        self.assertIn("(1 of these locks", table.summary(record))
 
     def test_it_has_at_most_eight_columns(self) -> None:
         for heads in (table.NIGHT, table.NUMBERS):
