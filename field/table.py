@@ -266,8 +266,9 @@ def summary(record: Record) -> str:
     return (
         f"- We tested {len(locks)} configurations of other lock and queue libraries by pausing "
         "the worker that held the lock:\n"
-        f"  - {counts['accepted']} let that worker resume and overwrite its successor's data "
-        f"({guaranteed or 'none'} of these locks promise to prevent stale writes on their own).\n"
+        f"  - {counts['accepted']} let that worker resume and overwrite its successor's data. "
+        f"Of those {counts['accepted']}, {guaranteed or 'none'} "
+        "promise to prevent stale writes.\n"
         f"  - {counts['refused']} rejected the stale write, using a check in the library or "
         "its server.\n"
         f"  - {counts['waits']} never handed the lock over, so the second worker had to wait."
