@@ -263,12 +263,14 @@ def summary(record: Record) -> str:
     guaranteed = sum(
         lock["answers"]["zombie"] == "accepted" and "zombie" in lock["promises"] for lock in locks
     )
+    assessment = "This is not a bug: their documentation does not promise to prevent it."
+    if guaranteed:
+        assessment = f"For {guaranteed} of them, this breaks a documented guarantee."
     return (
         f"- We tested {len(locks)} configurations of other lock and queue libraries by pausing "
         "the worker that held the lock:\n"
         f"  - {counts['accepted']} let that worker resume and overwrite its successor's data. "
-        f"Of those {counts['accepted']}, {guaranteed or 'none'} "
-        "promise to prevent stale writes.\n"
+        f"{assessment}\n"
         f"  - {counts['refused']} rejected the stale write, using a check in the library or "
         "its server.\n"
         f"  - {counts['waits']} never handed the lock over, so the second worker had to wait."

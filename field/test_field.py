@@ -192,12 +192,12 @@ class TableTest(unittest.TestCase):
         names = ("redis-py", "huey-redis", "fencekit", "leases-claim", "broken-careless")
         record = {name: RECORD[name] for name in names}
         self.assertEqual(
-            re.findall(r"\d+|none", table.summary(record)), ["3", "2", "2", "none", "1", "0"]
+            re.findall(r"\d+|not a bug", table.summary(record)), ["3", "2", "not a bug", "1", "0"]
         )
 
     def test_summary_counts_unmet_guarantees(self) -> None:
         record = {"example": lock({"zombie": "accepted"}, "zombie")}
-        self.assertIn(", 1 promise to prevent", table.summary(record))
+        self.assertIn("For 1 of them, this breaks", table.summary(record))
 
     def test_it_has_at_most_eight_columns(self) -> None:
         for heads in (table.NIGHT, table.NUMBERS):
