@@ -18,13 +18,17 @@ def first_column(text):
 
 
 def string_literals():
-    """Yield the strings in the installed code, except docstrings."""
+    """Yield the strings in the installed code, except docstrings, with … for each field."""
     for path in (ROOT / "leases.py", *ROOT.glob("leasekit/**/*.py")):
         nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
         docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
         for node in nodes:
             if isinstance(node, ast.Constant) and node not in docstrings:
                 yield str(node.value)
+            elif isinstance(node, ast.JoinedStr):
+                yield "".join(
+                    part.value if isinstance(part, ast.Constant) else "…" for part in node.values
+                )
 
 
 class ReferenceTest(CommandTest):
@@ -52,6 +56,6 @@ class ReferenceTest(CommandTest):
     def test_troubleshooting_quotes_real_messages(self):
         page = read_page("operations/troubleshooting.md").partition("## Messages from SQLite")[0]
         source = "\n".join(string_literals())
-        fragments = [part.strip() for quote in first_column(page) for part in quote.split("…")]
+        fragments = first_column(page)
         self.assertGreater(len(fragments), 30)
         self.assertEqual([fragment for fragment in fragments if fragment not in source], [])
