@@ -1,5 +1,6 @@
 """Helpers that extract the examples from a Markdown page and run them."""
 
+import os
 import re
 import sys
 
@@ -17,12 +18,16 @@ class ExampleTest(CommandTest):
 
     maxDiff = None
 
-    def shell(self, script):
-        """Run a script, and return its standard output and error together."""
+    def setUp(self):
+        super().setUp()
         command = self.folder / "leases"
         command.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m leasekit "$@"\n')
         command.chmod(0o755)
-        return self.leases("-c", f'exec 2>&1; PATH="$PWD:$PATH"\n{script}', program=("bash",))[1]
+        self.environment["PATH"] = f"{self.folder}{os.pathsep}{self.environment['PATH']}"
+
+    def shell(self, script):
+        """Run a script, and return its standard output and error together."""
+        return self.leases("-c", f"exec 2>&1\n{script}", program=("bash",))[1]
 
     def run_session(self, session):
         """Run the commands of a `console` block, and return the actual and documented output."""

@@ -6,7 +6,6 @@ import asyncio
 import doctest
 import importlib
 import os
-import re
 import signal
 import sqlite3
 import subprocess
@@ -23,6 +22,7 @@ from typing import Any
 from unittest import mock
 
 from leases import Heartbeat, Lease, LeaseTable, reconcile, take_over
+from tests.documentation import code_blocks
 from tests.spawned import FOREVER
 from tests.support import HERE, DatabaseTest, in_a_thread, lease
 
@@ -52,9 +52,7 @@ class RecipeTest(DatabaseTest):
         self.leases, self.documents = self.table(), self.sink()
 
     def blocks(self, language: str) -> list[str]:
-        return re.findall(
-            rf"```{language}\n(.*?)```", self.page.read_text(encoding="utf-8"), re.DOTALL
-        )
+        return code_blocks(self.page, language)
 
     def call(self, name: str, *arguments: Any, **options: Any) -> Any:
         return self.names[name](*arguments, **options)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import os
-import re
 import sqlite3
 import subprocess
 import sys
@@ -191,7 +190,7 @@ class ReleasedProgramsTest(DatabaseTest):
 
     def test_the_functions_of_the_first_manual_answer_as_they_did(self) -> None:
         manual = released(self, RELEASES[0]) / "README.md"
-        blocks = re.findall(r"```python\n(.*?)```", manual.read_text("utf-8"), re.DOTALL)
+        blocks = code_blocks(manual, "python")
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
         self.path = self.folder / "jobs.db"

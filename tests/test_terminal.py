@@ -14,7 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tests.commands import CHANGED, LIMIT_AFTER_START, ROOT, CommandTest, Terminal
+from tests.commands import CHANGED, LIMIT_AFTER_START, CommandTest, Terminal
+from tests.documentation import ExampleTest, code_blocks
 
 RUN: Final = f"{sys.executable} -m leasekit run"
 # Counts its interrupts for long enough that a second one would be seen.
@@ -121,17 +122,12 @@ class TerminalTest(CommandTest):
         self.assertEqual(self.leases("run", "a", "-q", "--wait", "9", "true"), (0, "", ""))
 
 
-class ShownTest(CommandTest):
+class ShownTest(ExampleTest):
     """The stale-worker demonstration in docs/guides/files.md."""
 
     def test_who_sleeps_and_wakes_replaces_nothing(self) -> None:
-        command = self.folder / "leases"
-        command.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m leasekit "$@"\n')
-        command.chmod(0o755)
-        self.environment["PATH"] = f"{self.folder}:{self.environment['PATH']}"
-        blocks = (ROOT / "docs/guides/files.md").read_text(encoding="utf-8").split("```bash\n")
-        (typed,) = (block for block in blocks if "kill -TSTP" in block.partition("```")[0])
-        stopped, second, woken, shown = typed.partition("\n```")[0].splitlines()
+        (typed,) = code_blocks("docs/guides/files.md", "bash")
+        stopped, second, woken, shown = typed.splitlines()
         terminal = Terminal(self)
         self.assertIn("Stopped", terminal.run(stopped))
         # On a slow machine the lease may have run out by now, and nobody needs to wait.
