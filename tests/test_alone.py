@@ -168,6 +168,11 @@ class AloneTest(unittest.TestCase):
             del whole["scenarios"]["replaced"]
         self.assertEqual(part, {"left_out": left_out, "scenarios": whole["scenarios"]})
 
+    def test_quiet_omits_the_traces_and_the_summary(self):
+        done = self.run_it("run_experiment.py", "fenced", "--quiet", "--check", "results.json")
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        self.assertRegex(done.stdout, r"\A(skipped: .*\n)*Checked .*\nREPRODUCED: .*\n\Z")
+
     def test_where_clause_of_store_rejects_the_stale_write(self) -> None:
         self.assertIn("WHERE clause of the `STORE` statement", run_experiment.__doc__ or "")
         self.change("leases.py", STORE, STORE.partition("WHERE")[0])

@@ -386,8 +386,10 @@ class AttemptsTest(QueueTest):
     def die(self) -> None:
         """Let a worker take the next job, and die."""
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-        ended = subprocess.run([sys.executable, "-c", DIES], env=environment, timeout=LIMIT)
-        self.assertEqual(ended.returncode, 9)
+        ended = subprocess.run(
+            [sys.executable, "-c", DIES], env=environment, timeout=LIMIT, capture_output=True
+        )
+        self.assertEqual(ended.returncode, 9, ended.stderr)
 
 
 class BusyTest(QueueTest):
