@@ -42,24 +42,24 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from leasekit.commands.options import Status
-from leasekit.holding.copies import begun_of
-from leasekit.holding.exchange import exchange
+from leasekit.cli.options import Status
+from leasekit.files.copies import begun_of
+from leasekit.files.swap import exchange
 
 BROKEN: Final = {
     "": "",
-    "swap": "exchange.SWAP = 99",
-    "look": "real = exchange.exchange; exchange.exchange = lambda *both: real(*both) and False",
+    "swap": "swap.SWAP = 99",
+    "look": "real = swap.exchange; swap.exchange = lambda *both: real(*both) and False",
 }
 # Every run pauses between the last comparison and the exchange. Otherwise other writers hit that
 # window so rarely that a broken variant can finish without a loss.
 PROGRAM: Final = """
-import sys, time; from leasekit import __main__; from leasekit.holding import exchange
-undelayed, pauses = exchange.exchange, iter([0.03])
+import sys, time; from leasekit import __main__; from leasekit.files import swap
+undelayed, pauses = swap.exchange, iter([0.03])
 def delayed(*both):
     time.sleep(next(pauses, 0))
     return undelayed(*both)
-exchange.exchange = delayed
+swap.exchange = delayed
 {}
 sys.exit(__main__.main())"""
 COMMANDS: Final = (  # each prints the word once it is written

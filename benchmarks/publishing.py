@@ -203,7 +203,7 @@ def judge(folder: Path, done: int) -> None:
 
 def publish(folder: Path) -> None:
     """Replace the file as another holder, to whom all leases have run out."""
-    with mock.patch("leasekit.stores.database.time") as clock:
+    with mock.patch("leasekit.backends.base.time") as clock:
         clock.time_ns = lambda: time.time_ns() + 3600 * 10**9
         with hold("rival", output=folder / "report.md", db=folder / "db") as held:
             held.output.write_text(text(RIVAL))

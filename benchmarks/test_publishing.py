@@ -19,7 +19,7 @@ from benchmarks.crashes import Complaint, untraceable
 from benchmarks.publish_worker import text
 from benchmarks.publishing import RIVAL, all_points, judge, overtake
 from leasekit import hold
-from leasekit.holding import output
+from leasekit.files import publish as output
 
 MISSING: Final = untraceable()
 

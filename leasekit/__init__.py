@@ -27,17 +27,17 @@ package exports derive from `LeasesError` and can be pickled.
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
-from leasekit.holding.hold import Done, Held, Taken, hold
-from leasekit.holding.keeping import Cancelled, Closed
-from leasekit.stores.database import ServerBusy, ServerError, TransactionConflict, Unfit
+from leasekit.backends.base import ServerBusy, ServerError, TransactionConflict, Unfit
+from leasekit.lease.hold import Done, Held, Taken, hold
+from leasekit.lease.keeper import Cancelled, Closed
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:
     from leasekit.etcd.client import EtcdError
-    from leasekit.holding.edit import Changed, edit
+    from leasekit.files.edit import Changed, edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
-    from leasekit.queue.managing import add, cancel, forget, retry, status
+    from leasekit.queue.api import add, cancel, forget, retry, status
     from leasekit.queue.worker import work
 
 __all__ = [
@@ -67,8 +67,8 @@ __all__ = [
 ]
 
 LATER: Final = {
-    **dict.fromkeys(("Changed", "edit"), "holding.edit"),
-    **dict.fromkeys(("add", "cancel", "forget", "retry", "status"), "queue.managing"),
+    **dict.fromkeys(("Changed", "edit"), "files.edit"),
+    **dict.fromkeys(("add", "cancel", "forget", "retry", "status"), "queue.api"),
     "work": "queue.worker",
     "EtcdError": "etcd.client",
     # Not in __all__: they require psycopg, and `import *` must work without it.

@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Final
 
-from leasekit.commands.options import ENVIRONMENT_HELP, Ended, Interrupted, Status, die, say, told
-from leasekit.stores.passwords import redact
-from leasekit.stores.stopping import stopping_later
+from leasekit.backends.passwords import redact
+from leasekit.backends.suspension import stopping_later
+from leasekit.cli.options import ENVIRONMENT_HELP, Ended, Interrupted, Status, die, say, told
 from leases import LeasesError, __version__
 
 # A verb is a function, in a module of its name that is imported only for it.
@@ -98,9 +98,7 @@ def _find(verb: str) -> Callable[[Sequence[str]], int]:
     if verb not in VERBS:
         verbs = ", ".join(VERBS)
         raise Ended(Status.WRONG, f"unknown subcommand {redact(verb)!r} (choose from {verbs})")
-    found: Callable[[Sequence[str]], int] = getattr(
-        import_module(f"leasekit.commands.{verb}"), verb
-    )
+    found: Callable[[Sequence[str]], int] = getattr(import_module(f"leasekit.cli.{verb}"), verb)
     return found
 
 

@@ -33,14 +33,14 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, TypeVar
 
-from leasekit.holding import edit as editing
-from leasekit.holding.hold import Done, Held, Taken
-from leasekit.holding.hold import hold as blocking_hold
-from leasekit.holding.keeping import POLL, Closed
+from leasekit.backends.base import is_busy
+from leasekit.files import edit as editing
+from leasekit.lease.hold import Done, Held, Taken
+from leasekit.lease.hold import hold as blocking_hold
+from leasekit.lease.keeper import POLL, Closed
 from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt, FatalFailure, Over, Unable
 from leasekit.queue.worker import Worker, log
-from leasekit.stores.database import is_busy
 
 __all__ = ["Done", "Held", "Taken", "edit", "hold", "work"]
 

@@ -24,12 +24,12 @@ ROOT: Final = Path(__file__).resolve().parent.parent
 LEASES: Final = (sys.executable, "-m", "leasekit")
 CHANGED: Final = """
 import sys; from leasekit import __main__
-from leasekit.commands import child, run, run_and_work; {}
+from leasekit.cli import child, execution, run; {}
 sys.exit(__main__.main(sys.argv[1:]))"""  # for `python -c`
 # For CHANGED: --limit expires only after COMMAND has created `begun`, however slowly it starts.
 LIMIT_AFTER_START: Final = """
 import os, time
-from leasekit.holding.block import Block
+from leasekit.lease.block import Block
 def expire_after_start(block, expire=Block._expire):
     while not os.path.exists("begun") or not os.path.getsize("begun"):
         time.sleep(0.01)

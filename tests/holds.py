@@ -18,7 +18,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Held
-from leasekit.holding.hold import Holding
+from leasekit.lease.hold import Holding
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 LIMIT: Final = 30.0  # seconds, for each wait: a test that works never comes near
@@ -40,7 +40,7 @@ def enter(holding: Holding) -> Held:
 def later(*, hours: int, for_all: bool = False) -> Iterator[None]:
     """Let the clock be ahead: for this thread, to which all leases have run out, or for all."""
     home, away = threading.get_ident(), hours * 3600 * 10**9
-    with mock.patch("leasekit.stores.database.time") as clock:
+    with mock.patch("leasekit.backends.base.time") as clock:
         clock.time_ns = lambda: time.time_ns() + away * (for_all or threading.get_ident() == home)
         yield
 

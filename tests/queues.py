@@ -9,8 +9,8 @@ from contextlib import closing, contextmanager
 from unittest import mock
 
 from leasekit import Held
+from leasekit.backends.urls import locate
 from leasekit.queue.worker import work
-from leasekit.stores.address import locate
 from leases import Leases, Sink
 from tests.holds import LIMIT, HoldTest
 
@@ -36,7 +36,7 @@ class QueueTest(HoldTest):
     def setUp(self) -> None:
         super().setUp()
         self.clock = Skipping()
-        for module in ("stores.database", "queue.worker"):
+        for module in ("backends.base", "queue.worker"):
             patch = mock.patch(f"leasekit.{module}.time", self.clock)
             patch.start()
             self.addCleanup(patch.stop)

@@ -17,7 +17,7 @@ from typing import Any, Final
 from unittest import mock
 
 from leasekit import hold
-from leasekit.holding.access import ACCESS
+from leasekit.files.permissions import ACCESS
 from tests.holds import write
 from tests.test_output import IS_ROOT, UserTest
 
@@ -126,7 +126,9 @@ class AccessTest(UserTest):
                 write(held, "new")
                 for name in ("chmod", "chown", "setxattr", "removexattr"):
                     call = watched(getattr(os, name))
-                    watching.enter_context(mock.patch(f"leasekit.holding.access.os.{name}", call))
+                    watching.enter_context(
+                        mock.patch(f"leasekit.files.permissions.os.{name}", call)
+                    )
             self.give(ACCESS, GIVEN)
         self.assertEqual({*seen}, {(0, 0)})
 

@@ -12,8 +12,7 @@ import sys
 from contextlib import closing
 from unittest import mock
 
-from leasekit.commands import backup
-from leasekit.stores import integrity
+from leasekit.cli import backup, integrity
 from leases import LARGEST, FencedSink, LeaseTable, take_over
 from tests.commands import CommandTest
 
@@ -157,7 +156,7 @@ class UnavailableTest(DatabaseTest):
         self.populate()
         with closing(sqlite3.connect(self.db)) as writer:
             writer.executescript("PRAGMA journal_mode = DELETE; BEGIN EXCLUSIVE; DELETE FROM sink")
-            with mock.patch("leasekit.stores.file.BUSY", 0):
+            with mock.patch("leasekit.backends.sqlite.BUSY", 0):
                 self.assert_refused("check", message="locked")
 
 

@@ -144,9 +144,7 @@ class MessageTest(CommandTest):
 
     def test_an_interrupt_is_no_error(self) -> None:
         with LeaseTable(self.db):
-            change = (
-                "from leasekit.commands import reconcile; import signal; reconcile.put_right = "
-            )
+            change = "from leasekit.cli import reconcile; import signal; reconcile.put_right = "
             interrupt = "lambda *_, **__: signal.raise_signal(signal.SIGINT)"
             program = sys.executable, "-c", CHANGED.format(change + interrupt)
             self.assertEqual(self.leases("reconcile", program=program), (-signal.SIGINT, "", ""))
@@ -158,7 +156,7 @@ class MessageTest(CommandTest):
         self.assertIn(str(self.db), complained)
 
     def test_where_nothing_is_posix_it_says_so(self) -> None:
-        change = "from types import SimpleNamespace; run_and_work.os = SimpleNamespace(name='nt')"
+        change = "from types import SimpleNamespace; execution.os = SimpleNamespace(name='nt')"
         program = sys.executable, "-c", CHANGED.format(change)
         status, _, complained = self.leases("run", "a", "true", program=program)
         self.assertEqual((status, complained.count("\n")), (125, 1))

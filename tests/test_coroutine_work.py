@@ -18,8 +18,8 @@ from unittest import mock
 
 from leasekit import Held
 from leasekit.coroutines import MOST, hold, work
-from leasekit.holding.hold import Holding
-from leasekit.queue.managing import add, cancel
+from leasekit.lease.hold import Holding
+from leasekit.queue.api import add, cancel
 from leasekit.queue.worker import Worker
 from tests.holds import LIMIT, write
 from tests.queues import QueueTest
@@ -127,7 +127,7 @@ class BusyTest(CoroutineTest):
 
     def setUp(self) -> None:
         super().setUp()
-        patch = mock.patch("leasekit.holding.keeping.BUSY", 0.1)
+        patch = mock.patch("leasekit.lease.keeper.BUSY", 0.1)
         patch.start()
         self.addCleanup(patch.stop)
         self.other = sqlite3.connect(self.db, isolation_level=None)

@@ -8,8 +8,8 @@ from pathlib import Path
 from unittest import mock
 
 import leasekit
-from leasekit.stores.address import check_command_line, locate
-from leasekit.stores.passwords import redact
+from leasekit.backends.passwords import redact
+from leasekit.backends.urls import check_command_line, locate
 from leases import LeaseTable
 from tests.commands import CommandTest
 

@@ -8,7 +8,7 @@ from argparse import ArgumentTypeError
 from datetime import timedelta
 
 from leasekit import add, coroutines, edit, forget, hold, status
-from leasekit.commands.durations import seconds
+from leasekit.cli.durations import seconds
 from tests.commands import LIMIT, CommandTest
 from tests.holds import enter, write
 from tests.queues import QueueTest

@@ -24,11 +24,12 @@ from typing import IO, Any
 from unittest import mock
 
 from leasekit import Changed, Taken, add, cancel, coroutines, edit, hold, status
-from leasekit.holding import copies, exchange
-from leasekit.holding.edit import Editing
-from leasekit.holding.keeping import Cancelled, Closed
-from leasekit.holding.output import place_of
-from leasekit.stores.address import locate
+from leasekit.backends.urls import locate
+from leasekit.files import copies
+from leasekit.files import swap as exchange
+from leasekit.files.edit import Editing
+from leasekit.files.publish import place_of
+from leasekit.lease.keeper import Cancelled, Closed
 from leases import LeaseLost, LeasesError
 from tests.holds import LIMIT, SHORT, enter, later, write
 from tests.support import Time
@@ -45,7 +46,7 @@ class CopyTest(UserTest):
         super().setUp()
         self.file.write_text("old")
         self.told = list[str]()
-        warn = mock.patch("leasekit.holding.edit.Edited.warn", self.told.append)
+        warn = mock.patch("leasekit.files.edit.Edited.warn", self.told.append)
         warn.start()
         self.addCleanup(warn.stop)
 
@@ -278,7 +279,7 @@ class ConflictTest(CopyTest):
         self.assertRaisesRegex(Changed, "repeat the edit", asyncio.run, main())
 
     def test_named_copy_exists_when_a_newer_leftover_equals_it(self) -> None:
-        with mock.patch("leasekit.holding.output.new_token", side_effect="abc"):
+        with mock.patch("leasekit.files.publish.new_token", side_effect="abc"):
             with self.assertRaises(Changed) as caught, edit(self.file) as held:
                 write(held, "ours")
                 self.conflict("ours", "theirs")
@@ -503,7 +504,7 @@ class LeftTest(CopyTest):
             with hold("job", output=self.file) as held:
                 write(held, "new")
 
-        with mock.patch("leasekit.holding.edit.Edited.warn", mock.Mock(side_effect=warn)):
+        with mock.patch("leasekit.files.edit.Edited.warn", mock.Mock(side_effect=warn)):
             self.leave("ours")
         self.assertEqual(self.file.read_text(), "new")
 
@@ -546,7 +547,7 @@ class LeftTest(CopyTest):
 
     def test_where_there_are_no_locks_nothing_is_cleared_away(self) -> None:
         left = self.leave("ours")
-        with mock.patch("leasekit.holding.copies.flock", side_effect=OSError(errno.ENOLCK, "none")):
+        with mock.patch("leasekit.files.copies.flock", side_effect=OSError(errno.ENOLCK, "none")):
             with edit(self.file) as held:
                 write(held, "ours")
         self.assertEqual((self.file.read_text(), left.read_text()), ("ours", "ours"))

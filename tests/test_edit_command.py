@@ -17,9 +17,10 @@ from pathlib import Path
 from unittest import mock
 
 from leasekit import hold
-from leasekit.commands.options import Ended
-from leasekit.holding import copies, exchange
-from leasekit.holding.keeping import POLL
+from leasekit.cli.options import Ended
+from leasekit.files import copies
+from leasekit.files import swap as exchange
+from leasekit.lease.keeper import POLL
 from tests.commands import LIMIT, CommandTest
 
 if os.name == "posix":
@@ -127,7 +128,7 @@ class OneStepTest(EditCommandTest):
         self.assertEqual((self.file.read_text(), self.names()), (f"{OLD}four\n", {"plan.md"}))
 
     def test_what_cannot_be_replaced_is_told_before_there_is_a_copy(self) -> None:
-        with mock.patch("leasekit.holding.output.adopt", side_effect=PermissionError(1, "no")):
+        with mock.patch("leasekit.files.publish.adopt", side_effect=PermissionError(1, "no")):
             self.assertEqual(self.here("edit", "plan.md", "--begin", "mine.md")[0], 125)
         self.assertEqual(self.names(), {"plan.md"})
 
@@ -236,7 +237,7 @@ class StepsTest(EditCommandTest):
 
     def test_what_ended_the_merge_is_told(self) -> None:
         for status, told in (3, ""), (76, "it was cancelled"):
-            with mock.patch("leasekit.commands.edit.run_held", side_effect=Ended(status, told)):
+            with mock.patch("leasekit.cli.edit.run_held", side_effect=Ended(status, told)):
                 self.edit("--end", "mine.md", status=status, told=told)
 
     def test_who_mends_it_from_memory_takes_back_no_other_change(self) -> None:
@@ -300,7 +301,7 @@ class StepsTest(EditCommandTest):
             self.copy.write_text(f"{OLD}four\n")
             clock = mock.Mock(wraps=time, sleep=mock.Mock())
             with mock.patch.object(exchange, "exchange", late):
-                with mock.patch("leasekit.commands.edit.time", clock):
+                with mock.patch("leasekit.cli.edit.time", clock):
                     self.assertEqual(self.here("edit", "plan.md", "--end", str(copy))[0], 0)
             clock.sleep.assert_called_once_with(POLL)
             self.assertEqual(self.file.read_text(), f"zero\n{OLD}four\n")
@@ -405,7 +406,7 @@ class MergeResultTest(EditCommandTest):
             self.assertEqual(self.merge("0\n", "1\n", "1\n", *options), (0, "1\n"))
 
     def test_identical_change_during_the_merge_needs_no_retry(self) -> None:
-        with mock.patch("leasekit.holding.edit.Editing.confirm") as confirm:
+        with mock.patch("leasekit.files.edit.Editing.confirm") as confirm:
             confirm.side_effect = lambda: self.file.write_text("1\n")
             self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (0, "1\n"))
 
@@ -430,7 +431,7 @@ class MergeResultTest(EditCommandTest):
         self.assert_default_merge()
 
     def test_refused_merge_leaves_no_staging_directory(self) -> None:
-        with mock.patch("leasekit.holding.edit.Editing.confirm") as confirm:
+        with mock.patch("leasekit.files.edit.Editing.confirm") as confirm:
             confirm.side_effect = lambda: self.file.write_text("2\n")
             self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (76, "1\n"))
         self.assertEqual(self.names(), {"plan.md", "mine.md", ".mine.md.begun"})

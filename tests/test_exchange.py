@@ -21,8 +21,8 @@ from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 from unittest import mock
 
-from leasekit.holding import exchange
-from leasekit.holding.exchange import OPEN, content
+from leasekit.files import swap as exchange
+from leasekit.files.swap import OPEN, content
 from tests.holds import HoldTest
 
 FILE: Final = "FILE"

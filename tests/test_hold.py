@@ -23,7 +23,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Done, Taken, hold
-from leasekit.holding.keeping import Alarm, Kept, Watch, me
+from leasekit.lease.keeper import Alarm, Kept, Watch, me
 from leases import FencedSink, Lease, LeaseLost, LeaseTable, reconcile
 from tests.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
 from tests.support import Time, waiting
@@ -316,9 +316,9 @@ class EndTest(HoldTest):
 
         before = set(threading.enumerate())
         for module, then in (
-            ("holding.keeping", KeyboardInterrupt),
-            ("holding.keeping", start),
-            ("holding.block", start),
+            ("lease.keeper", KeyboardInterrupt),
+            ("lease.keeper", start),
+            ("lease.block", start),
         ):
             with (
                 self.subTest(module),

@@ -9,7 +9,7 @@ import unittest
 from contextlib import closing
 
 from leasekit import add
-from leasekit.commands.name_lists import read_exact, read_lines
+from leasekit.cli.name_lists import read_exact, read_lines
 from tests import test_work
 from tests.commands import LIMIT
 

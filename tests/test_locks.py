@@ -12,7 +12,7 @@ from unittest import mock
 
 import leasekit
 import leases
-from leasekit.stores.address import locate
+from leasekit.backends.urls import locate
 from leases import LeaseTable
 from tests import test_beside
 from tests.support import Time, waiting

@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import hold
-from leasekit.holding.keeping import Alarm
+from leasekit.lease.keeper import Alarm
 from leases import FencedSink, Lease, LeaseLost, LeaseTable
 from tests.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
 
@@ -54,7 +54,7 @@ except LeaseLost:
 class LossTest(HoldTest):
     """Pauses with a rival and without, and the limit."""
 
-    @mock.patch("leasekit.stores.database.time")
+    @mock.patch("leasekit.backends.base.time")
     def test_a_pause_without_a_rival_is_no_loss(self, clock: mock.Mock) -> None:
         clock.time_ns.return_value = 10**18  # frozen, so that the lease expires exactly once
         with hold("run", output=self.file, once=True, ttl=SHORT) as held:

@@ -16,10 +16,10 @@ from contextlib import closing
 from unittest import mock
 
 from leasekit import Taken, coroutines, hold
-from leasekit.holding.block import Block
-from leasekit.holding.keeping import Alarm, Kept
-from leasekit.queue.managing import add, cancel
-from leasekit.stores.file import File, FileSession
+from leasekit.backends.sqlite import File, FileSession
+from leasekit.lease.block import Block
+from leasekit.lease.keeper import Alarm, Kept
+from leasekit.queue.api import add, cancel
 from leases import LeaseTable
 from tests.commands import CommandTest
 from tests.holds import LIMIT, SHORT, HoldTest, enter
@@ -105,7 +105,7 @@ class KeptTest(unittest.TestCase):
         session.is_usable.return_value = False  # in another thread
         opens = session.database.session
         opens.side_effect = sqlite3.DatabaseError("malformed")
-        with mock.patch("leasekit.holding.keeping.heartbeat"):  # ends at once, as after a pause
+        with mock.patch("leasekit.lease.keeper.heartbeat"):  # ends at once, as after a pause
             Kept(session, mock.Mock(), 60_000, alarm).start()
             self.assertTrue(alarm.lost.wait(LIMIT))
         opens.assert_called_once_with(1)

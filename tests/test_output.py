@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Taken, hold, status
-from leasekit.holding.output import LONGEST, Output, new_token, place_of
+from leasekit.files.publish import LONGEST, Output, new_token, place_of
 from tests.holds import HoldTest, enter, write
 from tests.support import run_with_mounts
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
-from leasekit.holding.keeping import Kept
-from leasekit.holding.output import STEPS, Output
+from leasekit.files.publish import STEPS, Output
+from leasekit.lease.keeper import Kept
 from leases import Lease, LeaseLost
 
 HOLDERS: Final = 3

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from unittest import mock
 
 from leasekit import add, cancel, coroutines, edit, hold
-from leasekit.holding import output
+from leasekit.files import publish as output
 from leases import LeaseLost
 from tests.commands import CommandTest
 from tests.holds import later, write
@@ -97,7 +97,7 @@ class KeptOutputTest(PublishTest):
 
     @posix_only
     def test_edit_keeps_and_logs_its_copy(self) -> None:
-        with self.assertLogs("leasekit") as logs, failing("leasekit.holding.edit.adopt"):
+        with self.assertLogs("leasekit") as logs, failing("leasekit.files.edit.adopt"):
             with self.assertRaises(OSError), edit(self.file) as held:
                 write(held, "new")
         self.assert_kept(logs.output[0])

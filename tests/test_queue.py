@@ -17,11 +17,11 @@ from typing import Any, Final
 from unittest import mock
 
 from leasekit import Done, Held, Taken, hold
-from leasekit.holding.keeping import Kept, take
+from leasekit.backends.sqlite import _said
+from leasekit.lease.keeper import Kept, take
+from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
-from leasekit.queue.managing import add, cancel, retry
-from leasekit.queue.table import PICK, Jobs
-from leasekit.stores.file import _said
+from leasekit.queue.store import PICK, Jobs
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.holds import LIMIT, ROOT, enter, write
 from tests.queues import QueueTest
@@ -403,7 +403,7 @@ class BusyTest(QueueTest):
             connection.execute("BEGIN IMMEDIATE")
             threading.Timer(0.5, connection.close).start()
 
-        with mock.patch("leasekit.holding.keeping.BUSY", 0.1):
+        with mock.patch("leasekit.lease.keeper.BUSY", 0.1):
             self.assertEqual(self.work(locks, attempts=1, ttl=0.4), [])
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 

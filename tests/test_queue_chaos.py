@@ -30,7 +30,7 @@ WORKER: Final = f"""
 import faulthandler, os, signal, time
 from leasekit import work
 try:
-    from leasekit.queue import rules
+    from leasekit.queue import transitions as rules
 except ImportError:  # an older release
     from leasekit import jobs as rules
 

@@ -17,13 +17,13 @@ from typing import Any
 from unittest import mock
 
 from leasekit import Held, add, hold
-from leasekit.holding.keeping import AWAY, Kept
-from leasekit.holding.output import Output
+from leasekit.backends.lock_holder import explained
+from leasekit.backends.sqlite import File
+from leasekit.backends.urls import locate
+from leasekit.files.publish import Output
+from leasekit.lease.keeper import AWAY, Kept
 from leasekit.queue.attempt import Asking, Over
-from leasekit.queue.table import Jobs
-from leasekit.stores.address import locate
-from leasekit.stores.blocking import explained
-from leasekit.stores.file import File
+from leasekit.queue.store import Jobs
 from tests.commands import CommandTest
 from tests.holds import LIMIT, enter, write
 from tests.queues import QueueTest
@@ -46,7 +46,7 @@ class AskingTest(QueueTest):
         ask = Asking(slept.append, said.append, 30)
         with (
             mock.patch("leasekit.queue.attempt.time.monotonic", lambda: next(minutes)),
-            mock.patch("leasekit.stores.blocking.blocker", return_value="A has it locked"),
+            mock.patch("leasekit.backends.lock_holder.blocker", return_value="A has it locked"),
         ):
             with self.assertRaises(sqlite3.OperationalError) as raised:
                 ask(mock.Mock(side_effect=LOCKED))

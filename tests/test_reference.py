@@ -4,7 +4,7 @@ import ast
 import re
 
 import leasekit
-from leasekit.commands.options import Status
+from leasekit.cli.options import Status
 from tests.commands import ROOT, CommandTest
 
 

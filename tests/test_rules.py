@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import unittest
 
-from leasekit.holding.keeping import CANCELLER, RESULT
-from leasekit.queue import rules
-from leasekit.queue.rules import Job
+from leasekit.lease.keeper import CANCELLER, RESULT
+from leasekit.queue import transitions as rules
+from leasekit.queue.transitions import Job
 from leases import Lease, LeaseRow, SinkRow
 
 NOW, TTL = 10**12, 30_000

@@ -21,7 +21,7 @@ SHOW: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.arg
 ODD: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "--", "", "отчёт 报告", "a=b={name}"
 CANCEL_AFTER_RENAME: Final = """
 from leasekit import cancel
-from leasekit.holding.output import Output
+from leasekit.files.publish import Output
 replace = Output.replace
 Output.replace = lambda output: (replace(output), cancel("a"))"""
 

@@ -11,8 +11,8 @@ import unittest
 from typing import Final
 from unittest import mock
 
-from leasekit.commands.options import Interrupted
-from leasekit.commands.signals import Signals
+from leasekit.cli.options import Interrupted
+from leasekit.cli.signals import Signals
 from tests.commands import CHANGED, LEASES, LIMIT, LIMIT_AFTER_START, CommandTest, Process
 
 # Ends as a polite program does: a signal's name, then its own exit status.
@@ -22,7 +22,7 @@ echo > begun; while :; do sleep 0.02; done"""
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
 HURRIED: Final = (sys.executable, "-c", CHANGED.format("child.GRACE = 0.2" + LIMIT_AFTER_START))
 LIMIT_AFTER_STOP: Final = f"""
-from leasekit.holding.block import Block
+from leasekit.lease.block import Block
 def expire_after_stop(block, expire=Block._expire):
     os.waitid(os.P_ALL, 0, os.WSTOPPED | os.WNOWAIT)
     expire(block)

@@ -6,8 +6,8 @@ import unittest
 from unittest import mock
 
 from leasekit import add, cancel, forget, hold, retry
-from leasekit.holding.output import Output
-from leasekit.queue.table import Jobs
+from leasekit.files.publish import Output
+from leasekit.queue.store import Jobs
 from leases import OutcomeUnknown
 from tests import test_work
 from tests.holds import LIMIT, enter, write

@@ -15,8 +15,8 @@ from pathlib import Path
 from unittest import mock
 
 from leasekit import Held, add, cancel, hold, status, work
-from leasekit.commands.status import _width
-from leasekit.queue.managing import STATES
+from leasekit.cli.status import _width
+from leasekit.queue.api import STATES
 from tests.commands import CommandTest
 from tests.holds import write
 from tests.queues import QueueTest

@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import add, hold
-from leasekit.stores.blocking import _command, _read, blocker, explained
+from leasekit.backends.lock_holder import _command, _read, blocker, explained
 from tests.commands import CHANGED, LEASES, CommandTest, Process, end
 
 # Each renewal says that it is in the midst of its transaction, and stays there for a moment.
@@ -33,7 +33,7 @@ def late(database):
 leases._Database._check_file = late"""
 # No renewal comes in time, as after a pause, and so the lease is claimed again.
 LATE: Final = """
-from leasekit.stores import file
+from leasekit.backends import sqlite as file
 file._Leases.renew = lambda *_, **__: None"""
 WAITS: Final = """
 sleep = child.Signals.sleep
@@ -156,7 +156,7 @@ class StoppedTest(CommandTest):
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         self.here("add", "a")
         self.assertEqual(signal.pthread_sigmask(signal.SIG_BLOCK, ()), blocked)
-        with mock.patch("leasekit.stores.stopping._background") as lock, hold("a", db=self.db):
+        with mock.patch("leasekit.backends.suspension._background") as lock, hold("a", db=self.db):
             pass
         lock.__enter__.assert_not_called()  # a fork would keep it for ever
 
@@ -216,7 +216,7 @@ class StoppedTest(CommandTest):
         def read(path: str) -> str:
             return listings.pop() if path == "/proc/locks" and listings else _read(path)
 
-        with self.locked(), mock.patch("leasekit.stores.blocking._read", read):
+        with self.locked(), mock.patch("leasekit.backends.lock_holder._read", read):
             self.assertIn(f"process {os.getpid()} ", blocker(str(self.db)))
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")

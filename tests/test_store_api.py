@@ -10,8 +10,8 @@ from datetime import timedelta
 from unittest import mock
 
 from leasekit import etcd
-from leasekit.stores.database import Busy, ServerBusy, ServerError, Unfit, is_busy
-from leasekit.stores.integrity import NoLeaseTables
+from leasekit.backends.base import Busy, ServerBusy, ServerError, Unfit, is_busy
+from leasekit.cli.integrity import NoLeaseTables
 from leases import LeasesError, heartbeat
 from tests.support import DatabaseTest, Time, waiting
 

@@ -51,7 +51,7 @@ class BackupTest(CommandTest):
 
     def test_an_older_one_never_replaces_a_newer(self) -> None:
         stopped = """
-from leasekit.commands import backup; copy = backup._copy
+from leasekit.cli import backup; copy = backup._copy
 def slow(database, file): copy(database, file); print("copied", flush=True); input()
 backup._copy = slow"""
         program = sys.executable, "-c", CHANGED.format(stopped)

@@ -56,7 +56,7 @@ class WindowsOutputTest(QueueTest):
         self.file.write_text("old")
         with self.file.open() as reader:
             clock = mock.Mock(wraps=time, sleep=lambda _: reader.close())
-            with mock.patch("leasekit.holding.output.time", clock):
+            with mock.patch("leasekit.files.publish.time", clock):
                 with hold("job", output=self.file) as held:
                     write(held, "new")
         self.assertEqual(self.file.read_text(), "new")
@@ -94,7 +94,7 @@ class WindowsCommandTest(CommandTest):
 
     def test_an_interrupt_exits_with_status_130(self) -> None:
         interrupt = (
-            "import signal; from leasekit.queue import managing; "
+            "import signal; from leasekit.queue import api as managing; "
             "managing.add = lambda *_, **__: signal.default_int_handler(signal.SIGINT, None)"
         )
         program = sys.executable, "-c", CHANGED.format(interrupt)

@@ -258,7 +258,7 @@ class CancelTest(QueueTest):
     def test_what_cannot_be_reached_stops_no_other(self) -> None:
         self.here("add", "a", "b")
         refused = PermissionError(13, "Permission denied", "place")
-        with mock.patch("leasekit.queue.managing.cancel", side_effect=[refused, None]) as cancel:
+        with mock.patch("leasekit.queue.api.cancel", side_effect=[refused, None]) as cancel:
             told = "leases: 'a': Permission denied: 'place'\n"
             self.assertEqual(self.here("cancel", "a", "b"), (125, "", told))
         self.assertEqual(len(cancel.mock_calls), 2)

@@ -37,9 +37,9 @@ EXTRA_NAMES = {
         "to_seconds",
     ],
     "leasekit": [
-        "holding.edit.HeldCopy",
-        "queue.managing.Job",
-        "queue.managing.Status",
+        "files.edit.HeldCopy",
+        "queue.api.Job",
+        "queue.api.Status",
         "Refused",
         "Unanswered",
     ],

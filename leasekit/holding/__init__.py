@@ -1,4 +1,4 @@
-"""Hold a lease while work runs, and publish the work's output file."""
+"""Compatibility alias of `leasekit.lease.hold`."""
 
 from leasekit.holding.hold import Done, Held, Holding, Taken, hold
 

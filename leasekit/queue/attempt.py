@@ -10,8 +10,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, NamedTuple, TypeVar
 
-from leasekit.holding.block import Block, Held, open_output
-from leasekit.holding.keeping import (
+from leasekit.backends.base import BUSY, clock, is_busy
+from leasekit.backends.lock_holder import explained
+from leasekit.backends.passwords import redact
+from leasekit.lease.block import Block, Held, open_output
+from leasekit.lease.keeper import (
     AWAY,
     POLL,
     Alarm,
@@ -22,13 +25,10 @@ from leasekit.holding.keeping import (
     loss_of,
     take,
 )
-from leasekit.queue import rules
+from leasekit.queue import transitions as rules
 from leasekit.queue.names import NAME, output_path, prepare_output_path, quoted
-from leasekit.queue.rules import Job
-from leasekit.queue.table import Jobs
-from leasekit.stores.blocking import explained
-from leasekit.stores.database import BUSY, clock, is_busy
-from leasekit.stores.passwords import redact
+from leasekit.queue.store import Jobs
+from leasekit.queue.transitions import Job
 from leases import Lease, LeaseLost, LeasesError
 
 _Answer = TypeVar("_Answer")
@@ -136,7 +136,7 @@ class Settings(NamedTuple):
         """Return where a job's file will be written, by its name alone: others wait meanwhile."""
         if self.pattern is None:
             return None
-        from leasekit.holding.output import new_token, place_of  # only files need them
+        from leasekit.files.publish import new_token, place_of  # only files need them
 
         return place_of(output_path(self.pattern, name), new_token())
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from leasekit.stores.database import SCHEME
+from leasekit.backends.base import SCHEME
 from leases import check_name
 
 NAME: Final = "{name}"
@@ -48,7 +48,7 @@ def prepare_output_path(pattern: str, name: str) -> str:
     if not {"", ".", ".."}.isdisjoint(parts):
         problem = "it has '.', '..' or an empty part"
         raise ValueError(f"{quoted(name)} can't be part of a path: {problem}")
-    from leasekit.holding.output import check_windows_path  # slow to import
+    from leasekit.files.publish import check_windows_path  # slow to import
 
     path = output_path(pattern, name)
     check_windows_path(path)

@@ -12,9 +12,10 @@ from datetime import timedelta
 from functools import partial
 from typing import Final
 
-from leasekit.holding.block import Held, check_times
-from leasekit.holding.keeping import POLL, Watch, me, patience
-from leasekit.queue import rules
+from leasekit.backends.urls import locate
+from leasekit.lease.block import Held, check_times
+from leasekit.lease.keeper import POLL, Watch, me, patience
+from leasekit.queue import transitions as rules
 from leasekit.queue.attempt import (
     Asking,
     Attempt,
@@ -28,9 +29,8 @@ from leasekit.queue.attempt import (
     lost,
 )
 from leasekit.queue.names import NAME, quoted
-from leasekit.queue.rules import Job
-from leasekit.queue.table import Jobs
-from leasekit.stores.address import locate
+from leasekit.queue.store import Jobs
+from leasekit.queue.transitions import Job
 from leases import Lease, LeasesError
 
 HEED: Final = 1.0  # seconds that a call may wait, so that a worker who is to end does
@@ -265,7 +265,7 @@ def _pattern(output: str | os.PathLike[str]) -> str:
         )
     if not os.path.isdir(folder := os.path.dirname(fixed) or "."):
         raise FileNotFoundError(errno.ENOENT, "no such directory", folder)
-    from leasekit.holding.output import check_windows_path  # slow to import
+    from leasekit.files.publish import check_windows_path  # slow to import
 
     check_windows_path(pattern)  # otherwise every job would fail permanently
     return os.path.join(os.getcwd(), pattern)

@@ -22,10 +22,10 @@ import psycopg
 import serve
 
 from leasekit import hold
+from leasekit.backends.base import Question, is_busy
+from leasekit.backends.postgres import Server, ServerError, ServerLeases
+from leasekit.backends.urls import locate
 from leasekit.postgres.driver import connect
-from leasekit.stores.address import locate
-from leasekit.stores.database import Question, is_busy
-from leasekit.stores.server import Server, ServerError, ServerLeases
 from leases import OutcomeUnknown
 from tests.holds import LIMIT, SHORT, enter
 
@@ -81,7 +81,10 @@ class OutageTest(unittest.TestCase):
 
     def refused(self, **variables: str) -> Exception:
         """Return the error of who asks with these variables, and finds no patience."""
-        with mock.patch.dict(os.environ, variables), mock.patch("leasekit.stores.server.BUSY", 0):
+        with (
+            mock.patch.dict(os.environ, variables),
+            mock.patch("leasekit.backends.postgres.BUSY", 0),
+        ):
             with self.assertRaises(ServerError) as refused:
                 locate(ADDRESS).is_there()
         return refused.exception
@@ -149,7 +152,7 @@ class AwayTest(OutageTest):
     def test_who_only_looks_has_one_limit_for_all_questions(self) -> None:
         slow: list[Question] = [("SELECT pg_sleep(0.9)", {})] * 5
         began = time.monotonic()
-        with mock.patch("leasekit.stores.server.BUSY", SHORT), self.assertRaises(ServerError):
+        with mock.patch("leasekit.backends.postgres.BUSY", SHORT), self.assertRaises(ServerError):
             locate(ADDRESS).look(*slow)
         self.assertLess(time.monotonic() - began, 4)
 

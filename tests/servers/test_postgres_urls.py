@@ -18,11 +18,11 @@ from psycopg import sql
 
 import leasekit
 from leasekit import coroutines
+from leasekit.backends.postgres import ServerError
+from leasekit.backends.urls import locate
 from leasekit.postgres import LeaseTable
 from leasekit.postgres.driver import Refused, Unanswered, parse
 from leasekit.postgres.urls import to_libpq
-from leasekit.stores.address import locate
-from leasekit.stores.server import ServerError
 from leases import LeasesError
 from tests.commands import CommandTest
 

@@ -22,11 +22,11 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
+from leasekit.backends.base import is_busy
+from leasekit.backends.postgres import Server, ServerError, told
+from leasekit.backends.urls import locate
 from leasekit.postgres import fresh
 from leasekit.postgres.driver import Connection, connect
-from leasekit.stores.address import locate
-from leasekit.stores.database import is_busy
-from leasekit.stores.server import Server, ServerError, told
 from leases import LeaseLost, reconcile
 from tests import test_run
 from tests.commands import ROOT, CommandTest
@@ -161,8 +161,8 @@ class AddressTest(CommandTest):
     def test_a_slow_connection_has_what_is_left_of_the_time(self) -> None:
         now = [0.0]
         with (
-            mock.patch("leasekit.stores.server.time") as clock,
-            mock.patch("leasekit.stores.server.connect", side_effect=PASSING[0]) as connects,
+            mock.patch("leasekit.backends.postgres.time") as clock,
+            mock.patch("leasekit.backends.postgres.connect", side_effect=PASSING[0]) as connects,
         ):
             clock.monotonic = lambda: now[0]
             clock.sleep = lambda seconds: now.append(now.pop() + seconds)
@@ -177,7 +177,7 @@ class AddressTest(CommandTest):
         """Return our error for a connection that fails with one of libpq's."""
         text = f'connection failed: connection to server at "::1", port 5432 failed: {fails}'
         with mock.patch.object(Connection, "connect", side_effect=psycopg.OperationalError(text)):
-            with mock.patch("leasekit.stores.server.BUSY", 0):
+            with mock.patch("leasekit.backends.postgres.BUSY", 0):
                 with self.assertRaises(ServerError) as told:
                     locate("postgresql://h/d").is_there()
         return told.exception
@@ -297,7 +297,7 @@ class ServedTest(Addressed, HoldTest):
                 raise errors.pop()
             return connect(server, seconds)
 
-        with mock.patch("leasekit.stores.server.connect", connect_later):
+        with mock.patch("leasekit.backends.postgres.connect", connect_later):
             enter(hold("job"))
         self.assertEqual(errors, [])
         self.assertEqual(self.stored("SELECT epoch, deadline FROM lease"), [(1, 0)])

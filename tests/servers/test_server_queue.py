@@ -18,13 +18,13 @@ from unittest import mock
 import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
+from leasekit.backends import postgres as server
+from leasekit.backends.base import clock, is_busy
+from leasekit.backends.postgres import Server, ServerError, ServerLeases, ServerSession, ServerTurn
+from leasekit.backends.urls import locate
 from leasekit.postgres.driver import Connection, connect
-from leasekit.queue.rules import Job
-from leasekit.queue.table import PICK, Jobs, _find
-from leasekit.stores import server
-from leasekit.stores.address import locate
-from leasekit.stores.database import clock, is_busy
-from leasekit.stores.server import Server, ServerError, ServerLeases, ServerSession, ServerTurn
+from leasekit.queue.store import PICK, Jobs, _find
+from leasekit.queue.transitions import Job
 from leases import OutcomeUnknown
 from tests import (
     test_coroutine_work,
@@ -288,7 +288,7 @@ class ServedTest(Queued):
         enter(hold("a"))
         self.stored("UPDATE leases_job SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
         denied = PermissionError(errno.EACCES, "denied")
-        with mock.patch("leasekit.holding.output.take_away", side_effect=denied):
+        with mock.patch("leasekit.files.publish.take_away", side_effect=denied):
             cancel("a")
             self.stored(f"UPDATE leases_job SET place = '{self.folder}/x' RETURNING 1")
             self.assertRaises(PermissionError, cancel, "a")
@@ -313,8 +313,8 @@ class ServedTest(Queued):
             return take(jobs, *what, **more)
 
         with (
-            mock.patch("leasekit.holding.keeping.BUSY", 0.1),  # so that no call waits by itself
-            mock.patch("leasekit.stores.server.connect", connect_later),
+            mock.patch("leasekit.lease.keeper.BUSY", 0.1),  # so that no call waits by itself
+            mock.patch("leasekit.backends.postgres.connect", connect_later),
             mock.patch.object(Jobs, "next", take_later),
         ):
             self.assertEqual(self.work(test_queue.nothing, attempts=1), [])
@@ -355,7 +355,7 @@ class ServedTest(Queued):
         with socket.socket() as deaf:  # ours, so that nobody else listens there
             deaf.bind(("127.0.0.1", 0))
             port = deaf.getsockname()[1]
-            with mock.patch("leasekit.stores.server.BUSY", 0.1):
+            with mock.patch("leasekit.backends.postgres.BUSY", 0.1):
                 with self.assertRaisesRegex(ServerError, f"port {port}, ") as away:
                     locate(f"postgresql://me@127.0.0.1:{port}/jobs").is_there()
             self.assertTrue(is_busy(away.exception))

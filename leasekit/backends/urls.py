@@ -1,0 +1,110 @@
+"""Select the database from the `db` argument or the LEASES_DB environment variable."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+from typing import Final
+
+from leasekit.backends.base import Database
+from leasekit.backends.passwords import redact
+from leasekit.backends.sqlite import File
+from leases import PASSWORD_PATTERN, expand_home, is_connection_string
+
+VARIABLE: Final = "LEASES_DB"
+POSTGRES_URL: Final = r"postgres(ql)?(:|\+\w+://)"
+SQLITE_URL: Final = r"sqlite(\+pysqlite|\+aiosqlite)?://"
+# These configure SQLAlchemy's own connections, and do not affect which file is opened.
+IGNORED_SQLITE_OPTIONS: Final = frozenset(
+    ("cached_statements", "check_same_thread", "detect_types", "isolation_level", "timeout")
+)
+
+
+def locate(db: str | os.PathLike[str] | None = None) -> Database:
+    """Return the database at `db`, or at $LEASES_DB where that is None.
+
+    Raise ValueError if neither names one: two workers that guess differently exclude nobody.
+    """
+    source = VARIABLE if db is None else "db"
+    if db is None:
+        db = os.environ.get(VARIABLE, "")
+        if not db:
+            raise ValueError(f"no database specified: use --db (db= in Python) or set {VARIABLE}")
+    address = os.fspath(db)
+    if not isinstance(address, str):
+        raise TypeError(f"db must be a str or a path of str, not {type(address).__name__}")
+    if not address:
+        raise ValueError("db must not be empty")
+    if re.match(POSTGRES_URL, address):
+        from leasekit.backends.postgres import Server  # needs a driver
+
+        return Server(address)
+    # No message quotes the value: in a malformed one, a password could be anywhere.
+    if re.match(SQLITE_URL, address):
+        path = _sqlite_path(source, address)
+    else:
+        _check_path(source, address)
+        # The variable must mean the same file in every working directory.
+        path = os.path.expanduser(address) if source == VARIABLE else expand_home(address)
+    if path == ":memory:":
+        raise ValueError(f"{source} must name a file: workers cannot share an in-memory database")
+    if source == VARIABLE and not os.path.isabs(path):
+        examples = "/data/jobs.db, ~/jobs.db or sqlite:////data/jobs.db"
+        raise ValueError(f"{VARIABLE} must be an absolute path, such as {examples}")
+    return File(os.path.abspath(path))
+
+
+def check_command_line(db: str) -> None:
+    """Raise ValueError if a `--db` value contains a password, which `ps` would show."""
+    if "://" in db:
+        has_password = redact(db) != db
+    else:
+        has_password = is_connection_string(db) and bool(re.search(f"{PASSWORD_PATTERN}|:.+@", db))
+    if has_password and not os.path.isfile(db):  # `locate` explains how to open such a file
+        raise ValueError(
+            "a password on the command line is visible to other users: put the URL in "
+            f"{VARIABLE}, or use postgresql://USER@HOST/DATABASE with PGPASSWORD or ~/.pgpass"
+        )
+
+
+def _check_path(source: str, path: str) -> None:
+    """Raise ValueError if a path is really a URL or connection string."""
+    if "://" in path or is_connection_string(path):
+        message = (
+            f"{source} looks like an unsupported URL or connection string: use "
+            "postgresql://USER@HOST:5432/DATABASE, sqlite:///PATH or a file path"
+        )
+        if os.path.isfile(path):
+            message += "; to open the existing local file of that name, use its absolute path"
+        raise ValueError(message)
+
+
+def _sqlite_path(source: str, url: str) -> str:
+    """Return the path in a SQLite URL, as SQLAlchemy 2.1 reads it."""
+    from urllib.parse import parse_qs, unquote  # slow to import
+
+    location, _, query = url.partition("://")[2].partition("?")
+    host, _, encoded = location.partition("/")
+    if host:
+        forms = "sqlite:///relative.db or sqlite:////absolute/path.db"
+        raise ValueError(f"{source}: a SQLite URL has no host; use {forms}")
+    if parse_qs(query).keys() - IGNORED_SQLITE_OPTIONS:
+        raise ValueError(f"{source}: unsupported option in the SQLite URL; use sqlite:///PATH")
+    path = unquote(encoded)
+    _check_path(source, path)
+    if path != encoded and os.path.exists(encoded):  # the file that SQLAlchemy 2.0 opens
+        raise ValueError(f"{source}: the % in the SQLite URL is ambiguous; use a file path")
+    return path or ":memory:"
+
+
+def existing(db: str | os.PathLike[str] | None = None) -> Database:
+    """Return the same, but make none: a wrong path would look like an empty database.
+
+    Raise FileNotFoundError if there is none.
+    """
+    database = locate(db)
+    if not database.is_there():
+        missing = "database has no lease tables" if database.machine else "no such database"
+        raise FileNotFoundError(errno.ENOENT, missing, database.address)
+    return database

@@ -1,0 +1,36 @@
+"""`leases cancel`: cancel jobs and revoke leases."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from leasekit.cli.options import NameOptions, each, parser
+from leasekit.queue import api as managing
+
+DESCRIPTION: Final = """\
+Cancel jobs, or revoke leases that are held outside the queue.
+
+A cancelled job does not run again until `leases retry NAME`. A name that is not
+a job becomes available to other workers immediately. The current holder notices
+within a third of its --ttl, terminates its command and discards its output,
+unless it has already started to publish."""
+EPILOG: Final = """\
+exit status (a rejected NAME does not stop the others from being processed):
+    0  all names were cancelled
+    2  invalid arguments, or a NAME is neither in the queue nor held
+  125  a NAME is already done, or a database or file error occurred"""
+
+
+def cancel(words: Sequence[str]) -> int:
+    """Do `leases cancel`, and return its exit status."""
+    made = parser("cancel", "[--db PATH] NAME ...", DESCRIPTION, EPILOG)
+    made.add_argument(
+        "names",
+        metavar="NAME",
+        nargs="+",
+        help="name of a job or lease, or the path of a file that is being edited",
+    )
+    options = made.parse_args(words, NameOptions())
+    return each(options.names, partial(managing.cancel, db=options.db))

@@ -1,0 +1,74 @@
+"""`leases check`: look for damage without modifying the database."""
+
+from __future__ import annotations
+
+import io
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+from leasekit.backends.urls import existing
+from leasekit.cli.integrity import Problem, check_database
+from leasekit.cli.options import Options, arguments, parser, plain
+
+EXIT_DAMAGED: Final = 1
+EPILOG: Final = """\
+exit status:
+    0  no damage found
+    1  damage found; the recovery steps are printed
+    2  invalid arguments
+  125  not checked: the database is missing, empty, locked or unreachable
+
+A lost write can leave no trace. If any of versions 0.3.0 through 0.7.0 wrote to
+a SQLite database, stop the workers and run `leases reconcile` once, even if the
+check passes."""
+REBUILD_STEPS: Final = """
+To recover (DB is the database file; run these in its directory):
+  1. Stop all workers, including suspended ones. Upgrade any that run
+     versions 0.3.0 through 0.7.0.
+  2. Copy the readable rows to a new file; unreadable rows are lost:
+       leases salvage --db DB new.db
+     Or use a backup; everything recorded after it is lost:
+       leases check --db BACKUP && cp -p BACKUP new.db
+  3. If that succeeded, move the damaged files aside and install the new one:
+       old=$(mktemp -d damaged.XXXXXX) && mv DB "$old"
+       mv DB-wal DB-shm DB-journal "$old" 2>/dev/null
+       mv new.db DB
+  4. Raise the epochs above any that were lost, and check again:
+       leases reconcile --db DB && leases check --db DB
+  5. Make a new backup, add any missing jobs, and restart the workers.
+Work whose completion was lost can run again. See docs/operations/recovery.md."""
+RECONCILE_STEPS: Final = """
+To recover:
+  1. Stop all workers, including suspended ones. On SQLite, upgrade any that
+     run versions 0.3.0 through 0.7.0.
+  2. Run `leases reconcile` on this database, then `leases check` again.
+  3. Make a new backup and restart the workers.
+Work whose completion was lost can run again. See docs/operations/recovery.md."""
+
+
+def check(argv: Sequence[str]) -> int:
+    """Run `leases check` and return its exit status."""
+    description = "Check the database for damage. Read-only; workers can keep running."
+    options = parser("check", "[--db PATH]", description, EPILOG).parse_args(argv, Options())
+    with arguments():
+        database = existing(options.db)
+    report = check_database(database)
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")
+    _print_problems("damaged", report.damage)
+    if not options.quiet:
+        _print_problems("note", report.notes)
+    if report.damage:
+        print(REBUILD_STEPS if report.corruption else RECONCILE_STEPS)
+        return EXIT_DAMAGED
+    if not options.quiet:
+        print("ok: no damage found")
+    return 0
+
+
+def _print_problems(label: str, problems: Sequence[Problem]) -> None:
+    for problem in problems:
+        print(f"{label}: {problem.summary}")
+        for example in problem.examples:
+            print(f"  {plain(example)}")

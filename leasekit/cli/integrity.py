@@ -1,0 +1,235 @@
+"""Read-only checks for file corruption and for epochs that the tables disagree about."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from leasekit.backends.base import HAS_QUEUE, Database
+from leasekit.backends.sqlite import connect, idle_version
+from leases import LARGEST, LeasesError
+
+MAX_EXAMPLES: Final = 5  # reported for each kind of problem
+MAX_EXAMPLE_LENGTH: Final = 120  # characters
+DEFAULT_MARGIN: Final = 1000  # of `leases reconcile`
+LIST_TABLES: Final = "SELECT name FROM {tables} WHERE name IN ('lease', 'sink', 'leases_job')"
+
+_Rows = list[tuple[Any, ...]]
+
+
+class Problem(NamedTuple):
+    """One kind of problem, with at most MAX_EXAMPLES occurrences."""
+
+    summary: str
+    examples: Sequence[str] = ()
+
+
+class CheckReport(NamedTuple):
+    """The result of a check.
+
+    `corruption` needs a rebuilt or restored file, and `leases reconcile` repairs `inconsistencies`.
+    `notes` are not damage: they can also occur in a healthy database.
+    """
+
+    corruption: Sequence[Problem] = ()
+    inconsistencies: Sequence[Problem] = ()
+    notes: Sequence[Problem] = ()
+
+    @property
+    def damage(self) -> list[Problem]:
+        """The problems that make the check fail."""
+        return [*self.corruption, *self.inconsistencies]
+
+
+class NoLeaseTables(LeasesError):
+    """The database is readable, but contains nothing to check."""
+
+
+class _ConsistencyRule(NamedTuple):
+    tables: set[str]  # the rule applies only if all of them exist
+    query: str
+    summary: str
+    example: str  # format string for a row of the query
+    is_damage: bool
+
+
+_FENCES_AHEAD: Final = """
+SELECT sink.resource, fence, coalesce(lease.epoch, 0) AS lease_epoch
+FROM sink LEFT JOIN lease ON lease.resource = sink.resource
+WHERE fence > coalesce(lease.epoch, 0)
+"""
+# A higher fence proves a lost claim only if this lease table grants the resource's epochs. A sink
+# may instead receive those of another resource or database; then the lease row is absent, or was
+# created by `reconcile` and has no owner. Completed and exhausted resources are out of use, and
+# `reconcile` leaves their epochs unchanged.
+_GRANTED_HERE: Final = f"""
+(coalesce(owner, '') <> '' AND result IS NULL AND fence <= {LARGEST - DEFAULT_MARGIN})
+"""
+# Starting an attempt stores its epoch in all three tables in one transaction.
+_JOBS_AHEAD: Final = """
+SELECT name, job.epoch, coalesce(lease.epoch, 0) AS lease_epoch, coalesce(fence, 0) AS fence
+FROM leases_job AS job
+LEFT JOIN lease ON lease.resource = name LEFT JOIN sink ON sink.resource = name
+WHERE state <> 'done' AND result IS NULL
+AND (job.epoch > coalesce(lease.epoch, 0) OR job.epoch > coalesce(fence, 0))
+"""
+# There is no rule for a fence below its lease, or for a result without a value: `claim` does not
+# seal, and `complete` does not require a write.
+_RULES: Final = (
+    _ConsistencyRule(
+        {"lease", "sink"},
+        f"{_FENCES_AHEAD} AND {_GRANTED_HERE}",
+        "leases whose epoch is below their fence",
+        "{!r}: fence {}, lease epoch {}",
+        is_damage=True,
+    ),
+    _ConsistencyRule(
+        {"lease", "sink", "leases_job"},
+        _JOBS_AHEAD,
+        "jobs whose latest attempt is missing from the lease table or the sink",
+        "{!r}: attempt epoch {}, lease epoch {}, fence {}",
+        is_damage=True,
+    ),
+    _ConsistencyRule(
+        {"lease", "sink"},
+        f"{_FENCES_AHEAD} AND NOT {_GRANTED_HERE}",
+        "fences with no matching claim (normal if their epochs come from another lease)",
+        "{!r}: fence {}, lease epoch {}",
+        is_damage=False,
+    ),
+)
+# SQLite does not verify CHECK constraints on a read-only connection.
+_CONSTRAINTS: Final = {
+    "lease": """typeof(epoch) = 'integer' AND epoch >= 1
+        AND typeof(deadline) = 'integer' AND deadline >= 0""",
+    "sink": """typeof(fence) = 'integer' AND fence >= 1
+        AND typeof(epoch) = 'integer' AND epoch BETWEEN 0 AND fence
+        AND typeof(seq) = 'integer' AND seq >= 0 AND (value IS NULL) = (epoch = 0)""",
+    "leases_job": "state IN ('open', 'done', 'given up', 'cancelled') AND attempts >= 0",
+}
+
+
+def check_database(database: Database) -> CheckReport:
+    """Check one snapshot of an existing database.
+
+    Raise the store's error if it is busy or unavailable, which says nothing about damage.
+    """
+    if not database.machine:
+        return check_file(database.address)
+    tables = {name for (name,) in database.look((LIST_TABLES, {})).found[0]}
+    return _check_consistency(
+        tables, lambda queries: database.look(*((query, {}) for query in queries)).found
+    )
+
+
+def check_file(path: str) -> CheckReport:
+    """Check one snapshot of a SQLite file. Raise NoLeaseTables if it is not a lease database."""
+    # Even a read-only connection creates -wal and -shm files and leaves them behind. Read an idle
+    # file without locking instead, and discard the outcome if a writer appeared meanwhile.
+    if version := idle_version(path):
+        try:
+            report = _check_snapshot(path, "mode=ro&immutable=1")
+            if idle_version(path) == version:
+                return report
+        except (sqlite3.Error, NoLeaseTables):
+            if idle_version(path) == version:
+                raise
+    if not os.path.getsize(path):  # SQLite would delete the WAL of an empty file
+        raise NoLeaseTables(f"{path!r} contains no lease tables")
+    return _check_snapshot(path, "mode=ro")
+
+
+def lost_attempts(database: Database) -> list[tuple[str, int]]:
+    """Return the name and epoch of each job whose latest attempt the lease table has lost."""
+    if not database.look((HAS_QUEUE, {})).found[0]:
+        return []
+    (rows,) = database.look((_JOBS_AHEAD, {})).found
+    return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
+
+
+def is_corruption(error: BaseException) -> bool:
+    """Return whether an error from the sqlite3 module means that the file is corrupt."""
+    # SQLITE_CORRUPT and SQLITE_NOTADB raise DatabaseError itself, whereas locking, permission and
+    # I/O errors raise subclasses (`sqlite_errorcode` requires Python 3.11). UnicodeDecodeError is
+    # raised instead when SQLite's message quotes a garbled schema.
+    return type(error) in (sqlite3.DatabaseError, UnicodeDecodeError)
+
+
+def _check_snapshot(path: str, uri_parameters: str) -> CheckReport:
+    with connect(path, uri_parameters) as connection:
+        connection.text_factory = lambda data: data.decode(errors="backslashreplace")
+        try:
+            connection.execute("BEGIN")
+            listed = connection.execute(LIST_TABLES.format(tables="sqlite_master"))
+            tables = {name for (name,) in listed}
+            errors, notes = _check_integrity(connection, tables)
+            if errors := errors or _check_constraints(connection, tables):
+                return _corrupt(errors)  # further queries could return anything
+            if not tables:
+                raise NoLeaseTables(f"{path!r} contains no lease tables")
+            report = _check_consistency(
+                tables, lambda queries: [connection.execute(query).fetchall() for query in queries]
+            )
+            return report._replace(notes=[*notes, *report.notes])
+        except Exception as error:
+            if not is_corruption(error):
+                raise
+            return _corrupt([str(error)])
+
+
+def _check_integrity(
+    connection: sqlite3.Connection, tables: set[str]
+) -> tuple[list[str], list[Problem]]:
+    """Return the errors that SQLite finds, and a note if part of the file had to be skipped."""
+    notes = []
+    try:
+        # quick_check is not enough: it does not compare indexes with their tables.
+        rows = connection.execute(f"PRAGMA integrity_check({MAX_EXAMPLES})").fetchall()
+    except sqlite3.OperationalError as error:
+        if not str(error).startswith(("unknown function", "no such function", "no such collation")):
+            raise
+        # An application's table depends on code that only the application registers.
+        notes.append(Problem("application tables were not fully checked", [_shorten(str(error))]))
+        pragmas = [f"integrity_check({table})" for table in sorted(tables)]
+        if "collation" not in str(error):  # quick_check needs collations too
+            pragmas.append(f"quick_check({MAX_EXAMPLES})")
+        rows = [row for pragma in pragmas for row in connection.execute(f"PRAGMA {pragma}")]
+    lines = [line for (message,) in rows for line in message.splitlines()]
+    return [line for line in lines if line not in ("ok", "*** in database main ***")], notes
+
+
+def _check_constraints(connection: sqlite3.Connection, tables: set[str]) -> list[str]:
+    return [
+        f"CHECK constraint failed in {table}"
+        for table, constraint in _CONSTRAINTS.items()
+        if table in tables
+        and connection.execute(f"SELECT 1 FROM {table} WHERE NOT ({constraint}) LIMIT 1").fetchall()
+    ]
+
+
+def _check_consistency(tables: set[str], read: Callable[[list[str]], list[_Rows]]) -> CheckReport:
+    """Apply the consistency rules; `read` must run all its queries on one snapshot."""
+    rules = [rule for rule in _RULES if rule.tables <= tables]
+    queries = [
+        f"SELECT *, count(*) OVER () FROM ({rule.query}) AS found ORDER BY 1 LIMIT {MAX_EXAMPLES}"
+        for rule in rules
+    ]
+    inconsistencies, notes = list[Problem](), list[Problem]()
+    for rule, rows in zip(rules, read(queries), strict=True):
+        if rows:
+            total = rows[0][-1]
+            examples = [rule.example.format(_shorten(str(name)), *rest) for name, *rest in rows]
+            problem = Problem(f"{rule.summary}: {total:,}", examples)
+            (inconsistencies if rule.is_damage else notes).append(problem)
+    return CheckReport(inconsistencies=inconsistencies, notes=notes)
+
+
+def _corrupt(errors: list[str]) -> CheckReport:
+    examples = [_shorten(error) for error in errors[:MAX_EXAMPLES]]
+    return CheckReport(corruption=[Problem("SQLite integrity check failed", examples)])
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= MAX_EXAMPLE_LENGTH else f"{text[:MAX_EXAMPLE_LENGTH]}..."

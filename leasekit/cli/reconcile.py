@@ -1,0 +1,84 @@
+"""`leases reconcile`: raise the epochs after a restore, to fence off earlier workers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from typing import Final
+
+from leasekit.backends.base import BUSY
+from leasekit.backends.urls import existing
+from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
+from leasekit.cli.options import Ended, Options, Status, arguments, parser
+from leases import check_int
+from leases import reconcile as put_right
+
+DESCRIPTION: Final = """\
+Fence off all earlier workers after a restore or a lost write. This ends the
+lease of every name that is not done, and raises its epoch and fence by --margin
+so that lost epochs are not granted again. It does not recover lost data.
+
+Stop the workers first, and make a new backup afterwards. See
+docs/operations/backup-and-restore.md."""
+EPILOG: Final = """\
+exit status:
+    0  the database was reconciled; the output lists names that need attention
+    2  invalid arguments
+  125  the database is missing, corrupt, locked or unreachable"""
+
+MENDED: Final = {
+    "lease": "{!r}: lease epoch {} was below the fence; both are now {}",
+    "fence": "{!r}: fence {} was below the lease epoch; both are now {}",
+}
+OPEN: Final = {
+    "value": "{!r}: recorded as done, but its value is missing from the sink; verify the work",
+    "exhausted": "{!r}: not reconciled: the epoch would overflow; use a new name",
+}
+READY: Final = """\
+Earlier workers are fenced off. Make a new backup, then restart the workers.
+If you restore an older backup later, use a --margin larger than the sum of all
+margins used so far."""
+
+
+class ReconcileOptions(Options):
+    """The arguments of `leases reconcile`."""
+
+    margin: int
+
+
+def reconcile(words: Sequence[str]) -> int:
+    """Do `leases reconcile`, and return its exit status."""
+    made = parser("reconcile", "[--db PATH] [--margin N]", DESCRIPTION, EPILOG)
+    made.add_argument(
+        "--margin",
+        type=int,
+        default=DEFAULT_MARGIN,
+        metavar="N",
+        help="number of epochs to skip; must exceed the number that any one name has used since "
+        "the backup, including the margins of earlier runs (default: %(default)s)",
+    )
+    options = made.parse_args(words, ReconcileOptions())
+    with arguments():
+        database = existing(options.db)
+        check_int("margin", options.margin, 1)
+    if not database.machine:
+        _refuse_corrupt_file(database.address)
+    with closing(database.session(BUSY)) as session, arguments():
+        for name, epoch in lost_attempts(database):  # the library does not read the queue
+            session.leases.advance(name, epoch)
+        findings = put_right(session.leases, session.sink, margin=options.margin)
+    lines = OPEN if options.quiet else OPEN | MENDED
+    for name, what, found, expected in findings:
+        if what in lines:
+            print(lines[what].format(name, found, expected))
+    if not options.quiet:
+        print(READY)
+    return 0
+
+
+def _refuse_corrupt_file(path: str) -> None:
+    """Fail on a corrupt file, in which reads can miss rows and writes can spread the damage."""
+    with suppress(NoLeaseTables):
+        if check_file(path).corruption:
+            message = f"refusing to reconcile {path!r}: the file is corrupt"
+            raise Ended(Status.FAILED, f"{message}; run `leases check` for the recovery steps")

@@ -1,0 +1,130 @@
+"""`leases run`: run a command under a lease, and publish its output file."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from collections.abc import Sequence
+from typing import Final
+
+from leasekit.cli.durations import seconds_or_forever
+from leasekit.cli.execution import (
+    COMMAND_ENVIRONMENT_HELP,
+    REFUSALS,
+    SYNTAX_HELP,
+    CommandOptions,
+    carry_out,
+    command_parser,
+    read_command,
+)
+from leasekit.cli.options import Ended, Status, arguments, leading, told
+from leasekit.cli.signals import Signals
+from leasekit.lease.hold import Done, Holding, Taken, hold
+from leasekit.lease.keeper import AWAY, Cancelled
+from leases import LeaseLost
+
+USAGE: Final = """\
+NAME [--output FILE] [--once] [--ttl TIME] [--wait TIME]
+                  [--limit TIME] [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
+DESCRIPTION: Final = """\
+Acquire the lease on NAME, run COMMAND, and release the lease.
+
+If the lease is lost, COMMAND is terminated and its output is not published. If
+leases itself is killed with SIGKILL, COMMAND keeps running, possibly alongside
+the next holder, but its output is never published. Requires a POSIX system.
+
+positional arguments:
+  NAME           name of the lease; one worker at a time can hold it
+  COMMAND        program to run, followed by its arguments"""
+MORE: Final = f"""\
+{COMMAND_ENVIRONMENT_HELP}
+
+{SYNTAX_HELP}
+
+exit status: that of COMMAND (128 + N if signal N killed it), or:
+    0  NAME is already done; COMMAND was not run
+  {Status.WRONG:3}  invalid arguments
+  {Status.TAKEN:3}  COMMAND was not run: another worker still held NAME or FILE after --wait,
+       or --once was given and NAME is a job that was cancelled or given up
+  {Status.LOST:3}  the lease was lost through a takeover, `leases cancel` or
+       `leases reconcile`; COMMAND may have run in part or in full
+  {Status.LATE:3}  COMMAND exceeded --limit; nothing was published
+  {Status.FAILED:3}  database or file error, or COMMAND did not create $LEASE_OUTPUT
+{REFUSALS}
+
+example:
+  leases run report --output report.md -- sh -c 'date > "$LEASE_OUTPUT"'"""
+
+
+class RunOptions(CommandOptions):
+    """The arguments of `leases run`."""
+
+    name: str
+    once: bool
+    wait = 0.0
+
+
+def run(words: Sequence[str]) -> int:
+    """Do `leases run`, and return its exit status."""
+    options = _parse(words)
+    with arguments():
+        holding = hold(
+            options.name,
+            output=options.output,
+            once=options.once,
+            ttl=options.ttl,
+            wait=options.wait,
+            limit=options.limit,
+            db=options.db,
+        )
+    return run_held(options, holding)
+
+
+def run_held(options: CommandOptions, holding: Holding) -> int:
+    """Run COMMAND while something is held, and return the exit status."""
+    holding.tell = lambda reason: options.note(f"{told(reason)}; waiting")
+    try:
+        with Signals() as signals:
+            holding.sleep, holding.patience = signals.sleep, AWAY
+            carry_out(options, holding, holding.confirm, signals)
+    except Done as done:
+        options.note(str(done))
+    except Taken as taken:
+        options.note(str(taken))
+        return Status.TAKEN
+    except LeaseLost as lost:
+        what = str(lost) if isinstance(lost, Cancelled) else f"lost the lease on {lost.resource!r}"
+        consequence = "nothing was published"
+        if holding.output and holding.output.published:
+            consequence = f"{holding.output.file!r} was published, but completion was not recorded"
+        raise Ended(Status.LOST, f"{what}; {consequence}") from None
+    return 0
+
+
+def _parse(words: Sequence[str]) -> RunOptions:
+    output = "FILE", "atomically replace FILE with $LEASE_OUTPUT if COMMAND exits with status 0"
+    made = command_parser("run", USAGE, DESCRIPTION, MORE, output=output)
+    made.add_argument(
+        "--once",
+        action="store_true",
+        help="record NAME as done if COMMAND succeeds, so that later runs are skipped",
+    )
+    options = RunOptions()
+    read_held(made, words, options, "a NAME and a COMMAND")
+    return options
+
+
+def read_held(
+    made: ArgumentParser, words: Sequence[str], options: RunOptions, needed: str = ""
+) -> None:
+    """Find the name of what is held, and the COMMAND behind it."""
+    made.add_argument(
+        "--wait",
+        type=seconds_or_forever,
+        metavar="TIME",
+        help="how long to wait for another holder or an unavailable database, or 'forever' "
+        f"(default: {options.wait:g}s)",
+    )
+    options.name, *rest = leading(made, words, options) or [""]
+    if options.words[:1] == ["--"] and rest[:1] != ["--"]:  # else COMMAND's own name would be held
+        made.error("no NAME before --; if the name starts with '-', use: -- NAME -- COMMAND")
+    read_command(made, rest, options, needed)

@@ -1,0 +1,188 @@
+"""`leases salvage`: copy the readable rows of a corrupt SQLite database to a new file.
+
+VACUUM and the backup API preserve some kinds of corruption, and the `.recover` command of the
+sqlite3 shell does not work in every build. This command reinserts each row instead, which
+rebuilds the indexes and enforces the constraints.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import Any, Final
+
+from leasekit.backends.sqlite import connect, files_of
+from leasekit.backends.urls import existing, locate
+from leasekit.cli.integrity import is_corruption
+from leasekit.cli.options import Ended, Options, Status, arguments, parser, say
+from leasekit.files.permissions import adopt
+from leases import FULL_FSYNC
+
+DESCRIPTION: Final = """\
+Copy the readable rows of a corrupt SQLite database to a new FILE. The original
+is not modified. Stop the workers first, and run `leases reconcile` on FILE
+before they use it. `leases check` prints all the recovery steps."""
+EPILOG: Final = """\
+exit status:
+    0  FILE was written; unreadable and invalid rows are missing from it
+    2  invalid arguments, or FILE is the database itself
+  125  the database is missing, empty or not SQLite, or its schema is
+       unreadable, or FILE exists or cannot be written
+
+example:
+  leases salvage --db jobs.db new.db"""
+
+SCHEMA: Final = "SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
+# A corrupt table can contain several versions of a row. For each of our tables: its key, and an
+# expression that is greatest for the latest version.
+ROW_VERSIONS: Final = {
+    "lease": ("resource", "({0}.epoch, {0}.result IS NOT NULL)"),
+    "sink": ("resource", "({0}.fence, {0}.epoch, {0}.seq)"),
+    "leases_job": ("name", "({0}.epoch, {0}.state <> 'open')"),
+}
+GARBLED_SCHEMA_ERRORS: Final = "Could not decode", "syntax error", "unrecognized token"
+INVALID_TEXT: Final = object()
+
+
+class SalvageOptions(Options):
+    """The arguments of `leases salvage`."""
+
+    file: str
+
+
+def salvage(argv: Sequence[str]) -> int:
+    """Run `leases salvage` and return its exit status."""
+    command = parser("salvage", "[--db PATH] FILE", DESCRIPTION, EPILOG)
+    command.add_argument("file", metavar="FILE", help="the new database; must not exist")
+    options = command.parse_args(argv, SalvageOptions())
+    with arguments():
+        if locate(options.db).machine:
+            raise Ended(Status.FAILED, "only a SQLite database can be salvaged")
+    database, file = existing(options.db).address, os.path.abspath(options.file)
+    if os.path.realpath(file) in files_of(database):
+        raise Ended(Status.WRONG, f"{options.file!r} is the database itself")
+    if not os.path.getsize(database):
+        raise Ended(Status.FAILED, f"{database!r} is empty; restore a backup")
+    os.close(os.open(file, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
+    try:
+        with connect(database, "mode=ro") as source, closing(sqlite3.connect(file)) as target:
+            _copy_database(source, target, options)
+        adopt(file, database)
+    except BaseException as error:
+        os.unlink(file)
+        if is_corruption(error) or any(text in str(error) for text in GARBLED_SCHEMA_ERRORS):
+            message = f"the schema of {database!r} is unreadable; restore a backup"
+            raise Ended(Status.FAILED, message) from None
+        raise
+    options.note(f"run `leases reconcile` before workers use {options.file!r}")
+    return 0
+
+
+def _copy_database(
+    source: sqlite3.Connection, target: sqlite3.Connection, options: Options
+) -> None:
+    target.execute(FULL_FSYNC)
+    source.execute("PRAGMA writable_schema = ON")  # also makes SQLite accept a truncated file
+    source.execute("BEGIN")
+    schema = source.execute(SCHEMA).fetchall()
+    for pragma in "encoding", "journal_mode", "user_version", "application_id":
+        (value,) = source.execute(f"PRAGMA {pragma}").fetchone()
+        target.execute(f"PRAGMA {pragma} = '{value}'")
+    source.text_factory = _decode
+    target.execute("BEGIN")
+    tables = _create_objects(target, schema, "table")
+    _create_objects(target, schema, "index")
+    if target.execute("SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'").fetchall():
+        tables.insert(0, "sqlite_sequence")  # AUTOINCREMENT must not reuse the keys of lost rows
+    for table in tables:
+        options.note(f"table {table!r}: {_copy_table(source, target, table):,} rows copied")
+    _create_objects(target, schema, "view")
+    _create_objects(target, schema, "trigger")  # last, so that copying fires none
+    target.commit()
+
+
+def _create_objects(
+    target: sqlite3.Connection, schema: list[tuple[str, str, str]], kind: str
+) -> list[str]:
+    """Create the schema objects of one kind, and return the names of those created."""
+    created = []
+    for name, sql in ((name, sql) for found, name, sql in schema if found == kind):
+        if sql.startswith("CREATE VIRTUAL"):
+            say(f"{kind} {name!r} was not copied: virtual tables are not supported")
+            continue
+        try:
+            target.execute(sql)
+            created.append(name)
+        except sqlite3.OperationalError as error:
+            # It may depend on a function or collation that only the application registers.
+            if name in ROW_VERSIONS or not str(error).startswith("no such "):
+                raise
+            say(f"{kind} {name!r} was not copied: {error}")
+    return created
+
+
+def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: str) -> int:
+    """Copy the valid, readable rows of a table, and return the number of rows in the copy."""
+    names = [name for (name,) in target.execute("SELECT name FROM pragma_table_info(?)", (table,))]
+    if table == "leases_job":
+        names = names[1:]  # renumber: after a lost write, two jobs can have the same number
+    columns, placeholders = ", ".join(map(_quote, names)), ", ".join("?" * len(names))
+    insert = f"INSERT OR ABORT INTO {_quote(table)} ({columns}) VALUES ({placeholders})"
+    if table in ROW_VERSIONS:
+        key, version = ROW_VERSIONS[table]
+        assignments = ", ".join(f"{name} = excluded.{name}" for name in map(_quote, names))
+        insert += f" ON CONFLICT ({key}) DO UPDATE SET {assignments}"
+        insert += f" WHERE {version.format('excluded')} > {version.format(table)}"
+    skipped = 0
+    for row in _readable_rows(source, table, columns):
+        if INVALID_TEXT in row or (table in ROW_VERSIONS and not _is_name(row[0])):
+            skipped += 1
+            continue
+        try:
+            target.execute(insert, row)
+        except sqlite3.IntegrityError:
+            skipped += 1
+    if skipped:
+        say(f"table {table!r}: {skipped:,} invalid rows skipped")
+    return int(target.execute(f"SELECT count(*) FROM {_quote(table)}").fetchone()[0])
+
+
+def _readable_rows(
+    source: sqlite3.Connection, table: str, columns: str
+) -> Iterator[tuple[Any, ...]]:
+    """Yield the rows before the first unreadable page and, in our tables, after the last one."""
+    select = f"SELECT {columns} FROM {_quote(table)} NOT INDEXED"
+    try:
+        yield from source.execute(select)
+        return
+    except sqlite3.DatabaseError as error:
+        if not is_corruption(error):
+            raise
+    say(f"table {table!r} is partly unreadable; an unknown number of rows is lost")
+    if table in ROW_VERSIONS:
+        order = "resource" if table == "lease" else "rowid"
+        tail = []
+        try:
+            for row in source.execute(f"{select} ORDER BY {order} DESC"):
+                tail.append(row)
+        except sqlite3.DatabaseError as error:
+            if not is_corruption(error):
+                raise
+        yield from reversed(tail)
+
+
+def _decode(data: bytes) -> object:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return INVALID_TEXT
+
+
+def _is_name(value: object) -> bool:
+    return isinstance(value, str) and value != "" and "\0" not in value
+
+
+def _quote(identifier: str) -> str:
+    return '"' + identifier.replace('"', '""') + '"'

@@ -1,0 +1,1 @@
+"""Publish and edit files atomically."""

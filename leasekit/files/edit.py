@@ -1,0 +1,263 @@
+"""`edit`: change a copy of a file, and publish it only if the file is still unchanged."""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+from collections.abc import Callable
+from datetime import timedelta
+from pathlib import Path
+from typing import IO, Any
+
+from leasekit.backends.base import SCHEME
+from leasekit.backends.urls import VARIABLE, locate
+from leasekit.files import copies
+from leasekit.files.permissions import adopt
+from leasekit.files.publish import Output, syncing
+from leasekit.files.swap import EMPTY, content, replace
+from leasekit.lease.block import Held, check_times, wait_seconds
+from leasekit.lease.hold import Holding
+from leasekit.lease.keeper import Alarm, Cancelled, Kept, me
+from leases import Lease, LeasesError
+
+
+def edit(
+    file: str | os.PathLike[str],
+    *,
+    ttl: float | timedelta = 30.0,
+    wait: float | timedelta = 10.0,
+    limit: float | timedelta | None = None,
+    db: str | os.PathLike[str] | None = None,
+) -> Editing:
+    """Return a context manager for changing a file without overwriting concurrent changes.
+
+        with edit("plan.md") as held:
+            held.output.write_text(held.input.read_text() + "one more item")
+
+    The block changes `held.output`, a copy of the file. When the block exits without an exception,
+    the copy atomically replaces the file, provided that the file still has its original content.
+    Otherwise the file is left alone and `Changed` is raised. This also detects changes by programs
+    that take no lease; docs/operations/platforms.md lists the limits of that detection. An
+    identical change is a conflict too, because two increments from 0 to 1 must not both succeed. If
+    the block leaves the copy unchanged, nothing is published.
+
+    A database is optional. With one, the edit holds the file's lease, so it excludes other edits
+    and `hold(output=...)` on the same file. Without one, edits can overlap, and the one that
+    finishes later raises `Changed`. Unlike in `hold`, a takeover during the block is not an error:
+    the file's content decides whether the edit is published.
+
+    Changes that were not published, for example after an exception or a crash, stay in a hidden
+    directory next to the file. Later edits report them as warnings on the `leasekit` logger. Copies
+    beyond the newest ten are removed once they are 30 days old.
+
+    Args:
+        file: File to change. Its directory must exist. A missing file is treated as empty.
+        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
+        wait: Seconds to wait for another holder or an unavailable database. `math.inf` waits
+            forever.
+        limit: Maximum run time of the block in seconds, or `None` for no limit. When it passes,
+            `held.lost` is set; the block is not interrupted.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable. If neither is
+            set, no lease is taken.
+
+    Yields:
+        A `HeldCopy`, whose `output` is the copy to change and whose `input` is a read-only copy of
+        the original content.
+
+    Raises:
+        Taken: On entering, if another worker still holds the file after `wait`.
+        LeaseLost: On entering, if the file is taken over before the block starts.
+        Changed: On leaving, if another process changed the file or has it open for writing.
+        Cancelled: On leaving, if `cancel` was called with the file's path. Nothing is published.
+        TimeoutError: On leaving, if the block ran longer than `limit`. Nothing is published.
+        ValueError: From the call itself, if an argument is invalid or `file` cannot be replaced. On
+            leaving, if the block modified `held.input`, the edit would empty a non-empty file, or
+            `held.output` is no longer a regular file.
+        FileNotFoundError: From the call itself, if the directory of `file` does not exist. On
+            leaving, if the block deleted `held.output`.
+        OSError: On entering or leaving, if the file cannot be copied or replaced, or its ownership
+            and permissions cannot be preserved.
+        RuntimeError: On entering, if this context manager is already in use. On leaving, in a child
+            process that was forked inside the block.
+        NotImplementedError: From the call itself, on Windows.
+    """
+    if os.name != "posix":
+        raise NotImplementedError("edit requires a POSIX system")
+    ttl, limit = check_times(ttl, limit)
+    wait = wait_seconds(wait)
+    database: Any = locate(db) if db is not None or os.environ.get(VARIABLE) else None
+    output = Edited(file, database)
+    name = output.resource.removeprefix(SCHEME)
+    return Editing(database, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
+
+
+class Changed(LeasesError):
+    """An edit was not published because another process changed the file or is writing to it.
+
+    The file keeps the other process's content. Repeat the edit, or merge both changes with `leases
+    edit FILE --end COPY`, where `COPY` is the path in `output`.
+
+    Attributes:
+        file: Real path of the file.
+        output: Path of the edited copy that was not published.
+        input: Path of a copy of the content that the edit started from.
+        reason: Why the edit was refused, as text for display.
+        identical: Whether the file already has the same content as `output`. If so, there is
+            nothing to merge, and the next edit removes both copies.
+    """
+
+    identical = False
+
+    def __init__(self, file: str, output: Path, input: Path, reason: str) -> None:  # noqa: A002
+        super().__init__(file, output, input, reason)
+        self.file, self.output, self.input, self.reason = file, output, input, reason
+
+    def __str__(self) -> str:
+        ours = f"your version is {str(self.output)!r}, based on {str(self.input)!r}"
+        if self.identical:
+            ours = "it already matches your version, so repeat the edit if both changes must count"
+        return f"{self.file!r} was not replaced because {self.reason}; {ours}"
+
+
+class HeldCopy(Held):
+    """The copies of a file that an `edit` block works with.
+
+    Attributes:
+        name: Real path of the file, preceded by the host name on PostgreSQL. `status` lists
+            the edit under this name.
+        epoch: Epoch of the edit's lease, or 0 without a database.
+        lost: A `threading.Event` that is set when the edit is cancelled or `limit` has passed.
+        output: The `pathlib.Path` of the copy to change. It starts with the file's content.
+        input: The `pathlib.Path` of a read-only copy of the file's original content.
+    """
+
+    input: Path
+
+
+class Edited(Output):
+    """A file of which one holder changes a copy."""
+
+    called, kind = "file", "edit"
+    warn: Callable[[str], object] = logging.getLogger("leasekit").warning
+    is_copied = False  # whether all that is written is in another copy, too
+    _sign: IO[bytes] | None = None  # that the copy is in use
+    _told: Path | None = None
+
+    def begin(self, take: Callable[[str], Kept]) -> Path:
+        """Copy the file, and shut out whoever may replace it by a lease that is over."""
+        self._told = None
+        path = super().begin(take)
+        self._sign = copies.hide(self.place)
+        self.input = copies.start(path, self.file)
+        self._begun = content(self.input)
+        return path
+
+    def replace(self) -> None:
+        """Put the copy in the file's place, if others have not changed it; else raise Changed."""
+        written, begun = content(self.path), self._begun
+        told = "read $LEASE_INPUT or {input}, and write $LEASE_OUTPUT or {output}"
+        if content(self.input) != begun:
+            if written == begun:  # swap the copies, so that --end can publish the change
+                original = self.path.rename(f"{self.path}.new")
+                self.input.rename(self.path)
+                original.rename(self.input)
+            raise ValueError(f"the read-only input copy of {self.file!r} was modified; {told}")
+        if written == EMPTY != begun:
+            raise ValueError(f"refusing to replace {self.file!r} with an empty file; {told}")
+        # Only --end, which sets `is_copied`, merges identical changes into one.
+        if written == begun or (self.is_copied and written == content(self.file)):
+            return
+        # Nobody else has this one open, and the copy stays, whatever becomes of it.
+        new = shutil.copyfile(self.path, f"{self.path}.new")
+        with syncing(new):
+            adopt(new, self.file)
+        with syncing(self._folder):
+            refused = replace(new, self.file, begun)
+        if refused:
+            changed = Changed(self.file, self.path, self.input, refused)
+            if not self.is_copied:
+                self._told = self.path
+                if written == content(self.file):
+                    changed.identical = True
+                    copies.mark_redundant(self.path, self.file)
+            raise changed
+        if not os.path.exists(new):  # an exchange would have left the old file there
+            self.warn(
+                f"published {self.file!r} with a plain rename because atomic exchange is "
+                "unavailable; a simultaneous write by a process without the lease could be lost"
+            )
+
+    def check(self) -> None:
+        """Do nothing: nobody takes the place away."""
+
+    def end(self) -> None:
+        """Give the file back, and leave nothing but what was written and not published."""
+        if self._sign:
+            if self.is_copied:
+                self.path.unlink(missing_ok=True)
+            copies.leave(self._sign)
+            self.place = ""  # for `left_over` to clear away
+        super().end()
+        self.name_left()
+
+    def name_left(self) -> None:
+        """Say where there is what was written to copies, by whomever, and never published."""
+        paths = copies.left_over(self.file, keep=self._told)
+        left = [repr(str(path)) for path in paths if path != self._told]
+        if left:
+            self.warn(f"unpublished changes are kept in {', '.join(left[: copies.MOST])}")
+
+
+class Unhurried(Alarm):
+    """The alarm of an edit, whose work may count although its lease was lost."""
+
+    def ring(self, reason: Exception) -> None:
+        """End the work only if somebody wants that."""
+        if isinstance(reason, (Cancelled, TimeoutError)):
+            super().ring(reason)
+
+
+class Free(Kept):
+    """Stands for a lease where no database is named: nobody is held back."""
+
+    def start(self) -> None:
+        """Do nothing."""
+
+    confirm = release = start
+
+
+class Editing(Holding):
+    """The context manager that `edit` returns. Entering it yields a `HeldCopy`."""
+
+    alarm = Unhurried
+    output: Edited
+
+    def __enter__(self) -> HeldCopy:
+        held = HeldCopy(*super().__enter__())
+        held.input = self.output.input
+        return held
+
+    def _open(self) -> Callable[[str], Kept]:
+        if self._database:
+            return super()._open()
+        nowhere: Any = None
+        return lambda name: Free(nowhere, Lease(name, me(), 0, 0), 0, self._alarm)
+
+    def confirm(self) -> None:
+        """Verify that the edit may continue. A takeover by another worker is not an error.
+
+        Raises:
+            Cancelled: `cancel` revoked the lease.
+            TimeoutError: The block has run longer than `limit`.
+        """
+        try:
+            super().confirm()
+        except Exception as reason:
+            self._alarm.ring(reason)
+        self._block.check()
+
+    def finish(self) -> None:
+        """Publish the edited copy. Leaving the block calls this; `edit` lists the exceptions."""
+        self.confirm()
+        self.output.publish()

@@ -1,0 +1,1 @@
+"""Acquire a lease, renew it while work runs, and release it."""
