@@ -50,7 +50,7 @@ import serve
 
 import leases as library
 from benchmarks.tables import DURABILITY, blocks, told_value
-from experiment.marks import put
+from experiment.report.markdown import put
 from leases import FencedSink, Lease, LeaseTable, take_over
 from run_experiment import text
 

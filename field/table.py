@@ -23,8 +23,8 @@ sys.path.insert(0, str(HERE.parent))
 
 from locks import CATALOGUE  # noqa: E402
 
-from experiment.lanes import aligned  # noqa: E402
-from experiment.marks import put  # noqa: E402
+from experiment.report.markdown import put  # noqa: E402
+from experiment.report.traces import aligned  # noqa: E402
 
 Record = dict[str, Any]
 

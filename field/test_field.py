@@ -29,7 +29,7 @@ import table  # noqa: E402
 import worker  # noqa: E402
 from locks import CATALOGUE, load  # noqa: E402
 
-from experiment.marks import put  # noqa: E402
+from experiment.report.markdown import put  # noqa: E402
 
 RECORD = json.loads((HERE / "answers.json").read_text(encoding="utf-8"))
 ANSWERS = {name: lock["answers"] for name, lock in RECORD.items()}

@@ -1,1 +1,1 @@
-"""The suite of leases.py and of the experiment, a file a subject, and its own tools."""
+"""The test suite, grouped by the package under test."""

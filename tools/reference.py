@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import griffe
 
-from experiment.marks import PROJECT, put
+from experiment.report.markdown import PROJECT, put
 from leasekit.__main__ import VERBS
 from tools.docstrings import IncompleteDocumentation, render, render_docstring, resolve
 

@@ -188,7 +188,7 @@ class Output:
                 self.kept.release()
 
 
-# The order is the fence; tests/test_output_order.py searches all that three holders can do to each
+# The order is the fence; tests/files/test_publish_interleavings.py searches all that three holders can do to each
 # other. Confirming the lease after the others were listed proves that nobody newer is among them.
 # And who comes later finds the place, since it was made before.
 STEPS: Final = (Output.claim, Output.make, Output.look, Output.confirm, Output.clear)

@@ -9,7 +9,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from experiment.page.making import RECORD, packed, unpacked
+from experiment.web.build import RECORD, packed, unpacked
 from tests.browser.pages import PAGE, PHONE, PageTest, named, play, press, text
 
 CUT = """([boxes, buttons]) => {

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import random
 
-from experiment.page.making import rows
+from experiment.web.build import rows
 from tests.browser.pages import (
     HERE,
     PHONE,

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import TypedDict
 
-from experiment.moves import State
-from experiment.search import Search
-from experiment.steps import Event
-from experiment.world import Row, World
+from experiment.checker.search import Search
+from experiment.checker.state import Event
+from experiment.checker.transitions import State
+from experiment.checker.world import Row, World
 from run_experiment import Document, plain
 
 MOVES = ("A", "Ar", "Ac", "B", "Br", "Bc", "l", "f", "p", "t")

@@ -1,0 +1,1 @@
+"""Run the experiment and the contract tests against other stores."""

@@ -1,0 +1,1 @@
+"""The model checker, which explores every interleaving of the workers."""

@@ -1,0 +1,1 @@
+"""Format the experiment's results."""

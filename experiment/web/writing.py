@@ -1,0 +1,23 @@
+"""Implement `run_experiment.py --page FILE`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from experiment.web.build import make
+from experiment.web.diagram import picture
+from run_experiment import read, save
+
+RESULTS = Path(__file__).resolve().parents[2] / "results.json"
+
+
+def write_page(path: Path, tell: Callable[[str], object]) -> None:
+    """Write the interactive page to `path`, or the diagram if `path` ends in `.svg`."""
+    save("", path)
+    archive, _ = read(RESULTS)
+    text = picture(archive) if path.suffix == ".svg" else make(archive, tell)
+    tell("")
+    save(text, path)
+    print(f"wrote {path}, {len(text.encode()):,} bytes (self-contained, works offline)")
+    print(f"open {path.resolve().as_uri()} in a browser")

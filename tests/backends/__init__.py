@@ -1,0 +1,1 @@
+"""Tests of database selection and the retry policy."""

@@ -1,0 +1,102 @@
+"""COMMAND exits while a process that it started is still writing the output."""
+
+import os
+import shlex
+import signal
+import sys
+import unittest
+
+from tests.support.commands import CHANGED, LEASES, LIMIT, CommandTest, Terminal
+
+IMPATIENT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 0.2")
+PATIENT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 1000")
+RUN = "run", "a", "--output", "out"
+OPEN = 'exec > "$LEASE_OUTPUT"; echo first'
+WRITE = 'echo first > "$LEASE_OUTPUT"'
+APPEND = 'echo last >> "$LEASE_OUTPUT"'
+IDLE = "while :; do sleep 0.02; done"
+
+
+def background(before_exit, after_exit, launcher=""):
+    """Return a COMMAND whose background process acts before and after COMMAND's exit."""
+    wait = "while kill -0 $0 2> /dev/null; do sleep 0.02; done"
+    script = f"{before_exit}; touch ready; {wait}; {after_exit}"
+    parent = f'{launcher} sh -c "$0" $$ & until rm ready 2> /dev/null; do sleep 0.02; done'
+    return "--", "sh", "-c", parent, script
+
+
+@unittest.skipUnless(sys.platform == "linux", "it requires /proc")
+class BackgroundWriterTest(CommandTest):
+    def setUp(self):
+        super().setUp()
+        self.output = self.folder / "out"
+        self.output.write_text("old\n")
+
+    def test_run_work_and_edit_wait_for_the_writer(self):
+        self.here("add", "out")
+        for subcommand in RUN, ("work", "--output", "{name}"), ("edit", "out"):
+            self.output.write_text("old\n")
+            result = self.leases(*subcommand, *background(OPEN, "sleep 0.2; echo last"))
+            self.assertEqual((result, self.output.read_text()), ((0, "", ""), "first\nlast\n"))
+
+    def test_writer_in_another_session_is_awaited(self):
+        command = background(OPEN, f"sleep 0.3; {APPEND}", "setsid")
+        self.assertEqual(self.leases(*RUN, *command), (0, "", ""))
+        self.assertEqual(self.output.read_text(), "first\nlast\n")
+
+    def test_writer_in_a_terminal_is_awaited(self):
+        command = shlex.join([*LEASES, *RUN, *background(WRITE, f"sleep 0.3; {APPEND}")])
+        (self.folder / "script").write_text(f"{command} | cat")
+        self.assertEqual(Terminal(self).run("sh script; cat out"), "first\r\nlast\r\n")
+
+    def test_output_of_a_terminated_writer_is_not_published(self):
+        for writer in (
+            OPEN,
+            ': > "$LEASE_OUTPUT"',
+            f'{WRITE}; exec > "$LEASE_OUTPUT.tmp"',
+            f"{WRITE}; trap '{APPEND}; exit' TERM",
+        ):
+            with self.subTest(writer):
+                command = background(writer, IDLE)
+                status, _, errors = self.leases(*RUN, "--once", *command, program=IMPATIENT)
+                self.assertEqual((status, self.output.read_text()), (125, "old\n"))
+                self.assertIn("background process", errors)
+
+    def test_terminated_writer_fails_its_job(self):
+        self.here("add", "out")
+        words = "work", "--attempts", "1", "--output", "{name}", *background(OPEN, IDLE)
+        self.assertEqual(self.leases(*words, program=IMPATIENT)[0], 123)
+        self.assertEqual(self.output.read_text(), "old\n")
+
+    def test_process_that_does_not_write_causes_only_a_warning(self):
+        command = background(f'{WRITE}; exec < "$LEASE_OUTPUT"', "exec sleep 60")
+        status, _, errors = self.leases(*RUN, *command, program=IMPATIENT)
+        self.assertEqual((status, self.output.read_text()), (0, "first\n"))
+        self.assertIn("warning", errors)
+
+    def test_process_that_cannot_be_inspected_fails_the_run(self):
+        for patch in (
+            "mock.patch('pathlib.Path.readlink', side_effect=PermissionError).start()",
+            "os.path.isdir = lambda p, real=os.path.isdir: p != '/proc/self/fd' and real(p)",
+        ):
+            setup = f"import os; from unittest import mock; child.WRITER_WAIT_SECONDS = 0; {patch}"
+            program = sys.executable, "-c", CHANGED.format(setup)
+            status, _, errors = self.leases(*RUN, *background(WRITE, IDLE), program=program)
+            self.assertEqual((status, self.output.read_text()), (125, "old\n"))
+            self.assertIn("background process", errors)
+
+    def test_background_process_is_awaited_without_an_output_file(self):
+        program = sys.executable, "-c", CHANGED.format("child.BACKGROUND_WAIT_SECONDS = 1000")
+        command = background(":", "sleep 0.2; echo finished")
+        self.assertEqual(self.leases("run", "a", *command, program=program), (0, "finished\n", ""))
+
+    def test_signal_ends_the_wait(self):
+        process = self.start(*RUN, *background(OPEN, f"echo > waiting; {IDLE}"), program=PATIENT)
+        self.read("waiting")
+        os.kill(process.pid, signal.SIGTERM)
+        process.communicate(timeout=LIMIT)
+        self.assertEqual((process.returncode, self.output.read_text()), (-signal.SIGTERM, "old\n"))
+
+    def test_limit_ends_the_wait(self):
+        status = self.leases(*RUN, "--limit", "0.5", *background(OPEN, IDLE), program=PATIENT)[0]
+        self.assertEqual((status, self.output.read_text()), (124, "old\n"))

@@ -1,0 +1,323 @@
+"""`leases check`, its recovery steps, and how other subcommands treat a damaged database.
+
+python3 -m unittest tests.cli.test_check
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sqlite3
+import sys
+from contextlib import closing
+from unittest import mock
+
+from leasekit.cli import backup, integrity
+from leases import LARGEST, FencedSink, LeaseTable, take_over
+from tests.support.commands import CommandTest
+
+OK = (0, "ok: no damage found\n", "")
+PAGE_SIZE = 4096
+
+
+class DatabaseTest(CommandTest):
+    def populate(self, count=3):
+        with LeaseTable(self.db) as table, FencedSink(table) as sink, table.together():
+            for number in range(count):
+                take_over(table, sink, f"name{number:04}", "worker", now=0, ttl=1)
+
+    def execute(self, script):
+        with closing(sqlite3.connect(self.db)) as connection:
+            connection.create_function("custom", 1, str, deterministic=True)
+            connection.create_collation("custom", lambda a, b: (a > b) - (a < b))
+            connection.executescript(script)
+
+    def files(self):
+        return {path.name: path.read_bytes() for path in self.folder.iterdir()}
+
+    def replace_bytes(self, btree, old, new):
+        """Modify the root page of a table or index."""
+        ((page,),) = self.stored(f"SELECT rootpage FROM sqlite_master WHERE name = '{btree}'")
+        data = bytearray(self.db.read_bytes())
+        start = data.index(old, (page - 1) * PAGE_SIZE, page * PAGE_SIZE)
+        data[start : start + len(new)] = new
+        self.db.write_bytes(data)
+
+    def corrupt_index(self):
+        """Make an index disagree with its table, which quick_check does not detect."""
+        self.replace_bytes("sqlite_autoindex_sink_1", b"name0002", b"name0009")
+
+    def assert_damaged(self, expected):
+        before = self.files()
+        status, output, errors = self.here("check", "-q")
+        self.assertEqual((status, errors), (1, ""))
+        self.assertIn(expected, output)
+        self.assertEqual(self.files(), before)
+        return output
+
+    def assert_refused(self, *argv, message, status=125):
+        before = self.files()
+        result = self.here(*argv)
+        self.assertEqual(result[:2], (status, ""))
+        self.assertIn(message, result[2])
+        self.assertEqual(self.files(), before)
+
+
+class HealthyTest(DatabaseTest):
+    def test_passes_after_each_subcommand_and_changes_no_file(self):
+        (self.folder / "plan").write_text("text")
+        for command in (
+            *("add a b", "cancel b", "work --attempts 1 false", "cancel a", "retry a", "work true"),
+            *("run c --once true", "forget a b c", "add a", "edit plan true", "backup copy.db"),
+            "reconcile",
+        ):
+            self.assertIn(self.here(*command.split())[0], (0, 123), command)
+            before = self.files()
+            self.assertEqual(self.here("check"), OK, command)
+            self.assertEqual(self.files(), before)
+        self.assertEqual(self.here("check", "-q"), (0, "", ""))
+
+    def test_library_use_needs_no_sink_seal_or_write(self):
+        with LeaseTable(self.db) as table:
+            table.complete(table.claim("a", "A", now=0, ttl=1), "done", now=0)
+            self.assertEqual(self.here("check"), OK)
+            take_over(table, FencedSink(table), "b", "A", now=0, ttl=1)
+            table.claim("b", "B", now=1, ttl=1)
+            with table.together():
+                self.assertEqual(self.leases("check"), OK)
+
+    def test_fence_of_another_lease_is_not_damage(self):
+        with FencedSink(self.db) as sink:
+            sink.seal("document", 7)
+            self.assertEqual(self.here("check"), OK)
+            self.populate()
+            self.assertRegex(self.here("check")[1], r"^note: .*\n  'document': .*\nok: ")
+            self.here("reconcile")
+            sink.seal("document", 5000)
+            self.assertEqual(self.here("check", "-q"), (0, "", ""))
+
+    def test_completed_and_exhausted_resources_are_not_damage(self):
+        self.populate()
+        self.here("run", "done", "--once", "true")
+        with FencedSink(self.db) as sink:
+            sink.seal("done", 9)
+            sink.seal("name0000", LARGEST)
+        self.assertEqual(self.here("check")[0], 0)
+
+    def test_application_functions_and_collations_do_not_prevent_the_check(self):
+        for expression in "custom(x)", "x COLLATE custom":
+            self.populate()
+            self.execute(f"CREATE TABLE app (x); CREATE INDEX i ON app ({expression})")
+            self.assertEqual(self.here("check")[0], 0)
+            self.corrupt_index()
+            self.assert_damaged("missing from index")
+            self.db.unlink()
+
+    def test_all_checks_read_one_snapshot(self):
+        self.populate()
+
+        def write(*_):
+            self.execute("UPDATE sink SET fence = 9")
+
+        with LeaseTable(self.db):
+            with mock.patch.object(integrity, "_check_constraints", write):
+                self.assertEqual(self.here("check"), OK)
+            self.assertEqual(self.here("check")[0], 1)  # the change is only in the WAL
+
+    def test_unlocked_read_is_repeated_if_a_writer_appears(self):
+        self.populate()
+        original = integrity._check_constraints
+
+        def torn_read(*_):
+            integrity._check_constraints = original
+            self.populate(500)
+            return ["torn read"]
+
+        with mock.patch.object(integrity, "_check_constraints", torn_read):
+            self.assertEqual(self.here("check"), OK)
+
+
+class UnavailableTest(DatabaseTest):
+    def test_missing_database_is_not_created(self):
+        self.assert_refused("check", message="no such database")
+        self.assert_refused("salvage", "new.db", message="no such database")
+
+    def test_unrelated_database_is_not_ok(self):
+        self.execute("CREATE TABLE other (x)")
+        self.assert_refused("check", message="no lease tables")
+
+    def test_wal_of_an_empty_file_is_kept(self):
+        self.db.touch()
+        (self.folder / "jobs.db-wal").write_text("recent commits")
+        self.assert_refused("check", message="no lease tables")
+        self.assert_refused("salvage", "new.db", message="is empty")
+
+    def test_locked_database_is_not_damaged(self):
+        self.populate()
+        with closing(sqlite3.connect(self.db)) as writer:
+            writer.executescript("PRAGMA journal_mode = DELETE; BEGIN EXCLUSIVE; DELETE FROM sink")
+            with mock.patch("leasekit.backends.sqlite.BUSY", 0):
+                self.assert_refused("check", message="locked")
+
+
+class DamageTest(DatabaseTest):
+    def setUp(self):
+        super().setUp()
+        self.populate()
+        self.here("backup", "copy.db")
+
+    def test_unreadable_file(self):
+        data = self.db.read_bytes()
+        for damaged in data[:-PAGE_SIZE], b"x" + data[1:], data.replace(b"TABLE", b"TA\xffLE"):
+            self.db.write_bytes(damaged)
+            self.assert_damaged("integrity check failed")
+
+    def test_constraint_violation(self):
+        self.execute("PRAGMA ignore_check_constraints = ON; UPDATE sink SET epoch = 9")
+        self.assert_damaged("CHECK constraint failed in sink")
+
+    def test_lost_claim_is_repaired_by_reconcile(self):
+        self.execute("UPDATE sink SET fence = 2")
+        self.assertNotIn("salvage", self.assert_damaged("'name0000': fence 2, lease epoch 1"))
+        self.assert_refused("backup", "copy.db", message="damaged")
+        self.here("reconcile")
+        self.assertEqual(self.here("check"), OK)
+
+    def test_lost_attempt_is_repaired_by_reconcile(self):
+        self.here("add", "job")
+        self.here("work", "--attempts", "1", "false")
+        for script in "DELETE FROM sink", "DELETE FROM lease", "DELETE FROM lease;DELETE FROM sink":
+            self.execute(script)
+            self.assert_damaged("'job': attempt epoch 1")
+            self.assert_refused("reconcile", "--margin", "0", message="margin", status=2)
+            self.here("reconcile")
+            self.assertEqual(self.here("check"), OK)
+
+    def test_output_is_bounded_and_escaped(self):
+        self.populate(200)
+        self.here("run", "\x1b[2J\n\u00e9" + "x" * 5000, "true")
+        self.execute("UPDATE sink SET fence = 2")
+        self.environment["PYTHONIOENCODING"] = "ascii"
+        output = self.leases("check")[1]
+        self.assertIn(": 203\n  '\\x1b[2J\\n\\xe9x", output)
+        self.assertLess(len(output), 1000)
+
+    def test_sqlite_messages_are_escaped(self):
+        self.execute("CREATE TABLE t (x); CREATE INDEX '\x1b' ON t (x); INSERT INTO t SELECT 'old'")
+        self.replace_bytes("t", b"old", b"new")
+        self.assert_damaged("index \\x1b")
+
+    def test_backup_and_reconcile_do_not_touch_a_corrupt_file(self):
+        self.corrupt_index()
+        self.assert_refused("backup", "copy.db", message="leases check")
+        self.assert_refused("reconcile", message="leases check")
+
+    def test_emptied_database_does_not_replace_a_backup(self):
+        self.db.write_bytes(b"")
+        self.assert_refused("backup", "copy.db", message="no lease tables")
+
+    def test_damage_during_a_backup_keeps_the_previous_one(self):
+        before, original = self.files()["copy.db"], backup._copy
+
+        def damage_and_copy(*arguments):
+            self.execute("UPDATE sink SET fence = 9 WHERE resource = 'name0000'")
+            original(*arguments)
+
+        with mock.patch.object(backup, "_copy", damage_and_copy):
+            self.assertEqual(self.here("backup", "copy.db")[0], 125)
+        self.assertEqual(self.files()["copy.db"], before)
+
+    def recover(self, omit):
+        """Run the commands that `check` prints, except for one of the two alternatives."""
+        self.corrupt_index()
+        commands = re.findall(r"(?m)^ {7}(.*)", self.assert_damaged("missing from index"))
+        script = "\n".join(command for command in commands if omit not in command)
+        script = script.replace("DB", "jobs.db").replace("BACKUP", "copy.db")
+        script = f'leases() {{ "{sys.executable}" -m leasekit "$@"; }}\n{script}'
+        self.assertEqual(self.leases(script, program=("sh", "-c"))[0], 0)
+        self.assertEqual(self.here("check"), OK)
+        self.assertEqual(self.stored("SELECT epoch FROM lease WHERE owner='worker'"), [(1001,)] * 3)
+
+    def test_printed_steps_work_with_a_backup(self):
+        self.recover(omit="salvage")
+
+    def test_printed_steps_work_without_a_backup(self):
+        self.recover(omit="BACKUP")
+
+
+class SalvageTest(DatabaseTest):
+    def salvage(self):
+        before = self.db.read_bytes()
+        status, _, warnings = self.here("salvage", "-q", "new.db")
+        self.assertEqual((status, self.db.read_bytes()), (0, before), warnings)
+        self.db = self.folder / "new.db"
+        self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
+        return warnings
+
+    def test_latest_version_of_a_duplicate_row_is_kept(self):
+        self.populate()
+        self.execute("UPDATE lease SET epoch = 5 WHERE resource = 'name0001'")
+        self.execute("UPDATE sink SET fence = 5 WHERE resource = 'name0001'")
+        for table in "lease", "sink":
+            for name in b"name0000", b"name0002":
+                self.replace_bytes(table, name, b"name0001")
+        self.salvage()
+        self.assertEqual(self.stored("SELECT lease.epoch, fence FROM lease, sink"), [(5, 5)])
+
+    def test_invalid_rows_are_skipped(self):
+        self.populate(4)
+        self.replace_bytes("lease", b"name0000", b"\0")
+        self.replace_bytes("lease", b"name0001w", b"name0001\xff")
+        self.execute("""PRAGMA ignore_check_constraints = ON;
+            UPDATE lease SET epoch = 0 WHERE resource = 'name0002'""")
+        self.assertIn("3 invalid rows", self.salvage())
+        self.assertEqual(self.stored("SELECT resource FROM lease"), [("name0003",)])
+
+    def test_rows_around_an_unreadable_page_are_kept(self):
+        self.populate(2000)
+        data = bytearray(self.db.read_bytes())
+        data[data.rindex(b"name1000worker") // PAGE_SIZE * PAGE_SIZE] = 0
+        self.db.write_bytes(data)
+        self.assertIn("partly unreadable", self.salvage())
+        self.assertGreater(len(self.stored("SELECT * FROM lease")), 1700)
+
+    def test_truncated_file(self):
+        self.populate()
+        self.db.write_bytes(self.db.read_bytes()[:-PAGE_SIZE])
+        self.salvage()
+        self.assertEqual(len(self.stored("SELECT * FROM lease")), 3)
+
+    def test_queue_application_data_and_settings_are_kept(self):
+        self.here("add", "b", "a")
+        self.execute("""
+            CREATE TABLE "a b" (id INTEGER PRIMARY KEY AUTOINCREMENT);
+            INSERT INTO "a b" VALUES (1), (7); DELETE FROM "a b" WHERE id = 7;
+            CREATE TRIGGER t AFTER INSERT ON "a b" BEGIN DELETE FROM leases_job; END;
+            CREATE VIEW v AS SELECT 1; PRAGMA user_version = 4""")
+        self.db.chmod(0o640)
+        queries = [f'SELECT * FROM "{name}"' for name in ("a b", "leases_job", "sqlite_sequence")]
+        queries += "SELECT sql FROM sqlite_master ORDER BY name", "PRAGMA journal_mode"
+        queries.append("PRAGMA user_version")
+        before = [*map(self.stored, queries)]
+        self.assertEqual(self.salvage(), "")
+        self.assertEqual([*map(self.stored, queries)], before)
+        self.assertEqual(self.db.stat().st_mode & 0o777, 0o640)
+
+    def test_unsupported_objects_are_reported(self):
+        self.populate()
+        self.execute("CREATE TABLE a (x COLLATE custom); CREATE VIRTUAL TABLE b USING fts5(x)")
+        self.assertRegex(self.salvage(), "'a' was not copied.*\n.*'b' was not copied")
+
+    def test_no_file_is_overwritten(self):
+        self.populate()
+        shutil.copy(self.db, self.folder / "copy.db")
+        self.assert_refused("salvage", "copy.db", message="File exists")
+        self.assert_refused("salvage", "jobs.db-wal", message="database itself", status=2)
+
+    def test_failure_leaves_no_output(self):
+        self.populate()
+        self.execute("PRAGMA journal_mode = DELETE")
+        data = self.db.read_bytes()
+        for old, new in (b"SQLite", b"xxxxxx"), (b"TABLE", b"TA\xffLE"), (b"TABLE", b"TAXLE"):
+            self.db.write_bytes(data.replace(old, new))
+            self.assert_refused("salvage", "new.db", message="restore a backup")

@@ -1,0 +1,454 @@
+"""`leases edit`: in one step, and in several by separate shells that share nothing but files.
+
+python3 -m unittest tests.cli.test_edit_command
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import stat
+import subprocess
+import sys
+import time
+import unittest
+from pathlib import Path
+from unittest import mock
+
+from leasekit import hold
+from leasekit.cli.options import Ended
+from leasekit.files import copies
+from leasekit.files import swap as exchange
+from leasekit.lease.keeper import POLL
+from tests.support.commands import LIMIT, CommandTest
+
+if os.name == "posix":
+    from fcntl import LOCK_SH, flock
+
+OLD = "one\ntwo\nthree\n"
+EDITOR = 'echo > begun; read line; echo late > "$LEASE_OUTPUT"; exec < /dev/null; echo > saved'
+
+
+class EditCommandTest(CommandTest):
+    """A test with a plan, and without a database."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        del self.environment["LEASES_DB"]
+        self.file = self.folder / "plan.md"
+        self.file.write_text(OLD)
+
+    def edit(self, *words: str, status: int = 0, told: str = "") -> None:
+        """Edit the plan, and look at the exit status and what was said."""
+        self.assertEqual(
+            self.here("edit", "plan.md", *words), (status, "", told and f"leases: {told}\n")
+        )
+
+    def names(self) -> set[str]:
+        return {path.name for path in self.folder.iterdir()}
+
+
+class OneStepTest(EditCommandTest):
+    """COMMAND changes a copy."""
+
+    def test_tools_that_people_use(self) -> None:
+        for command, text in {
+            ("sed", "-i", "s/one/ONE/", "{output}"): "ONE\ntwo\nthree\n",
+            ("sort", "-o", "{output}", "{input}"): "ONE\nthree\ntwo\n",
+            ("sh", "-c", 'grep t "$LEASE_INPUT" > "$LEASE_OUTPUT"'): "three\ntwo\n",
+            ("dd", "status=none", "if={input}", "of={output}", "bs=1", "skip=6"): "two\n",
+            ("true",): "two\n",
+        }.items():
+            self.edit("--", *command)
+            self.assertEqual(self.file.read_text(), text)
+        self.assertEqual(self.names(), {"plan.md"})
+
+    def test_a_file_that_was_emptied_by_mistake_stays(self) -> None:
+        mistake = 'sort "$LEASE_OUTPUT" > "$LEASE_OUTPUT"'
+        status, _, told = self.here("edit", "plan.md", "--", "sh", "-c", mistake)
+        self.assertEqual((status, self.file.read_text()), (125, OLD))
+        self.assertRegex(told, "with an empty file; read .*LEASE_INPUT")
+
+    def test_whoever_has_changed_it_keeps_it_and_one_line_says_where_ours_is(self) -> None:
+        script = 'echo new > plan.md; echo ours > "$LEASE_OUTPUT"'
+        status, _, told = self.here("edit", "plan.md", "--", "sh", "-c", script)
+        self.assertEqual((status, self.file.read_text(), told.count("\n")), (76, "new\n", 1))
+        ours, old = (Path(path) for path in told.split("'")[3::2])
+        self.assertEqual((ours.read_text(), old.read_text()), ("ours\n", OLD))
+        self.edit("--end", str(ours), "--union")
+        self.assertEqual(self.file.read_text(), "new\nours\n")
+        self.edit("--", "true")
+        self.assertEqual(self.names(), {"plan.md"})
+
+    def test_second_identical_increment_exits_76_and_can_be_repeated(self) -> None:
+        self.file.write_text("0\n")
+        increment = 'echo $(($(cat "$LEASE_INPUT") + 1)) > "$LEASE_OUTPUT"'
+        paused = f"echo > begun; until [ -e resume ]; do sleep 0.01; done; {increment}"
+        second = self.start("edit", "plan.md", "--", "sh", "-c", paused)
+        self.read("begun")
+        self.edit("--", "sh", "-c", increment)
+        (self.folder / "resume").touch()
+        _, stderr = second.communicate(timeout=LIMIT)
+        self.assertEqual(second.returncode, 76)
+        self.assertIn("repeat the edit", stderr)
+        self.assertNotRegex(stderr, r"--end|\.edit-")
+        self.edit("--", "sh", "-c", increment)
+        self.assertEqual(self.file.read_text(), "2\n")
+        self.assertEqual(self.names(), {"plan.md", "begun", "resume"})
+
+    def test_what_a_command_wrote_before_it_failed_is_named(self) -> None:
+        status, _, told = self.here(
+            "edit", "plan.md", "--", "sh", "-c", 'echo a > "$LEASE_OUTPUT"; exit 3'
+        )
+        self.assertEqual((status, self.file.read_text()), (3, OLD))
+        self.assertEqual(Path(told.split("'")[1]).read_text(), "a\n")
+
+    def test_an_editor_that_outlives_us_can_still_save(self) -> None:
+        read, write = os.pipe()  # the editor waits for its end
+        process = self.start("edit", "plan.md", "--", "sh", "-c", EDITOR, stdin=read)
+        self.addCleanup(os.close, read)
+        self.read("begun")
+        process.kill()
+        process.wait(LIMIT)
+        self.edit("--", "true")
+        os.close(write)
+        self.read("saved")
+        (place,) = self.folder.glob(".plan.md.edit-*")
+        with (place / ".gitignore").open() as sign:
+            flock(sign, LOCK_SH)  # once the editor has ended
+        self.edit("--", "true", told=f"unpublished changes are kept in '{place}/plan.md'")
+
+    def test_what_was_written_to_the_wrong_copy_can_be_taken_up(self) -> None:
+        mistake = 'chmod u+w "$LEASE_INPUT"; echo four >> "$LEASE_INPUT"'
+        status, _, told = self.here("edit", "plan.md", "--", "sh", "-c", mistake)
+        self.assertEqual((status, self.file.read_text()), (125, OLD))
+        self.edit("--end", told.split("'")[1])
+        self.edit("--", "true")
+        self.assertEqual((self.file.read_text(), self.names()), (f"{OLD}four\n", {"plan.md"}))
+
+    def test_what_cannot_be_replaced_is_told_before_there_is_a_copy(self) -> None:
+        with mock.patch("leasekit.files.publish.adopt", side_effect=PermissionError(1, "no")):
+            self.assertEqual(self.here("edit", "plan.md", "--begin", "mine.md")[0], 125)
+        self.assertEqual(self.names(), {"plan.md"})
+
+    def test_a_command_is_not_given_the_file_itself(self) -> None:
+        (self.folder / "link").symlink_to("plan.md")
+        told = "COMMAND must edit the copy: pass {output} instead of 'plan.md'"
+        self.edit("--", "sed", "-i", "s/one/ONE/", "link", status=2, told=told)
+        self.edit("--", "cp", "link", "{output}")
+        self.assertEqual(self.file.read_text(), OLD)
+
+    def test_a_copy_that_cannot_be_begun_leaves_nothing(self) -> None:
+        with mock.patch("shutil.copyfile", side_effect=OSError(errno.ENOSPC, "full")):
+            self.edit("--begin", "mine.md", status=125, told="full")
+        self.assertEqual(self.names(), {"plan.md"})
+        told = "'.' already exists; choose another path for the copy"
+        self.edit("--begin", ".", status=2, told=told)
+
+    def test_it_needs_one_thing_to_do(self) -> None:
+        for words in ((), ("--begin", "a", "--end", "b"), ("--begin", "a", "--", "true")):
+            self.assertEqual(self.here("edit", "plan.md", *words)[0], 2)
+        self.assertNotIn("--output", self.here("edit", "--help")[1])
+
+
+@unittest.skipUnless(shutil.which("git"), "merging requires git")
+class StepsTest(EditCommandTest):
+    """A copy is begun, changed for as long as one likes, and ended."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.copy = self.folder / "mine.md"
+        self.edit("--begin", "mine.md")
+
+    def test_both_changes_are_merged(self) -> None:
+        self.assertEqual(stat.S_IMODE(self.copy.stat().st_mode), 0o600)
+        self.assertEqual((self.folder / ".mine.md.begun/.gitignore").read_text(), "*\n")
+        self.copy.write_text("ONE\ntwo\nthree\n")
+        self.file.write_text(f"{OLD}four\n")
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), "ONE\ntwo\nthree\nfour\n")
+        self.assertEqual(self.names(), {"plan.md"})
+
+    def test_where_both_have_changed_the_same_the_copy_has_both(self) -> None:
+        self.copy.write_text(f"{OLD}ours\n")
+        self.file.write_text(f"{OLD}theirs\n")
+        told = "has merge conflicts; reread it, resolve the marked conflicts, and run --end again"
+        for _ in range(2):  # whoever only tries again changes nothing
+            self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
+            self.assertEqual(self.file.read_text(), f"{OLD}theirs\n")
+        marked = self.copy.read_text()
+        for mark in "<<<<<<< others\n", ">>>>>>> yours\n":
+            self.copy.write_text(marked.replace(mark, ""))
+            self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
+        self.assertRegex(marked, "(?s)<<<<<<< .*theirs.*=======.*ours.*>>>>>>> yours")
+        self.file.write_text(f"zero\n{OLD}theirs\n")
+        self.copy.write_text(f"{OLD}theirs and ours\n")
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), f"zero\n{OLD}theirs and ours\n")
+
+    def test_a_full_disk_loses_nothing(self) -> None:
+        calls, tool = self.folder / "calls", self.folder / "cp"
+        for works in 0, 1:  # so many times
+            self.file.write_text(OLD)
+            self.edit("--begin", f"{works}.md")
+            (copy := self.folder / f"{works}.md").write_text(f"{OLD}ours\n")
+            self.file.write_text(f"{OLD}theirs\n")
+            calls.write_text("")
+            tool.write_text(
+                f"#!/bin/sh\necho >> {calls}\n"
+                f'[ $(wc -l < {calls}) -gt {works} ] || exec {shutil.which("cp")} "$@"\n'
+                ': > "$2"; exit 1\n'
+            )
+            tool.chmod(0o700)
+            with mock.patch.dict(self.environment, PATH=f"{self.folder}:{os.environ['PATH']}"):
+                self.assertEqual(self.here("edit", "plan.md", "--end", copy.name)[0], 76)
+            self.assertEqual(self.here("edit", "plan.md", "--end", copy.name)[0], 76)
+            self.assertRegex(copy.read_text(), "(?s)theirs\n.*\nours\n")
+            self.assertEqual(self.file.read_text(), f"{OLD}theirs\n")
+
+    def test_a_file_may_have_such_marks_itself(self) -> None:
+        self.file.write_text("<<<<<<< others\n")
+        self.edit("--begin", "./-a.md")
+        (self.folder / "-a.md").write_text("<<<<<<< others\nours\n")
+        self.edit("--end", "./-a.md")
+        self.assertEqual(self.file.read_text(), "<<<<<<< others\nours\n")
+
+    def test_where_the_file_has_marks_of_its_own_a_conflict_is_none_of_them(self) -> None:
+        for old, ours, theirs in ("", "ours\n", "theirs\n"), ("\0", "\0ours", "\0theirs"):
+            self.copy.unlink()
+            self.file.write_text(f"<<<<<<< others\n{old}")
+            self.edit("--begin", "mine.md")
+            self.copy.write_text(f"<<<<<<< others\n{ours}")
+            self.file.write_text(text := f"<<<<<<< others\n{theirs}")
+            for _ in range(2):
+                self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+                self.assertEqual(self.file.read_text(), text)
+            self.assertIn(ours, self.copy.read_text())
+
+    def test_a_copy_stays_while_others_hold_the_file(self) -> None:
+        self.copy.write_text("ours")
+        with hold("job", output=self.file, db=self.db) as held:
+            words = "--end", "mine.md", "--db", "jobs.db", "--wait", "0"
+            self.assertEqual(self.here("edit", "plan.md", *words)[0], 75)
+            held.output.write_text(OLD)
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), "ours")
+
+    def test_what_ended_the_merge_is_told(self) -> None:
+        for status, told in (3, ""), (76, "it was cancelled"):
+            with mock.patch("leasekit.cli.edit.run_held", side_effect=Ended(status, told)):
+                self.edit("--end", "mine.md", status=status, told=told)
+
+    def test_who_mends_it_from_memory_takes_back_no_other_change(self) -> None:
+        self.copy.write_text(f"ours\n{OLD}")
+        self.file.write_text(f"theirs\n{OLD}four\n")
+        for theirs in "theirs", "theirs again":  # nor what came after the first conflict
+            self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+            self.copy.write_text(f"ours\n{OLD}")
+            self.file.write_text(self.file.read_text().replace(theirs, "theirs again"))
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), f"ours\n{OLD}four\n")
+
+    def test_a_union_has_both(self) -> None:
+        self.copy.write_text(f"{OLD}ours\n")
+        self.file.write_text(f"{OLD}theirs\n")
+        self.edit("--end", "mine.md", "--union")
+        self.assertEqual(self.file.read_text(), f"{OLD}theirs\nours\n")
+
+    def test_what_no_merge_understands_stays_twice(self) -> None:
+        self.copy.write_bytes(b"\0ours")
+        self.edit("--end", "mine.md")  # nobody else has changed it
+        self.edit("--begin", "mine.md")
+        self.copy.write_bytes(b"\0mine")
+        self.file.write_bytes(b"\0theirs")
+        told = "cannot be merged by git; create a new copy with --begin and redo your change"
+        self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
+        self.assertEqual((self.file.read_bytes(), self.copy.read_bytes()), (b"\0theirs", b"\0mine"))
+
+    def test_a_copy_that_is_there_stays_and_can_be_ended(self) -> None:
+        self.copy.write_text(f"{OLD}ours\n")
+        told = "'mine.md' already exists; choose another path for the copy"
+        self.edit("--begin", "mine.md", status=2, told=told)
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), f"{OLD}ours\n")
+
+    def test_a_copy_belongs_to_one_file(self) -> None:
+        self.copy.write_text("ours")
+        (self.folder / "sub").mkdir()
+        for name in "other.md", "sub/plan.md":
+            (other := self.folder / name).write_text("other")
+            status, _, told = self.here("edit", name, "--end", "mine.md")
+            self.assertEqual((status, other.read_text()), (2, "other"))
+            self.assertIn("'mine.md' is not an active copy of", told)
+        self.copy.unlink()
+        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 2)
+        self.assertEqual(self.here("edit", "sub/plan.md", "--begin", "mine.md")[0], 0)
+        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 2)
+
+    def test_a_write_in_the_last_moment_is_merged_too(self) -> None:
+        def late(new: str, file: str) -> bool:
+            with mock.patch.object(exchange, "exchange", swap):
+                if self.file.read_text() == OLD:
+                    self.file.write_text(f"zero\n{OLD}")
+                return swap(new, file)
+
+        swap = exchange.exchange
+        failed = 'echo four >> "$LEASE_OUTPUT"; exit 3'
+        _, _, told = self.here("edit", "plan.md", "--", "sh", "-c", failed)
+        for copy in Path(told.split("'")[1]), self.copy:  # the first could be cleared away
+            self.file.write_text(OLD)
+            self.copy.write_text(f"{OLD}four\n")
+            clock = mock.Mock(wraps=time, sleep=mock.Mock())
+            with mock.patch.object(exchange, "exchange", late):
+                with mock.patch("leasekit.cli.edit.time", clock):
+                    self.assertEqual(self.here("edit", "plan.md", "--end", str(copy))[0], 0)
+            clock.sleep.assert_called_once_with(POLL)
+            self.assertEqual(self.file.read_text(), f"zero\n{OLD}four\n")
+
+    def test_a_merge_that_fails_spoils_nothing(self) -> None:
+        tools = self.folder / "tools"
+        tools.mkdir()
+        for name in "sh", "cmp", "cp", "mv", "cat":
+            (tools / name).symlink_to(shutil.which(name) or name)
+        self.environment["PATH"] = str(tools)
+        self.copy.write_text("ours")
+        self.file.write_text("theirs")
+        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 127)  # without git
+        (git := tools / "git").write_text('#!/bin/sh\n: > "$LEASE_OUTPUT"; exit 255\n')
+        git.chmod(0o700)
+        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+        self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs", "ours"))
+
+    def test_nobody_clears_a_copy_away_that_was_mended(self) -> None:
+        failed = 'echo ours >> "$LEASE_OUTPUT"; exit 3'
+        left = Path(self.here("edit", "plan.md", "--", "sh", "-c", failed)[2].split("'")[1])
+        for theirs in "theirs", "theirs again":  # the second time it is merged by itself first
+            self.file.write_text(f"{OLD}{theirs}\n")
+            self.assertEqual(self.here("edit", "plan.md", "--end", str(left))[0], 76)
+            left.write_text(f"{OLD}mended\n")
+        self.edit("--", "true", told=f"unpublished changes are kept in {str(left)!r}")
+        self.assertEqual(left.read_text(), f"{OLD}mended\n")
+
+    def test_nobody_clears_a_copy_away_that_is_being_ended(self) -> None:
+        def late(new: str, file: str) -> bool:
+            before, text = self.file.read_text(), left.read_text()
+            self.file.write_text(text)  # so that nothing of the copy would be missed
+            copies.left_over(file)
+            self.file.write_text(before)
+            return swap(new, file) and left.read_text() == text
+
+        swap = exchange.exchange
+        failed = 'echo four >> "$LEASE_OUTPUT"; exit 3'
+        left = Path(self.here("edit", "plan.md", "--", "sh", "-c", failed)[2].split("'")[1])
+        with mock.patch.object(exchange, "exchange", late):
+            self.assertEqual(self.here("edit", "plan.md", "--end", str(left))[0], 0)
+        self.assertEqual(self.file.read_text(), f"{OLD}four\n")
+
+    def test_who_always_comes_too_late_gives_up(self) -> None:
+        def late(new: str, file: str) -> bool:
+            if "ours" not in self.file.read_text() and len(calls) < 9:  # or ours is taken back
+                self.file.write_text(f"{len(calls)}\n{OLD}")
+            calls.append(new)
+            return swap(new, file)
+
+        calls, swap = list[str](), exchange.exchange
+        self.copy.write_text(f"{OLD}ours\n")
+        told = "another process changed it; keep 'mine.md', wait a moment, and run --end again"
+        with mock.patch.object(exchange, "exchange", late):
+            self.edit(
+                "--end",
+                "mine.md",
+                "--wait",
+                "0",
+                status=76,
+                told=f"'plan.md' was not replaced because {told}",
+            )
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), f"0\n{OLD}ours\n")
+
+
+@unittest.skipUnless(shutil.which("git"), "merging requires git")
+class MergeResultTest(EditCommandTest):
+    """The result of --end depends only on the three versions."""
+
+    def merge(self, base: str, theirs: str, ours: str, *options: str) -> tuple[int, str]:
+        """Return the exit status and the merged text, which is in the copy after a conflict."""
+        (copy := self.folder / "mine.md").unlink(missing_ok=True)
+        self.file.write_text(base)
+        self.edit("--begin", str(copy))
+        self.file.write_text(theirs)
+        copy.write_text(ours)
+        status = self.here("edit", "plan.md", "--end", str(copy), *options)[0]
+        return status, (copy if status else self.file).read_text()
+
+    def assert_default_merge(self) -> None:
+        versions = OLD, f"{OLD}a\ndone\n", f"{OLD}b\ndone\n"
+        self.assertEqual(self.merge(*versions, "--union"), (0, f"{OLD}a\ndone\nb\ndone\n"))
+        conflict = f"{OLD}<<<<<<< others\na\n=======\nb\n>>>>>>> yours\ndone\n"
+        self.assertEqual(self.merge(*versions), (76, conflict))
+
+    def test_union_keeps_entries_with_shared_lines_whole(self) -> None:
+        for entry in "{0}\nstatus: done\n", "entry:\n{0}\n", "{0}\nw\nx\ny\nz\nend {0}\n":
+            base, theirs, ours = map(entry.format, "abc")
+            merged = self.merge(base, base + theirs, base + ours, "--union")
+            self.assertEqual(merged, (0, base + theirs + ours))
+
+    def test_union_does_not_repeat_an_unterminated_last_line(self) -> None:
+        merged = self.merge("a", "a\nb\ndone", "a\nc\ndone\n", "--union")
+        self.assertEqual(merged, (0, "a\nb\ndone\nc\ndone\n"))
+
+    def test_union_without_a_conflict_adds_no_newline(self) -> None:
+        self.assertEqual(self.merge("a\nb\nc", "A\nb\nc", "a\nb\nC", "--union"), (0, "A\nb\nC"))
+
+    def test_identical_changes_merge_into_one(self) -> None:
+        for options in (), ("--union",):
+            self.assertEqual(self.merge("0\n", "1\n", "1\n", *options), (0, "1\n"))
+
+    def test_identical_change_during_the_merge_needs_no_retry(self) -> None:
+        with mock.patch("leasekit.files.edit.Editing.confirm") as confirm:
+            confirm.side_effect = lambda: self.file.write_text("1\n")
+            self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (0, "1\n"))
+
+    def test_git_configuration_is_ignored(self) -> None:
+        self.environment["HOME"] = str(self.folder)
+        subprocess.run(["git", "init", "-q", self.folder], env=self.environment, check=True)
+        for name in ".git/config", ".gitconfig":
+            for config in "[merge]\nconflictStyle = diff3\n", "[invalid":
+                with self.subTest(name=name, config=config):
+                    (self.folder / name).write_text(config)
+                    self.assert_default_merge()
+
+    def test_system_configuration_and_a_repository_at_the_root_are_ignored(self) -> None:
+        subprocess.run(["git", "init", "-q", self.folder], env=self.environment, check=True)
+        (config := self.folder / ".git/config").write_text("[invalid")
+        (wrapper := self.folder / "git").write_text(  # stands in for /etc/gitconfig and /.git
+            f"#!/bin/sh\ncd '{self.folder}'\n"
+            f"GIT_CONFIG_SYSTEM='{config}' exec '{shutil.which('git')}' \"$@\"\n"
+        )
+        wrapper.chmod(0o700)
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        self.assert_default_merge()
+
+    def test_refused_merge_leaves_no_staging_directory(self) -> None:
+        with mock.patch("leasekit.files.edit.Editing.confirm") as confirm:
+            confirm.side_effect = lambda: self.file.write_text("2\n")
+            self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (76, "1\n"))
+        self.assertEqual(self.names(), {"plan.md", "mine.md", ".mine.md.begun"})
+
+    def test_git_environment_is_ignored(self) -> None:
+        self.environment.update(GIT_CONFIG_COUNT="1", GIT_CONFIG_PARAMETERS="invalid")
+        self.assert_default_merge()
+
+    def test_working_directory_may_be_deleted(self) -> None:
+        self.edit("--begin", "mine.md")
+        (copy := self.folder / "mine.md").write_text(f"{OLD}four\n")
+        self.file.write_text(f"zero\n{OLD}")
+        script = 'mkdir gone; cd gone; rmdir ../gone; exec "$0" -m leasekit "$@"'
+        program = "sh", "-c", script, sys.executable
+        status, _, stderr = self.leases("edit", str(self.file), "--end", str(copy), program=program)
+        self.assertEqual((status, self.file.read_text()), (0, f"zero\n{OLD}four\n"), stderr)
+
+
+if __name__ == "__main__":
+    unittest.main()

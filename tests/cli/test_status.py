@@ -1,0 +1,240 @@
+"""`leases status`: what it says, in how many columns, and that it writes nothing.
+
+python3 -m unittest tests.cli.test_status
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import sqlite3
+import unittest
+from contextlib import closing, redirect_stdout
+from pathlib import Path
+from unittest import mock
+
+from leasekit import Held, add, cancel, hold, status, work
+from leasekit.cli.status import _width
+from leasekit.queue.api import STATES
+from tests.support.commands import CommandTest
+from tests.support.holds import write
+from tests.support.queues import QueueTest
+
+
+class StateTest(QueueTest):
+    """What is said of each job."""
+
+    def test_every_state_is_told_apart(self) -> None:
+        add("done", "bad", "ended", "died", "late", "new")
+        cancel("ended")
+        seen = list[dict[str, str]]()
+
+        def works(held: Held) -> None:
+            states = status()
+            seen.append({job.name: job.state for job in states.jobs})
+            if held.name == "bad":
+                raise ZeroDivisionError
+
+        with mock.patch("leasekit.queue.worker.time.sleep", side_effect=InterruptedError):
+            self.assertRaises(InterruptedError, work, works, attempts=2)
+        self.assertEqual(seen[0]["done"], "running")
+        self.assertEqual(seen[1]["bad"], "running")
+        found = status()
+        self.assertEqual(
+            [(job.name, job.state, job.attempts) for job in found.jobs],
+            [("ended", "cancelled", 0), ("bad", "waiting", 1)],
+        )
+        wait = found.jobs[1].seconds
+        self.assertTrue(wait is not None and 0 < wait <= 1, wait)
+        self.clock.sleep(1)
+        self.assertEqual(status().jobs[1].state, "free again")
+        work(works, attempts=2)
+        self.assertEqual(status().counts, {
+            "done": 4, "running": 0, "free again": 0, "waiting": 0, "given up": 1, "cancelled": 1,
+            "held": 0,
+        })  # fmt: skip
+
+    def test_what_was_done_elsewhere_is_done(self) -> None:
+        add("a")
+        with hold("a", once=True):
+            self.assertEqual(status().counts["running"], 1)
+        self.assertEqual(status(), (dict.fromkeys(STATES, 0) | {"done": 1}, []))
+
+    def test_what_is_held_beside_the_queue_is_seen(self) -> None:
+        for queued in (), ("b",):
+            add(*queued)
+            with hold("a", output=self.folder / "report.md") as held:
+                found = status()
+                (job,) = (job for job in found.jobs if job.name not in queued)
+                self.assertEqual((job.name, job.state, found.counts["held"]), ("a", "held", 1))
+                self.assertEqual((job.owner, job.reason), (self.owner("a"), None))
+                self.assertTrue(job.seconds is not None and job.seconds > 0, job)
+                write(held, "a")
+            self.assertEqual(status().counts["held"], 0)
+
+    def owner(self, name: str) -> object:
+        """Read who holds a name."""
+        ((owner,),) = self.rows(f"SELECT owner FROM lease WHERE resource = '{name}'")
+        return owner
+
+
+class WritesNothingTest(QueueTest):
+    """The database and its folder stay as they are."""
+
+    def look(self) -> dict[str, bytes]:
+        """Return all files and what is in them."""
+        return {path.name: path.read_bytes() for path in self.folder.iterdir()}
+
+    def test_a_database_that_is_not_there_is_an_error(self) -> None:
+        self.assertRaisesRegex(FileNotFoundError, "no such database", status)
+        self.assertEqual(self.look(), {})
+
+    def test_a_database_without_a_queue_is_empty(self) -> None:
+        with hold("a"):
+            pass
+        before = self.look()
+        self.assertEqual(status(), (dict.fromkeys(STATES, 0), []))
+        self.assertEqual(self.look(), before)
+
+    def test_a_database_without_leases_is_empty_too(self) -> None:
+        self.db.touch()
+        self.assertEqual(status(), (dict.fromkeys(STATES, 0), []))
+        self.assertEqual(self.look(), {"jobs.db": b""})
+
+    def test_one_that_nobody_has_open_stays_as_it_is(self) -> None:
+        add("a")
+        before = self.look()
+        self.assertEqual([*before], ["jobs.db"])
+        self.assertEqual(status().counts["waiting"], 1)
+        self.assertEqual(self.look(), before)
+
+    def test_one_in_use_stays_as_it_is(self) -> None:
+        add("a")
+        with closing(sqlite3.connect(self.db)) as other, other:
+            other.execute("UPDATE leases_job SET attempts = 7")
+            other.commit()
+            before = {name: text for name, text in self.look().items() if name != "jobs.db-shm"}
+            self.assertEqual(status().jobs[0].attempts, 7)
+            after = {name: text for name, text in self.look().items() if name != "jobs.db-shm"}
+        self.assertEqual(after, before)
+
+    def test_one_in_use_is_read_with_its_log_through_a_link_too(self) -> None:
+        (link := self.folder / "link.db").symlink_to(self.db)
+        add("a")
+        with hold("b"):
+            self.assertEqual(status(db=link).counts["held"], 1)
+
+    @unittest.skipUnless(hasattr(os, "geteuid") and os.geteuid() == 0, "needs to be another user")
+    def test_one_of_somebody_else_can_be_read(self) -> None:
+        if not all(folder.stat().st_mode & 0o001 for folder in self.folder.parents):
+            self.skipTest("others can't reach the temporary folder")
+        add("a")
+        self.folder.chmod(0o755)
+        self.addCleanup(os.seteuid, 0)
+        os.seteuid(65534)
+        self.assertEqual(status().counts["waiting"], 1)
+
+
+class ScreenTest(CommandTest):
+    """What a person sees, on a terminal of 80 columns and 24 lines."""
+
+    def on_terminal(self, *words):
+        """Run a subcommand whose standard output claims to be a terminal."""
+        with redirect_stdout(io.StringIO()) as screen:
+            screen.isatty = lambda: True
+            exit_status, _, errors = self.here(*words)
+        return exit_status, screen.getvalue(), errors
+
+    def test_nothing_is_truncated_when_piped_or_requested_by_name(self):
+        names = [f"{number}/{'long' * 50}" for number in range(20)]
+        add(*names, db=self.db)
+        with self.assertLogs("leasekit"):
+            work(mock.Mock(side_effect=ValueError("why" * 500)), attempts=1, db=self.db)
+        for _, output, _ in self.here("status"), self.on_terminal("status", *names):
+            rows = [line.split() for line in output.splitlines()[3:]]
+            self.assertCountEqual([row[0] for row in rows], names)
+            self.assertEqual({row[-1] for row in rows}, {"why" * 500})
+
+    def show(self, *names: str) -> list[str]:
+        """Return the lines for a queue of these names."""
+        self.assertEqual(self.here("add", typed="\n".join(names))[0], 0)
+        self.environment["COLUMNS"] = "80"
+        found, told, complained = self.on_terminal("status")
+        self.assertEqual((found, complained), (0, ""))
+        lines = told.splitlines()
+        self.assertLess(len(lines), 24)
+        for line in lines:
+            self.assertLessEqual(_width(line), 80, line)
+        return lines
+
+    def test_three_jobs(self) -> None:
+        self.assertEqual(self.show("a", "b", "c"), [
+            "        3 waiting",
+            "",
+            "name  state       attempts  time left  worker or error",
+            *(f"{name}     waiting            0" for name in "abc"),
+        ])  # fmt: skip
+
+    def test_thirty_thousand_jobs(self) -> None:
+        lines = self.show(*(f"report/{number}" for number in range(30_000)))
+        self.assertEqual(lines[0], "   30,000 waiting")
+        self.assertEqual(lines[-1], "and 29,985 more; use --json to list all")
+        counts = json.loads(self.here("status", "--json")[1])
+        self.assertEqual((counts["counts"]["waiting"], len(counts["jobs"])), (30_000, 30_000))
+
+    def test_long_and_wide_names_and_errors_fit(self) -> None:
+        long = "a/very/long/name/of/a/report/that/ends/in/its/day/2026-12-02"
+        self.here("add", long, "报告" * 30 + "/2026", "\x1b[2J")
+        self.here("work", "--attempts", "1", "cp", "nothing", "here")
+        lines = self.show("e\u0301" * 30)
+        told = "\n".join(lines)
+        self.assertIn(
+            "a/very/long/.../day/2026-12-02  given up           1             exit status 1", told
+        )
+        self.assertIn("报告报告报告...告报告报告/2026", told)
+        self.assertIn("\\x1b[2J", told)
+
+    def test_a_terminal_without_these_letters_has_escapes(self) -> None:
+        self.environment["PYTHONIOENCODING"] = "ascii"
+        self.here("add", "报")
+        self.assertIn("\\u62a5", self.leases("status")[1])
+
+    def test_a_wide_terminal_shows_more_of_an_error(self) -> None:
+        add("a", db=self.db)
+        with closing(sqlite3.connect(self.db)) as other, other:
+            other.execute("UPDATE leases_job SET state = 'given up', reason = ?", ("why" * 40,))
+        widths = list[int]()
+        for columns in "40", "80", "200":
+            self.environment["COLUMNS"] = columns
+            widths.append(max(map(len, self.on_terminal("status")[1].splitlines())))
+        self.assertEqual(widths[:2], [80, 80])
+        self.assertGreater(widths[2], 80)
+
+    def test_some_names_alone_and_what_is_done(self) -> None:
+        self.here("add", "a", "b", "c")
+        work(lambda _: None, db=self.db)
+        self.here("add", "d")
+        lines = self.here("status", "a", "d")[1].splitlines()
+        self.assertEqual([line.split() for line in lines if line], [
+            ["1", "done"],
+            ["1", "waiting"],
+            ["name", "state", "attempts", "time", "left", "worker", "or", "error"],
+            ["d", "waiting", "0"],
+            ["a", "done", "1"],
+        ])  # fmt: skip
+        known = json.loads(self.here("status", "--json", "--done")[1])["jobs"]
+        self.assertEqual([job["name"] for job in known], ["a", "b", "c", "d"])
+        self.assertEqual(len(json.loads(self.here("status", "--json")[1])["jobs"]), 1)
+        told = "leases: 'e' is not in the queue and is not held\n"
+        self.assertEqual(self.here("status", "e"), (2, "", told))
+        self.assertIn("1 done", self.here("status", "a", "e")[1])
+
+    def test_an_empty_queue_says_so(self) -> None:
+        with hold("a", db=self.db):
+            pass
+        self.assertEqual(self.here("status"), (0, "the queue is empty\n", ""))
+        self.assertEqual(
+            self.here("status", "--db", "no.db")[::2],
+            (125, f"leases: no such database: {str(Path(self.folder, 'no.db'))!r}\n"),
+        )

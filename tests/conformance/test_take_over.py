@@ -1,0 +1,80 @@
+"""`take_over` raises the fence before it returns the lease."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+from leases import FencedSink, Lease, take_over
+from tests.support.core import BothTest, DatabaseTest
+
+
+class SealFailsTest(BothTest):
+    def test_an_error_of_sealing_is_raised_even_if_the_release_fails(self) -> None:
+        broken = mock.Mock(spec=self.store.FencedSink)
+        broken.get.return_value = None
+        for error in (sqlite3.OperationalError("seal"), KeyboardInterrupt("seal")):
+            broken.seal.side_effect = error
+            with mock.patch.object(
+                self.store.LeaseTable, "release", side_effect=sqlite3.Error("release")
+            ):
+                with self.assertRaisesRegex(type(error), "seal"):
+                    take_over(self.leases, broken, f"{type(error)}", "B", now=0, ttl=10)
+        self.assertEqual([row[3] for row in self.stored()], [10, 10])
+
+
+class SharedConnectionTest(DatabaseTest):
+    def test_invalid_arguments_are_reported_while_the_resource_is_held(self):
+        table = self.table()
+        valid = {"resource": "r", "owner": "A", "now": 0, "ttl": 10}
+        table.claim(**valid)
+        for name, value, error in (
+            ("resource", ["r"], TypeError),
+            ("owner", "", ValueError),
+            ("now", None, TypeError),
+            ("now", 2**63, ValueError),
+            ("ttl", -1, ValueError),
+        ):
+            with self.subTest(name), FencedSink(table) as sink, self.assertRaisesRegex(error, name):
+                take_over(table, sink, **valid | {name: value})
+
+
+class TakeOverFilesTest(BothTest, DatabaseTest):
+    """Taking over where the sink's file fails, or the lease table's is put back."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.second = self.folder / "sink.db"
+        self.fenced = self.opened(self.second)
+
+    def opened(self, path: Path) -> Any:
+        return self.enter(FencedSink(path))
+
+    def sealed(self) -> list[Any]:
+        return self.plain(self.second).execute("SELECT * FROM sink").fetchall()
+
+    def test_one_epoch_never_has_two_holders(self) -> None:
+        for rival in ("C", "B"):  # also where the other has the same name
+            with self.subTest(rival):
+                self.setUp()
+                self.one_epoch(rival)
+
+    def one_epoch(self, rival: str) -> None:
+        self.leases.claim("r", "A", now=0, ttl=10)
+        with closing(sqlite3.connect(":memory:")) as backup:
+            self.plain().backup(backup)
+
+            def put_back_and_lose() -> None:
+                backup.backup(self.plain())
+                other, sink = self.table(), self.opened(self.second)
+                taken = take_over(other, sink, "r", rival, now=10, ttl=10)
+                self.assertEqual(taken, Lease("r", rival, 2, 20))
+                self.assertEqual(sink.write("r", 2, "the rival's"), "written")
+
+            with self.interposed(put_back_and_lose):
+                self.assertIsNone(self.take("B", 10))
+        self.assertEqual(self.stored(), [("r", rival, 2, 20, None)])
+        self.assertEqual(self.sealed(), [("r", 2, 2, 0, "the rival's")])

@@ -1,0 +1,435 @@
+"""Schedules in which the process loses its POSIX locks at the worst moment.
+
+Competing writers are real processes. Hooks only choose the moment at which they run.
+"""
+
+import errno
+import itertools
+import os
+import sqlite3
+from contextlib import ExitStack, closing, contextmanager, suppress
+from unittest import mock
+
+import leasekit
+import leases
+from leasekit.backends.urls import locate
+from leases import LeaseTable
+from tests.core import test_other_clients as test_beside
+from tests.core.test_other_clients import (
+    LINUX,
+    POSIX,
+    REFUSED,
+    RIVAL,
+    BesideTest,
+    copy_folder,
+    on_platform,
+)
+from tests.support.core import Time, waiting
+
+JOURNAL_MODES = ("WAL", "DELETE")
+
+# A plain SQLite client, which ignores the gate. If it gets the lock, it commits when stdin closes.
+PLAIN_WRITER = """
+import sqlite3
+connection = sqlite3.connect(sys.argv[1], timeout=0)
+try:
+    connection.execute("INSERT INTO lease VALUES ('r', 'B', 1, 9, NULL)")
+except sqlite3.OperationalError:
+    connection.rollback()
+print(flush=True)
+sys.stdin.read()
+if connection.in_transaction:
+    connection.commit()
+    print("committed")
+else:
+    print("locked")
+"""
+
+
+def multithreaded():
+    return mock.patch("threading.active_count", return_value=2)
+
+
+@contextmanager
+def before_each_lock_call(action):
+    """Call `action` before each system call by which the library locks or reads a header."""
+
+    def hooked(function):
+        def call(*arguments):
+            action()
+            return function(*arguments)
+
+        return call
+
+    with ExitStack() as stack:
+        for module, name in (leases.fcntl, "fcntl"), (leases.fcntl, "lockf"), (os, "pread"):
+            stack.enter_context(mock.patch.object(module, name, hooked(getattr(module, name))))
+        yield
+
+
+@contextmanager
+def before_each_statement(action):
+    """Call `action` with each statement that a new connection runs, and with "close"."""
+    connect = sqlite3.connect
+
+    class Traced(sqlite3.Connection):
+        def set_trace_callback(self, _):
+            super().set_trace_callback(action)
+
+        def close(self):
+            action("close")
+            super().close()
+
+    def connect_traced(*arguments, **options):
+        connection = connect(*arguments, **options, factory=Traced)
+        connection.set_trace_callback(action)
+        return connection
+
+    with mock.patch.object(sqlite3, "connect", connect_traced):
+        yield
+
+
+class LockTest(BesideTest):
+    def create(self, mode):
+        """Replace the database by a new one with one row."""
+        self.path.unlink(missing_ok=True)
+        with self.table() as table:
+            table.claim("q", "A", now=0, ttl=9)
+        self.stored(f"PRAGMA journal_mode = {mode}")
+
+
+@LINUX
+class HandoverTest(LockTest):
+    def test_the_write_lock_is_never_released_during_a_transaction(self):
+        outcomes = []
+
+        def compete():
+            if table._db.connection.in_transaction:
+                outcomes.append(self.elsewhere(PLAIN_WRITER))
+
+        for mode in JOURNAL_MODES:
+            self.create(mode)
+            with self.table() as table, before_each_lock_call(compete), table.together():
+                table.claim("s", "A", now=0, ttl=9)
+        self.assertEqual(set(outcomes), {"locked"})
+
+    def race(self, mode, step, commits_late):
+        """Drop the locks before one step of the handover, and let a writer compete for "r".
+
+        Return the winner, or None if the handover has fewer steps.
+        """
+        self.create(mode)
+        steps, writers, outputs = itertools.count(), [], []
+
+        def finish_writer(*_):
+            while writers:
+                writer = writers.pop()
+                writer.stdin.close()
+                writer.stdin = None
+                outputs.append(writer.stdout.read().strip())
+
+        def compete():
+            if table._db.connection.in_transaction and next(steps) == step:
+                copy_folder(self.path)
+                writers.append(stack.enter_context(self.started(PLAIN_WRITER)))
+                if not commits_late:
+                    finish_writer()
+
+        with ExitStack() as stack, self.table() as table:
+            table.get("q")  # fills the page cache
+            table._db.connection.set_trace_callback(finish_writer)
+            with before_each_lock_call(compete), table.together():
+                lease = table.claim("r", "A", now=0, ttl=9)
+                table.claim("s", "A", now=0, ttl=9)
+            finish_writer()
+        if not outputs:
+            return None
+        winner = "A" if lease else "B"
+        self.assertEqual(outputs, [b"locked" if lease else b"committed"])
+        owners = self.stored("SELECT resource, owner FROM lease")
+        self.assertEqual(owners, [("q", "A"), ("r", winner), ("s", "A")])
+        return winner
+
+    def test_concurrent_commit_during_lock_handover_is_kept(self):
+        for mode, commits_late in itertools.product(JOURNAL_MODES, (False, True)):
+            with self.subTest(mode, commits_late=commits_late):
+                winners = []
+                while winner := self.race(mode, len(winners), commits_late):
+                    winners.append(winner)
+                self.assertEqual(set(winners), {"A", "B"})
+
+    def test_a_failed_handover_waits_for_one_timeout(self):
+        writers = []
+
+        def compete():
+            if table._db.connection.in_transaction and not writers:
+                copy_folder(self.path)
+                writers.append(stack.enter_context(self.started(PLAIN_WRITER)))
+
+        with self.table(timeout=0.5) as table, ExitStack() as stack, waiting(Time()) as time:
+            with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
+                with before_each_lock_call(compete), table.together():
+                    self.fail("two writers hold the lock")
+        self.assertTrue(1000.5 <= time.now < 1000.6, time.now)
+
+    def test_a_commit_just_before_each_begin_does_not_starve_the_caller(self):
+        def compete(sql):
+            if sql.startswith("BEGIN"):
+                self.elsewhere(RIVAL % 1, "r")
+
+        with self.table(timeout=0) as table:
+            table._db.connection.set_trace_callback(compete)
+            with table.together():
+                table.claim("s", "A", now=0, ttl=9)
+        self.assertEqual(self.names(), ["r", "s"])
+
+    def test_a_block_larger_than_the_cache_can_restart_the_wal(self):
+        with self.sink() as sink:
+            self.stored("PRAGMA wal_checkpoint")
+            with sink.together():
+                sink.write("r", 1, "v" * 5_000_000)
+        self.assertEqual(len(self.sunk()), 1)
+
+    def test_a_large_block_leaves_the_file_readable_with_a_rollback_journal(self):
+        self.create("DELETE")
+        with self.sink() as sink, sink.together():
+            before = self.path.read_bytes()
+            sink.write("r", 1, "v" * 5_000_000)
+            self.assertTrue(self.path.read_bytes() == before)
+
+    def test_a_block_that_closes_its_connection_releases_the_write_lock(self):
+        with self.table() as table:
+            with self.assertRaises(sqlite3.ProgrammingError), table.together() as connection:
+                connection.close()
+            self.assertEqual(self.elsewhere(PLAIN_WRITER), "committed")
+
+    def test_adding_jobs_keeps_the_write_lock(self):
+        outcomes = []
+
+        def compete(sql):
+            if "INSERT INTO leases_job" in sql:
+                copy_folder(self.path)
+                outcomes.append(self.elsewhere(PLAIN_WRITER))
+
+        with before_each_statement(compete):
+            self.assertEqual(leasekit.add("job", db=self.path), 1)
+        self.assertEqual(outcomes, ["locked"])
+
+
+@LINUX
+class GateTest(LockTest):
+    READER = REFUSED.replace('claim("t", "C", now=0, ttl=9)', 'get("q")')
+
+    def open_during(self, prefix, mode):
+        """Return the error of a process that opens the database as a statement begins here."""
+        self.create(mode)
+        errors = []
+
+        def compete(sql):
+            if sql.startswith(prefix) and not errors:
+                copy_folder(self.path)
+                errors.append(self.elsewhere(self.READER))
+
+        with multithreaded(), before_each_statement(compete), LeaseTable(self.path) as table:
+            table.claim("r", "A", now=0, ttl=9)
+        self.assertEqual(self.names(), ["q", "r"])
+        return errors[0]
+
+    def test_the_first_open_excludes_other_processes(self):
+        self.assertIn("locked", self.open_during("PRAGMA journal_mode", "WAL"))
+
+    def test_a_plain_client_that_closes_during_the_first_open_keeps_the_wal(self):
+        outcomes = []
+
+        def compete(sql):
+            if sql.startswith("PRAGMA schema_version"):
+                copy_folder(self.path)
+                outcomes.append(self.elsewhere(f"{PLAIN_WRITER}connection.close()"))
+
+        self.create("WAL")
+        with before_each_statement(compete):
+            table = self.table()
+        table.claim("s", "A", now=0, ttl=9)
+        self.assertEqual((outcomes, self.names()), (["committed"], ["q", "r", "s"]))
+
+    def test_a_crash_during_the_switch_to_wal_mode_is_recovered(self):
+        self.create("DELETE")
+        self.elsewhere("""
+import os, sqlite3
+connection = sqlite3.connect(sys.argv[1])
+connection.execute("PRAGMA synchronous = OFF")  # makes the journal valid at once
+connection.execute("BEGIN")
+connection.execute("PRAGMA user_version = 1")
+os.pwrite(os.open(sys.argv[1], os.O_RDWR), bytes([2, 2]), 18)
+os._exit(0)""")
+        self.assert_usable(self.table(timeout=0))
+
+    def test_reads_and_commits_exclude_other_processes_only_with_a_rollback_journal(self):
+        for prefix in "SELECT epoch", "COMMIT":
+            self.assertIn("locked", self.open_during(prefix, "DELETE"))
+            self.assertEqual(self.open_during(prefix, "WAL"), "")
+
+    def test_a_workers_queue_queries_observe_the_gate(self):
+        errors = []
+
+        def compete(sql):
+            if "leases_job" in sql and sql.lstrip().startswith("SELECT"):
+                errors.append(self.elsewhere(self.READER))
+
+        self.create("DELETE")
+        with multithreaded(), before_each_statement(compete):
+            leasekit.add("job", db=self.path)
+        self.assertIn("locked", errors[0])
+
+    def test_a_switch_to_a_rollback_journal_during_the_first_open_leaves_no_pin(self):
+        switches, pread = ["PRAGMA journal_mode = DELETE"], os.pread
+
+        def read_then_switch(*arguments):
+            header = pread(*arguments)
+            if switches:
+                self.stored(switches.pop())
+            return header
+
+        self.create("WAL")
+        with mock.patch.object(os, "pread", read_then_switch):
+            table = self.table(timeout=0)
+        self.assertEqual(self.stored("PRAGMA journal_mode"), [("delete",)])
+        self.assert_usable(table)
+
+    def test_a_queue_query_waits_longer_than_a_short_session_timeout(self):
+        self.create("DELETE")
+        writer = self.plain()
+        time = Time(lambda: time.now > 1000.5 and writer.rollback())
+        with closing(locate(self.path).session(0.1)) as session, waiting(time):
+            writer.execute("BEGIN EXCLUSIVE")
+            self.assertEqual(session.look(("SELECT owner FROM lease", {})).found, [[("A",)]])
+
+    def test_a_busy_gate_inside_a_block_is_not_a_self_deadlock(self):
+        holds_gate = f"""
+import fcntl
+with open(sys.argv[1], "r+b") as file:
+    fcntl.lockf(file, fcntl.LOCK_EX, *reversed({leases.GATE_LOCK}))
+    print(flush=True)
+    sys.stdin.read()"""
+        self.create("DELETE")
+        reader = self.table()
+        with self.sink().together(), ExitStack() as stack:
+            stack.enter_context(self.started(holds_gate))
+            with waiting(Time(stack.close)) as time:
+                self.assertEqual(reader.get("q").owner, "A")
+        self.assertEqual(time.sleeps, 1)
+
+    def test_begin_and_commit_share_one_timeout(self):
+        self.create("DELETE")
+        table, reader, writer = self.table(timeout=1), self.plain(), self.plain()
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM lease").fetchall()
+        writer.execute("BEGIN IMMEDIATE")
+        time = Time(lambda: time.now > 1000.8 and writer.rollback())
+        with waiting(time), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
+            table.claim("r", "A", now=0, ttl=9)
+        self.assertTrue(1001 <= time.now < 1001.1, time.now)
+
+
+@LINUX
+class LastCloseTest(LockTest):
+    def test_a_multithreaded_process_deletes_the_wal_while_all_clients_are_excluded(self):
+        self.path = self.path.with_name("a%20?b#é.db")
+        outcomes = []
+
+        def compete(sql):
+            if sql == "close":
+                copy_folder(self.path)
+                outcomes.append(self.elsewhere(PLAIN_WRITER))
+
+        table = self.table()
+        table.claim("s", "A", now=0, ttl=9)
+        with multithreaded(), before_each_statement(compete):
+            table.close()
+        self.assertEqual(outcomes, ["locked"])
+        self.assertEqual(os.listdir(self.path.parent), [self.path.name])
+        self.assertEqual(self.names(), ["s"])
+
+    def test_the_wal_is_kept_for_the_programs_own_unlocked_connection(self):
+        with multithreaded(), self.table():
+            own = self.plain()
+            own.execute("SELECT * FROM lease").fetchall()
+            copy_folder(self.path)
+        self.assertTrue(os.path.exists(f"{self.path}-wal"))
+
+    def test_the_wal_is_not_applied_to_a_file_that_replaced_the_database(self):
+        self.create("WAL")
+        backup = self.path.read_bytes()
+        with multithreaded(), self.table() as table:
+            table.claim("s", "A", now=0, ttl=9)
+            self.path.unlink()
+            self.path.write_bytes(backup)
+        self.assertEqual(self.path.read_bytes(), backup)
+
+
+@LINUX
+class SnapshotTest(LockTest):
+    def test_a_query_survives_a_checkpoint_after_its_read_lock_was_dropped(self):
+        rewrite = """
+import sqlite3
+connection = sqlite3.connect(sys.argv[1], isolation_level=None)
+connection.execute("UPDATE sink SET seq = 1")
+connection.execute("PRAGMA wal_checkpoint")
+connection.close()"""
+        with self.sink() as sink:
+            for name in "abcde":
+                sink.write(name, 1, "v" * 3000)  # one page each
+        scripts = [rewrite]
+
+        def after_first_row(data):
+            if scripts:
+                copy_folder(self.path)
+                self.elsewhere(scripts.pop())
+            return data.decode()
+
+        with self.sink() as sink, multithreaded():
+            sink._db.connection.text_factory = after_first_row
+            self.assertEqual([row.seq for row in sink.rows()], [1] * 5)
+
+    def test_a_deleted_wal_that_the_programs_own_connection_still_uses_is_refused(self):
+        self.create("WAL")
+        self.plain().execute("SELECT * FROM lease").fetchall()
+        copy_folder(self.path)
+        self.open_elsewhere()
+        with self.started(test_beside.STAYS):
+            for _ in range(2):
+                self.assertRaisesRegex(sqlite3.OperationalError, "reopen", self.table)
+
+
+@POSIX
+class FreeBsdModelTest(test_beside.UnkeptLogTest):
+    """No OFD locks, and no directory that lists the open descriptors."""
+
+    def setUp(self):
+        BesideTest.setUp(self)
+        listdir = os.listdir
+
+        def limited(path):
+            return ["0", "1", "2"] if str(path).endswith("/fd") else listdir(path)
+
+        for patch in on_platform("freebsd14"), mock.patch.object(os, "listdir", limited):
+            patch.start()
+            self.addCleanup(patch.stop)
+
+
+@POSIX
+class MacOsModelTest(LockTest):
+    """If SQLite takes OFD locks itself, any lock that the library tries conflicts with them."""
+
+    def test_transactions_commit_and_roll_back(self):
+        conflict = mock.patch("fcntl.lockf", side_effect=OSError(errno.EAGAIN, "busy"))
+        for mode in JOURNAL_MODES:
+            self.create(mode)
+            with on_platform("darwin"), conflict, multithreaded(), self.table(timeout=0) as table:
+                table.claim("r", "A", now=0, ttl=9)
+                with table.together():
+                    table.claim("s", "A", now=0, ttl=9)
+                with suppress(LookupError), table.together():
+                    table.claim("t", "A", now=0, ttl=9)
+                    raise LookupError
+            self.assertEqual(self.names(), ["q", "r", "s"])

@@ -1,0 +1,1 @@
+"""Harnesses that inject crashes, I/O errors and power failures."""

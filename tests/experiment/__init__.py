@@ -1,0 +1,1 @@
+"""Tests of the experiment and the model checker."""

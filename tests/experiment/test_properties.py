@@ -1,0 +1,75 @@
+"""Pin each guarantee by moments at its edge: one that breaks it, and the nearest that don't."""
+
+from __future__ import annotations
+
+import unittest
+
+from experiment.checker.properties import (
+    Moment,
+    Past,
+    beaten,
+    judged,
+    late,
+    overwrite,
+    split,
+    stuck,
+    twice,
+)
+
+NOTHING = Past()
+OLD, NEW = "old", "".join(["n", "ew"])  # the same value, though not the same object
+
+
+def moment(past: Past = NOTHING, epoch: int = 0, tick: int = 0, deadline: int = 9) -> Moment:
+    """Return the moment after a call; `epoch` is that of a write that was accepted."""
+    return Moment(past, tick, None, None, epoch, deadline)
+
+
+class GuaranteesTest(unittest.TestCase):
+    def test_split_is_another_value_than_the_result_and_nobody_told(self) -> None:
+        for result, value, broken in (
+            ("new", OLD, True),
+            (OLD, "new", True),
+            ("new", NEW, False),
+            (None, OLD, False),
+            (OLD, None, False),
+            (None, None, False),
+        ):
+            for named in (False, True):
+                now = Moment(Past(named=named), 0, result, value)
+                self.assertIs(split(now), broken and not named, now)
+
+    def test_overwrite_is_a_write_below_an_accepted_one(self) -> None:
+        for epoch, broken in ((0, False), (1, True), (999, True), (1000, False), (1001, False)):
+            self.assertIs(overwrite(moment(Past(accepted=int("1000")), epoch)), broken, epoch)
+        self.assertIs(overwrite(moment(epoch=1)), False)
+
+    def test_window_is_a_write_below_an_announced_takeover(self) -> None:
+        for epoch, broken in ((0, False), (1, True), (999, True), (1000, False), (1001, False)):
+            self.assertIs(beaten(moment(Past((2, int("1000"))), epoch)), broken, epoch)
+        self.assertIs(beaten(moment(epoch=1)), False)
+
+    def test_late_is_a_write_at_or_after_its_deadline(self) -> None:
+        for tick, broken in ((8, False), (9, True), (10, True)):
+            self.assertIs(late(moment(epoch=1, tick=tick)), broken, tick)
+            self.assertIs(late(moment(epoch=0, tick=tick)), False, tick)
+
+    def test_twice_is_an_epoch_that_was_announced_before(self) -> None:
+        past = Past(announced=(1, 3))
+        broken = [twice(moment(past)._replace(announced=epoch)) for epoch in range(5)]
+        self.assertEqual(broken, [False, True, False, True, False])
+
+    def test_stuck_is_anything_but_the_fresh_workers_own_work(self) -> None:
+        self.assertIs(stuck("new", NEW, "new"), False)
+        for result, value in (("new", OLD), (OLD, "new"), (OLD, OLD), (None, "new"), ("new", None)):
+            self.assertIs(stuck(result, value, "new"), True)
+
+    def test_what_was_broken_announced_and_accepted_is_remembered(self) -> None:
+        self.assertEqual(NOTHING, ((), 0, False, ()))
+        self.assertEqual(judged(Moment(NOTHING, 0, None, None)), NOTHING)
+        second = judged(Moment(Past(named=True), 5, None, None, 2, 9, 2))
+        self.assertEqual(second, ((2,), 2, True, ()))
+        first = judged(Moment(second, 12, None, None, 1, 9, 1))
+        self.assertEqual(first, ((1, 2), 2, True, ("overwrite", "window", "late")))
+        self.assertEqual(judged(Moment(first, 13, None, None)), first)
+        self.assertEqual(judged(Moment(first, 13, None, None, announced=2)).broken[-1], "twice")

@@ -1,0 +1,52 @@
+"""Fill etcd to its quota, and recover with the commands in docs/guides/etcd.md."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import unittest
+from itertools import count
+from typing import Any
+from unittest import mock
+
+import serve
+
+from leasekit.etcd import EtcdError, FencedSink, LeaseTable
+from leases import Lease
+from tests.integration import GUIDES
+
+FULL = "database space exceeded"
+QUOTA = "--quota-backend-bytes=4000000"
+LONG = "x" * 200_000
+
+
+class QuotaTest(unittest.TestCase):
+    """A cluster whose database may have 4 MB."""
+
+    def manual(self) -> str:
+        """Give the commands that the manual has for this."""
+        lines = (GUIDES / "etcd.md").read_text(encoding="utf-8").splitlines()
+        return "\n".join(line for line in lines if line.startswith("etcdctl "))
+
+    def test_c38_a_full_database_is_named_and_put_right_by_the_manual(self) -> None:
+        with (
+            serve.etcd(3, QUOTA) as server,
+            mock.patch.dict(os.environ, server.environment),
+            LeaseTable("jobs") as leases,
+            FencedSink("jobs") as sink,
+        ):
+            held: Any = leases.claim("held", "A", now=0, ttl=9)
+            done: Any = leases.claim("done", "A", now=0, ttl=9)
+            self.assertTrue(leases.complete(done, "well", now=1))
+            with self.assertRaisesRegex(EtcdError, FULL):
+                for epoch in count(1):
+                    sink.write("long", epoch, f"{epoch} {LONG}")
+            kept = [*leases.rows()], [*sink.rows()]
+            self.assertEqual(kept[1][0].value, f"{epoch - 1} {LONG}")
+            self.assertRaisesRegex(EtcdError, FULL, leases.renew, held, now=1, ttl=99)
+            self.assertIsNone(leases.claim("held", "B", now=1, ttl=9))  # to refuse is to read
+
+            subprocess.run(["sh", "-ec", self.manual()], check=True, timeout=60)
+            self.assertEqual(([*leases.rows()], [*sink.rows()]), kept)
+            self.assertEqual(leases.renew(held, now=1, ttl=99), Lease("held", "A", 1, 100))
+            self.assertEqual(sink.write("long", epoch, "short"), "written")

@@ -1,0 +1,76 @@
+"""Test `leases check`, `leases reconcile` and the SQLite-only subcommands on PostgreSQL.
+
+python3 -m unittest tests.integration.test_server_upkeep
+"""
+
+from __future__ import annotations
+
+from unittest import mock
+
+import psycopg
+
+from tests.cli.test_check import OK
+from tests.integration.test_server_address import Addressed
+from tests.support.commands import CommandTest
+
+
+class UpkeepTest(Addressed, CommandTest):
+    """A server's database that was put back."""
+
+    def epoch(self) -> int:
+        """Run a command, and return the epoch that it was given."""
+        return int(self.leases("run", "a", "--", "sh", "-c", 'echo "$LEASE_EPOCH"')[1])
+
+    def test_no_epoch_is_granted_twice_after_a_restore(self) -> None:
+        lost = [self.epoch() for _ in range(3)]
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
+            plain.execute("UPDATE lease SET epoch = 1")
+            plain.execute("UPDATE sink SET fence = 1")
+        status, told, complained = self.leases("reconcile")
+        self.assertEqual((status, complained), (0, ""))
+        self.assertIn("Make a new backup", told)
+        self.assertGreater(self.epoch(), max(lost))
+
+    def execute(self, sql: str) -> None:
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+            connection.execute(sql)
+
+    def test_check_reports_lost_claims_until_reconciled(self) -> None:
+        self.epoch()
+        self.epoch()
+        self.here("add", "job")
+        self.here("work", "--attempts", "1", "false")
+        self.assertEqual(self.here("check"), OK)
+        self.execute("UPDATE lease SET epoch = 1; DELETE FROM sink WHERE resource = 'job'")
+        self.execute("DELETE FROM lease WHERE resource = 'job'")
+        status, output, _ = self.here("check")
+        self.assertEqual(status, 1)
+        self.assertIn("'a': fence 2, lease epoch 1", output)
+        self.assertIn("'job': attempt epoch 1", output)
+        self.here("reconcile")
+        self.assertEqual(self.here("check"), OK)
+
+    def test_check_creates_no_tables(self) -> None:
+        tables = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
+        self.assertEqual(self.here("check")[:2], (125, ""))
+        self.assertEqual(self.stored(tables), [])
+        self.epoch()
+        self.execute("DROP TABLE sink")
+        self.assertEqual(self.here("check"), OK)
+        self.assertEqual(self.stored(tables), [("lease",)])
+
+    def test_unreachable_server_is_not_reported_as_damaged(self) -> None:
+        with mock.patch("leasekit.backends.postgres.BUSY", 0):
+            result = self.here("check", "--db", f"postgresql:///postgres?host={self.folder}")
+        self.assertEqual(result[:2], (125, ""))
+
+    def test_salvage_requires_sqlite(self) -> None:
+        status, _, errors = self.here("salvage", "new.db")
+        self.assertEqual(status, 125)
+        self.assertIn("only a SQLite database", errors)
+
+    def test_a_server_is_not_copied(self) -> None:
+        status, _, complained = self.leases("backup", "copy.db")
+        self.assertEqual((status, complained.count("\n")), (125, 1))
+        self.assertIn("pg_dump", complained)
+        self.assertEqual([*self.folder.iterdir()], [])

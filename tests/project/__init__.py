@@ -1,0 +1,1 @@
+"""Tests of the documentation, the layout, compatibility and the test runner."""

@@ -1,0 +1,97 @@
+"""Run the examples in the README and the manual, and check the behaviour that they describe."""
+
+import os
+import re
+import shutil
+import sys
+import unittest
+
+from leasekit import cancel, hold, status
+from leases import Fenced, FencedSink
+from tests.project.documentation import ExampleTest, code_blocks
+from tests.support.commands import ROOT
+
+
+class PythonExamplesTest(ExampleTest):
+    def check_page(self, page):
+        programs = code_blocks(page, "python")
+        self.assertIn("# prints:", "".join(programs))
+        for program in programs:
+            self.check_program(program)
+
+    def test_first_readme_example_needs_only_leases_py(self):
+        shutil.copy(ROOT / "leases.py", self.folder)
+        del self.environment["PYTHONPATH"]
+        program, _ = code_blocks("README.md", "python")
+        self.assertIn("# prints: stale", program)
+        self.check_program(program)
+
+    def test_readme_hold_example_publishes_unless_the_name_is_taken(self):
+        _, program = code_blocks("README.md", "python")
+        report = self.folder / "report.md"
+        with hold("report", db=self.db):
+            message = re.search(r'except Taken:\s+print\("(.*)"\)', program)[1]
+            self.check_program(f"{program}# prints: {message}\n")
+        self.assertFalse(report.exists())
+        self.check_program(program)
+        self.assertEqual(report.read_text(), "All is well.")
+
+    def test_concepts(self):
+        self.check_page("docs/concepts/leases-and-fencing.md")
+
+    def test_hold_guide(self):
+        self.check_page("docs/guides/python.md")
+        self.assertEqual(self.stored("SELECT * FROM total"), [("2026-12-02", 42)])
+
+    def test_sink_in_the_lease_database_rejects_a_cancelled_holder(self):
+        with self.assertRaises(Fenced), hold("a", db=self.db) as held, FencedSink(self.db) as sink:
+            cancel("a", db=self.db)
+            with sink.transaction(held.name, held.epoch):
+                self.fail("the transaction was admitted")
+
+    def test_queue_guide(self):
+        self.check_page("docs/guides/queue.md")
+
+    @unittest.skipUnless(os.name == "posix", "`edit` requires POSIX")
+    def test_shared_edits_guide(self):
+        self.check_page("docs/guides/shared-edits.md")
+
+
+@unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
+class ShellExamplesTest(ExampleTest):
+    def test_readme_command_writes_a_report(self):
+        del self.environment["LEASES_DB"]
+        (script,) = code_blocks("README.md", "bash")
+        self.assertEqual(self.shell(script), "")
+        self.assertRegex((self.folder / "report.md").read_text(), r"\d\d:\d\d:\d\d")
+
+    def test_every_console_session_prints_the_documented_output(self):
+        pages = [page for page in sorted(ROOT.glob("docs/*/*.md")) if code_blocks(page, "console")]
+        self.assertGreaterEqual(len(pages), 5)
+        for page in pages:
+            self.setUp()  # each page starts with an empty directory and database
+            for session in code_blocks(page, "console"):
+                with self.subTest(page.name, session=session):
+                    if "--end" in session and not shutil.which("git"):
+                        self.skipTest("merging requires git")
+                    self.assertEqual(*self.run_session(session))
+
+    def test_job_with_one_attempt_runs_again_after_sigterm(self):
+        self.leases("add", "a")
+        work = "work", "--attempts", "1", "--", "sh", "-c"
+        worker = self.start(*work, "echo first >> runs; exec sleep 60")
+        self.read("runs")
+        worker.terminate()
+        worker.wait(30)
+        self.assertEqual(self.leases(*work, "echo second >> runs"), (0, "", ""))
+        self.assertEqual(self.read("runs"), "first\nsecond\n")
+        (job,) = status("a", db=self.db).jobs
+        self.assertEqual((job.state, job.attempts), ("done", 1))
+
+    @unittest.skipUnless(sys.platform == "linux", "it requires GNU date")
+    def test_crontab_names_stay_distinct_when_daylight_saving_ends(self):
+        (crontab,) = code_blocks("docs/guides/commands.md", "text")
+        (date,) = re.findall(r"\$\((date .*?)\)", crontab)
+        self.environment["TZ"] = "CET-1CEST,M3.5.0,M10.5.0/3"
+        times = "2026-10-25T00:30", "2026-10-25T01:30"  # both are 02:30 local time
+        self.assertEqual(tuple(self.shell(f"{date} -d {time}Z").strip() for time in times), times)

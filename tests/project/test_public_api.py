@@ -1,0 +1,121 @@
+"""The exports of every release still exist, and accept the same calls."""
+
+import json
+import pickle
+import subprocess
+import sys
+import unittest
+from datetime import datetime, timezone
+from pathlib import Path
+
+import leasekit
+import leases
+from tests.project.exports import describe
+from tests.project.test_released import released
+from tests.support.holds import LIMIT, ROOT
+from tests.support.queues import QueueTest
+
+RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d"
+POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
+KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
+
+
+def exports(root):
+    command = [sys.executable, ROOT / "tests/project/exports.py", root]
+    return json.loads(subprocess.check_output(command, timeout=LIMIT))
+
+
+def incompatibilities(old, new):
+    """Yield each way in which the parameters `new` reject or change a call that `old` accepted."""
+    kinds = {name: kind for name, kind, _ in new}
+    defaults = {name: default for name, _, default in new}
+    positions = [name for name, kind, _ in new if kind in POSITIONAL]
+    for index, (name, kind, default) in enumerate(old):
+        forwarded = name not in kinds and "VAR_KEYWORD" in kinds.values()
+        if kind in KEYWORD and kinds.get(name) not in KEYWORD and not forwarded:
+            yield f"{name} is not a keyword"
+        absorbed = index >= len(positions) and "VAR_POSITIONAL" in kinds.values()
+        if kind in POSITIONAL and positions[index : index + 1] != [name] and not absorbed:
+            yield f"{name} has moved"
+        if kind.startswith("VAR_") and kind not in kinds.values():
+            yield f"*{name} is missing"
+        if default and " at 0x" not in default and defaults.get(name) != default and not forwarded:
+            yield f"{name} has another default"
+    required = {name for name, _, default in old if default is None}
+    for name, kind, default in new:
+        if default is None and not kind.startswith("VAR_") and name not in required:
+            yield f"{name} is required"
+
+
+class ReleasedExportsTest(unittest.TestCase):
+    """Modules that need psycopg are compared only if it is installed, as in `.ci/servers`."""
+
+    maxDiff = None
+
+    def test_comparison_tells_breaking_changes_from_compatible_ones(self):
+        old = describe(lambda name, ttl=1: None)
+        for new, breaks in (
+            (lambda *names, ttl=1: None, True),
+            (lambda name, ttl=2: None, True),
+            (lambda name, wait=0, ttl=1: None, True),
+            (lambda name, ttl=1, *, db: None, True),
+            (lambda name, **options: None, True),
+            (lambda name, ttl=1, wait=0: None, False),
+            (lambda name, *arguments, **options: None, False),
+        ):
+            self.assertEqual(any(incompatibilities(old, describe(new))), breaks, describe(new))
+
+    def test_every_release_is_compatible(self):
+        current = exports(ROOT)
+        problems = []
+        for revision in RELEASES:
+            old = exports(released(self, revision))
+            self.assertIn("leases:LeaseTable.claim", old)
+            for name, parameters in old.items():
+                if name not in current:
+                    problems.append(f"{revision} {name} is missing")
+                elif parameters is not None:
+                    found = incompatibilities(parameters, current[name] or [])
+                    problems += [f"{revision} {name}: {problem}" for problem in found]
+        self.assertEqual(problems, [])
+
+
+class PublicApiTest(QueueTest):
+    def test_retry_accepts_the_keyword_name(self):
+        leasekit.add("a", "b")
+        self.work(lambda held: 1 / 0, attempts=1)
+        self.assertRaises(TypeError, leasekit.retry, name=None)
+        self.assertEqual(leasekit.retry(name="a"), ["a"])
+        self.assertEqual(self.jobs("state"), [("open",), ("given up",)])
+
+    def test_holding_hold_works_as_a_function_and_as_a_module(self):
+        from leasekit.holding import Holding, hold
+
+        self.assertIsInstance(hold("a"), Holding)
+        self.assertIsInstance(hold.hold("a"), hold.Holding)
+
+    def test_dir_lists_every_export(self):
+        self.assertLessEqual(set(leasekit.__all__), set(dir(leasekit)))
+
+    def test_exceptions_share_a_base_and_survive_pickling(self):
+        arguments = {
+            "Cancelled": ("a", 1, 2),
+            "Changed": ("file", Path("output"), Path("input"), "reason"),
+            "Closed": ("a", "cancelled"),
+            "Done": ("a", "result"),
+            "Fenced": ("a", 1, 2),
+            "LeaseLost": ("a", 1, 2),
+            "Taken": ("a", "owner", datetime.now(timezone.utc)),
+        }
+        self.assertLessEqual(set(arguments), set(leasekit.__all__))
+        for module in leases, leasekit:
+            for name in module.__all__:
+                kind = getattr(module, name)
+                if isinstance(kind, type) and issubclass(kind, BaseException):
+                    self.assertIs(getattr(leasekit, name), kind)
+                    error = kind(*arguments.get(name, ["message"]))
+                    self.assertIsInstance(error, leases.LeasesError)
+                    copy = pickle.loads(pickle.dumps(error))
+                    self.assertEqual(
+                        (type(copy), str(copy), vars(copy)), (kind, str(error), vars(error))
+                    )

@@ -1,0 +1,61 @@
+"""Compare the hand-written reference pages with the code."""
+
+import ast
+import re
+
+import leasekit
+from leasekit.cli.options import Status
+from tests.support.commands import ROOT, CommandTest
+
+
+def read_page(name):
+    return (ROOT / "docs" / name).read_text(encoding="utf-8")
+
+
+def first_column(text):
+    """Return the code spans in the first column of all tables."""
+    return re.findall(r"`(.+?)`", " ".join(re.findall(r"(?m)^\| (.+?) \|", text)))
+
+
+def string_literals():
+    """Yield the strings in the installed code, except docstrings, with … for each field."""
+    for path in (ROOT / "leases.py", *ROOT.glob("leasekit/**/*.py")):
+        nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        for node in nodes:
+            if isinstance(node, ast.Constant) and node not in docstrings:
+                yield str(node.value)
+            elif isinstance(node, ast.JoinedStr):
+                yield "".join(
+                    part.value if isinstance(part, ast.Constant) else "…" for part in node.values
+                )
+
+
+class ReferenceTest(CommandTest):
+    def test_schemas_list_every_table_and_column(self):
+        leasekit.add("a", db=self.db)
+        sections = re.findall(r"(?s)## Table `(\w+)`(.*?)(?=##)", read_page("reference/schemas.md"))
+        actual = {
+            table: [column[1] for column in self.stored(f"PRAGMA table_info({table})")]
+            for (table,) in self.stored("SELECT name FROM sqlite_master WHERE type = 'table'")
+        }
+        self.assertEqual({table: first_column(text) for table, text in sections}, actual)
+
+    def test_every_state_and_json_key_is_defined(self):
+        leasekit.add("a", db=self.db)
+        counts, (job,) = leasekit.status(db=self.db)
+        defined = first_column(read_page("reference/job-states.md"))
+        self.assertLessEqual({*counts, *job._fields}, {*defined})
+
+    def test_every_exit_status_and_variable_is_listed(self):
+        page = read_page("reference/cli.md")
+        self.assertEqual({*map(int, re.findall(r"(?m)^\| (\d+) \|", page))}, {0, 1, *Status})
+        variables = {text for text in string_literals() if re.fullmatch(r"LEASES?_[A-Z]+", text)}
+        self.assertEqual({name for name in first_column(page) if "LEASE" in name}, variables)
+
+    def test_troubleshooting_quotes_real_messages(self):
+        page = read_page("operations/troubleshooting.md").partition("## Messages from SQLite")[0]
+        source = "\n".join(string_literals())
+        fragments = first_column(page)
+        self.assertGreater(len(fragments), 30)
+        self.assertEqual([fragment for fragment in fragments if fragment not in source], [])

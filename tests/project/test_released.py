@@ -1,0 +1,240 @@
+"""Pin what was released: its files open whole, also in it again, and its programs work."""
+
+from __future__ import annotations
+
+import io
+import os
+import sqlite3
+import subprocess
+import sys
+import tempfile
+import types
+import unittest
+import zipfile
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+from leases import FencedSink, Lease, LeaseTable, reconcile
+from tests.project.documentation import ExampleTest, code_blocks
+from tests.support.core import HERE, DatabaseTest
+from tests.support.spawned import FOREVER
+
+RELEASES = ("7e46e8c", "9fd2f36")
+# This release corrupts SQLite files under contention, so it must never race against another.
+UNSAFE_RELEASE = "9ff756d"
+
+# What a worker of any release does, beside the others on one database: each job once, whoever gets
+# it. It has the file open twice, renews, gives back, and uses blocks.
+WORKER = """
+import sys
+from functools import partial
+from leases import FencedSink, LeaseTable, heartbeat, take_over
+path, owner = sys.argv[1:]
+opens = partial(LeaseTable, path, timeout=60)
+with opens() as leases, FencedSink(path, timeout=60) as sink:
+    print("ready", flush=True)
+    sys.stdin.readline()
+    for number in range(60):
+        name = f"job {number}"
+        lease = take_over(leases, sink, name, owner, now=1, ttl=10)
+        if lease is None:
+            continue
+        if number % 3 == 0:
+            leases.release(lease, now=1)
+            lease = take_over(leases, sink, name, owner, now=1, ttl=10)
+            if lease is None:
+                continue
+        with heartbeat(opens, lease, ttl=10, clock=lambda: 1) as beat:
+            assert leases.renew(lease, now=2, ttl=20).deadline == 22
+            assert sink.write(name, lease.epoch, owner) == "written", name
+            with leases.guard(lease, now=2) as connection:
+                connection.execute("INSERT INTO done VALUES (?, ?)", (name, owner))
+                assert leases.complete(lease, owner, now=2)
+"""
+
+RUN_COROUTINES = """
+import asyncio
+from leasekit import add
+async def summary(): return "All is well."
+async def write(held): held.output.write_text(await summary())
+asyncio.run(report(summary))
+add("report/sunday")
+asyncio.run(reports(write))
+"""
+
+# What the first release makes, word for word. It opens no table with other columns.
+TABLES = """
+CREATE TABLE lease (
+    resource TEXT NOT NULL PRIMARY KEY,
+    owner TEXT NOT NULL,
+    epoch INTEGER NOT NULL CHECK (typeof(epoch) = 'integer' AND epoch >= 1),
+    deadline INTEGER NOT NULL CHECK (typeof(deadline) = 'integer' AND deadline >= 0),
+    result TEXT
+) WITHOUT ROWID;
+CREATE TABLE sink (
+    resource TEXT NOT NULL PRIMARY KEY,
+    fence INTEGER NOT NULL CHECK (typeof(fence) = 'integer' AND fence >= 1),
+    epoch INTEGER NOT NULL CHECK (typeof(epoch) = 'integer' AND epoch BETWEEN 0 AND fence),
+    seq INTEGER NOT NULL CHECK (typeof(seq) = 'integer' AND seq >= 0),
+    value TEXT CHECK ((value IS NULL) = (epoch = 0))
+);
+"""
+ROWS = """
+INSERT INTO lease VALUES ('done', 'A', 2, 20, 'new'), ('open', 'A', 7, 10, NULL);
+INSERT INTO sink VALUES ('done', 2, 2, 0, 'new'), ('open', 7, 0, 0, NULL);
+"""
+
+
+def schema(path: Path) -> list[str]:
+    with closing(sqlite3.connect(path)) as plain:
+        made = plain.execute("SELECT sql FROM sqlite_master WHERE sql > '' ORDER BY 1")
+        return [sql.rstrip() for (sql,) in made]
+
+
+class ReleasedTest(DatabaseTest):
+    def test_a_released_file_opens_whole(self) -> None:
+        for mode in ("wal", "delete"):
+            self.path = self.folder / f"{mode}.db"
+            with closing(sqlite3.connect(self.path)) as plain:
+                plain.execute(f"PRAGMA journal_mode = {mode}")
+                plain.executescript(TABLES + ROWS)
+            before = schema(self.path)
+            with self.table() as table, self.sink() as sink:
+                self.assertIsNone(table.claim("done", "B", now=99, ttl=10))
+                self.assertEqual(
+                    table.claim("open", "B", now=10, ttl=10), Lease("open", "B", 8, 20)
+                )
+                self.assertEqual(sink.write("open", 8, "v"), "written")
+                self.assertEqual(sink.write("done", 1, "old"), "stale")
+                self.assertEqual(reconcile(table, sink), [])
+            self.assertEqual(self.stored()[0], ("done", "A", 2, 20, "new"))
+            self.assertEqual(self.sunk()[0], ("done", 2, 2, 0, "new"))
+            self.assertEqual(schema(self.path), before)
+
+    def test_a_new_file_is_one_that_the_release_opens(self) -> None:
+        self.table().close()
+        self.sink().close()
+        released = self.folder / "released.db"
+        with closing(sqlite3.connect(released)) as plain:
+            plain.executescript(TABLES)
+        self.assertEqual(schema(self.path), schema(released))
+
+    def test_a_copy_of_a_released_store_finds_its_names(self) -> None:
+        """`examples/postgres_leases.py` was meant to be copied, and imports these."""
+        store = types.ModuleType("store")
+        names = "_check_int, _check_name, _check_seconds, _check_text, _deadline, _held, _outcome"
+        exec(f"from leases import {names}", vars(store))
+        self.assertEqual(store._held(Lease("r", "A", 1, 10), 3), ("r", "A", 1, 3))
+        self.assertEqual(store._deadline(3, 10), 13)
+
+
+def released(test: unittest.TestCase, revision: str) -> Path:
+    """Return a folder with what a release was, from the project's history."""
+    folder = tempfile.TemporaryDirectory(prefix="leases-test-")
+    test.addCleanup(folder.cleanup)
+    command = ["git", "-C", str(HERE), "archive", "--format=zip", revision]
+    try:
+        done = subprocess.run(command, check=True, capture_output=True, timeout=FOREVER)
+    except (OSError, subprocess.CalledProcessError):
+        test.skipTest("the Git history is missing")
+    with zipfile.ZipFile(io.BytesIO(done.stdout)) as archive:
+        archive.extractall(folder.name)
+    return Path(folder.name)
+
+
+class SideBySideTest(DatabaseTest):
+    """Nobody upgrades all workers at once."""
+
+    def start(self, library: Path, owner: str) -> Any:
+        """Start a worker with a library; it waits for a line."""
+        command = [sys.executable, "-c", WORKER, str(self.path), owner]
+        pipes: Any = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        environment = {**os.environ, "PYTHONPATH": str(library)}
+        return subprocess.Popen(command, **pipes, text=True, env=environment, cwd=library)
+
+    def test_workers_of_all_releases_do_each_job_once(self) -> None:
+        libraries = [*(released(self, revision) for revision in RELEASES), HERE, HERE]
+        with self.table(), self.sink():
+            self.plain().execute("CREATE TABLE done (name PRIMARY KEY, owner)")
+        with ExitStack() as stack:
+            workers = [self.start(*each) for each in zip(libraries, "ABCD", strict=True)]
+            for worker in workers:
+                stack.enter_context(worker)
+                self.assertEqual(worker.stdout.readline(), "ready\n")
+            for worker in workers:
+                print(file=worker.stdin, flush=True)
+            for worker in workers:
+                self.assertEqual(worker.communicate(timeout=FOREVER), ("", ""))
+        done = dict(self.stored("SELECT name, owner FROM done"))
+        self.assertEqual(len(done), 60)
+        self.assertEqual({row[0]: row[4] for row in self.stored()}, done)
+        self.assertEqual({row[0]: row[4] for row in self.sunk()}, done)
+        self.assertEqual([row[2] for row in self.stored()], [row[1] for row in self.sunk()])
+        self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
+
+    def test_the_unsafe_release_and_this_one_can_use_a_file_in_turn(self):
+        old = released(self, UNSAFE_RELEASE)
+        for name, libraries in ("upgrade", (old, HERE)), ("downgrade", (HERE, old)):
+            self.path = self.folder / f"{name}.db"
+            self.stored("CREATE TABLE done (name PRIMARY KEY, owner)")
+            for library, owner in zip(libraries, "AB", strict=True):
+                with self.start(library, owner) as worker:
+                    self.assertEqual(worker.communicate("\n", FOREVER), ("ready\n", ""))
+            self.assertEqual([row[4] for row in self.stored()], ["A"] * 60)
+            self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
+
+
+class ReleasedProgramsTest(DatabaseTest):
+    """What the manual of a release shows works with today's library."""
+
+    def test_the_functions_of_the_first_manual_answer_as_they_did(self) -> None:
+        manual = released(self, RELEASES[0]) / "README.md"
+        blocks = code_blocks(manual, "python")
+        self.addCleanup(os.chdir, Path.cwd())
+        os.chdir(self.folder)
+        self.path = self.folder / "jobs.db"
+        program: dict[str, Any] = {}
+        for block in blocks:
+            exec(block, program)
+        self.assertEqual(program["run_once"]("a", "A", lambda lease: "whole"), "done")
+        self.assertEqual(program["run_once"]("a", "B", lambda lease: "whole"), "taken or done")
+        steps = [lambda: "half", lambda: "whole"]
+        self.assertEqual(program["work_long"]("b", "A", steps), "done")
+        with LeaseTable("jobs.db") as leases, FencedSink("jobs.db") as sink:
+            self.plain().execute("CREATE TABLE delivery (id, amount)")
+            lease = leases.claim("c", "A", now=program["now"](), ttl=30_000)
+            program["finish"](leases, lease, [(1, 100)])
+            program["pay"](sink, lease, "operation", 7)
+            self.assertEqual(program["publish"](sink, lease, self.folder, "text"), "written")
+        self.assertEqual({row[4] for row in self.stored()}, {"whole", "delivered"})
+        self.assertEqual(self.stored("SELECT * FROM delivery"), [(1, 100)])
+        self.assertEqual(self.stored("SELECT * FROM payment"), [("operation", 7)])
+
+
+class ReleasedManualTest(ExampleTest):
+    """The examples in the released manuals still work."""
+
+    def manuals(self):
+        for revision in RELEASES[1], UNSAFE_RELEASE:
+            self.setUp()  # each manual starts with an empty directory and database
+            yield released(self, revision)
+
+    @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
+    def test_shell_examples(self):
+        for root in self.manuals():
+            _install, script = code_blocks("README.md", "bash", root)[0].split("\n", 1)
+            self.assertEqual(self.shell(script), "")
+            self.assertRegex((self.folder / "report.md").read_text(), r"\d\d:\d\d:\d\d")
+            for session in code_blocks("docs/work.md", "console", root):
+                actual, documented = self.run_session(session)
+                # One column heading of `leases status` has been reworded.
+                self.assertEqual(actual, documented.replace("   yet", "time left"))
+
+    def test_python_examples(self):
+        for root in self.manuals():
+            coroutines, queue = code_blocks("docs/work.md", "python", root)
+            self.check_program(coroutines + RUN_COROUTINES)
+            self.check_program(queue)
+            for name in "report.md", "report/sunday.md", "report/friday.md":
+                self.assertTrue((self.folder / name).read_text().startswith("All is well"), name)

@@ -1,0 +1,79 @@
+"""The parallel test runner reports every kind of failure."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+import threading
+import unittest
+import weakref
+from typing import Any
+from unittest import mock
+
+from tests.support.platforms import NEED_SYMLINKS, POSIX_ONLY, resolve
+from tests.support.runner import run_clean
+
+
+def run(method: Any, **attributes: Any) -> unittest.TestResult:
+    """Run a test method as a worker process does, and record it as the parent does."""
+    case = type("Sample", (unittest.TestCase,), {"test": method, **attributes})
+    with mock.patch(f"{__name__}.Sample", case, create=True):
+        outcome, details = pickle.loads(pickle.dumps(run_clean(f"{__name__}.Sample.test")))
+    result = unittest.TestResult()
+    getattr(result, outcome)(case("test"), *details)
+    return result
+
+
+class RunnerTest(unittest.TestCase):
+    def assert_failed(self, result: unittest.TestResult, *messages: str) -> None:
+        self.assertFalse(result.wasSuccessful())
+        for message in messages:
+            self.assertIn(message, (result.errors + result.failures)[0][1])
+
+    def test_a_skip_keeps_its_reason(self) -> None:
+        result = run(lambda test: test.skipTest("no server"))
+        self.assertEqual((result.wasSuccessful(), result.skipped[0][1]), (True, "no server"))
+
+    def test_a_skipped_subtest_does_not_hide_a_failed_one(self) -> None:
+        def method(test: unittest.TestCase) -> None:
+            with test.subTest():
+                test.skipTest("no server")
+            with test.subTest():
+                test.fail("wrong epoch")
+
+        self.assert_failed(run(method), "wrong epoch")
+
+    def test_a_teardown_error_does_not_hide_the_failure(self) -> None:
+        result = run(lambda test: test.fail(f"epoch {1 + 1}"), tearDown=lambda _: 1 / 0)
+        self.assert_failed(result, "epoch 2", "ZeroDivisionError")
+
+    def test_an_unexpected_success_fails(self) -> None:
+        self.assert_failed(run(unittest.expectedFailure(lambda _: None)))
+
+    def test_an_expected_failure_is_counted(self) -> None:
+        result = run(unittest.expectedFailure(lambda test: test.fail()))
+        self.assertEqual((result.wasSuccessful(), len(result.expectedFailures)), (True, 1))
+
+    def test_exiting_from_a_class_fixture_fails(self) -> None:
+        self.assert_failed(run(lambda _: None, setUpClass=sys.exit), "SystemExit")
+
+    def test_an_exception_in_a_thread_fails(self) -> None:
+        def method(test: unittest.TestCase) -> None:
+            thread = threading.Thread(target=test.fail, args=["wrong epoch"])
+            thread.start()
+            thread.join()
+
+        self.assert_failed(run(method), "wrong epoch")
+
+    def test_an_exception_in_a_finalizer_fails(self) -> None:
+        def method(test: unittest.TestCase) -> None:
+            weakref.finalize(set(), test.fail, "left open")
+
+        self.assert_failed(run(method), "left open")
+
+
+class SkipListTest(unittest.TestCase):
+    def test_every_name_in_platforms_py_exists(self) -> None:
+        for name in " ".join([*POSIX_ONLY.values(), NEED_SYMLINKS]).split():
+            with self.subTest(name):
+                self.assertTrue([*resolve(name)])

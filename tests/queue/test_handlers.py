@@ -1,0 +1,198 @@
+"""A job succeeds only if its handler ran and returned."""
+
+import asyncio
+import signal
+import sys
+from contextlib import asynccontextmanager, contextmanager
+from functools import partial
+from unittest import mock
+
+from leasekit import add, coroutines, hold
+from tests.support.holds import LIMIT, write
+from tests.support.queues import QueueTest
+
+
+async def coroutine(held):
+    raise AssertionError("not expected to run")
+
+
+def generator(held):
+    yield
+
+
+async def async_generator(held):
+    yield
+
+
+class AsyncCallable:
+    async def __call__(self, held):
+        raise AssertionError("not expected to run")
+
+
+def uninstalling_signal_handler(number, frame):
+    signal.signal(number, signal.SIG_DFL)
+    sys.exit(1)
+
+
+def signal_handler_without_arguments(number, frame):
+    del number, frame
+    sys.exit(1)
+
+
+class HandlerTest(QueueTest):
+    def test_handler_that_did_not_run_raises_type_error_and_keeps_the_job(self):
+        add("a")
+        for function in (
+            coroutine,
+            generator,
+            async_generator,
+            AsyncCallable(),
+            contextmanager(generator),
+            asynccontextmanager(async_generator),
+        ):
+            for handler in function, lambda held, function=function: function(held):
+                with self.subTest(function=function, handler=handler):
+                    self.assertRaises(TypeError, self.work, handler)
+                    self.assertEqual(self.jobs("state, attempts, owner"), [("open", 0, None)])
+        self.assert_given_back("a")
+
+    def test_handler_may_return_any_other_value(self):
+        class AwaitableModel:
+            def __await__(self):
+                yield
+
+        started = generator(None)
+        next(started)
+        values = False, (n for n in "ab"), started, AwaitableModel(), mock.MagicMock()
+        add(*"01234")
+        self.assertEqual(self.work(lambda held: values[int(held.name)]), [])
+        self.assertEqual(self.jobs("state"), [("done",)] * 5)
+
+    def test_long_reason_is_marked_as_truncated(self):
+        add("a")
+        self.work(mock.Mock(side_effect=TimeoutError("x" * 5000)), attempts=1)
+        self.assertEqual(self.jobs("reason"), [("x" * 4000 + "... (truncated)",)])
+
+    def test_stored_reason_has_no_url_password(self):
+        add("a")
+        self.work(mock.Mock(side_effect=OSError("postgresql://me:secret@db/app")), attempts=1)
+        self.assertEqual(self.jobs("reason"), [("OSError: postgresql://me:***@db/app",)])
+
+    def test_sys_exit_fails_the_attempt_and_the_worker_continues(self):
+        add("a", "b")
+        failed = self.work(lambda held: held.name == "a" and sys.exit(2), attempts=1)
+        self.assertEqual(failed, ["a"])
+        self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
+        self.assertIn("SystemExit(2)", self.jobs("reason")[0][0])
+
+    def test_exception_that_stops_the_worker_counts_and_is_logged(self):
+        class Panic(BaseException):
+            pass
+
+        errors = SystemExit(), SystemExit(0), SystemExit(143), Panic(), asyncio.CancelledError()
+        add(*"01234", "last")
+
+        def handler(held):
+            write(held, "partial")
+            raise errors[int(held.name)]
+
+        for error in errors:
+            with self.assertLogs("leasekit"), self.assertRaises(type(error)):
+                self.work(handler, attempts=1, output=self.folder / "{name}.md")
+        self.assertEqual(self.jobs("state, attempts"), [("given up", 1)] * 5 + [("open", 0)])
+        self.assertEqual(list(self.folder.glob("*.md")), [])
+
+    def test_shutdown_by_a_signal_handler_does_not_count(self):
+        add("a")
+        self.addCleanup(signal.signal, signal.SIGTERM, signal.getsignal(signal.SIGTERM))
+
+        def handler(held):
+            write(held, "partial")
+            try:
+                signal.raise_signal(signal.SIGTERM)
+            except KeyboardInterrupt:  # as command line frameworks do
+                sys.exit(1)
+
+        for signal_handler in (
+            lambda *_: sys.exit(143),
+            partial(lambda status, *_: sys.exit(status), 1),
+            uninstalling_signal_handler,
+            signal_handler_without_arguments,
+            signal.default_int_handler,
+        ):
+            signal.signal(signal.SIGTERM, signal_handler)
+            with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
+                self.work(handler, attempts=1, output=self.folder / "{name}.md")
+            self.assertEqual(self.jobs(), [("a", "open", 0)], signal_handler)
+            self.assertIn("not published", logs.output[0])
+
+
+class AsyncHandlerTest(HandlerTest):
+    def work(self, function, **options):
+        async def handler(held):
+            return function(held)
+
+        return asyncio.run(coroutines.work(handler, together=1, **options))
+
+    def test_task_that_never_started_is_refused(self):
+        add("a")
+        self.assertRaises(TypeError, self.work, lambda held: asyncio.create_task(coroutine(held)))
+        self.assertEqual(self.jobs(), [("a", "open", 0)])
+
+    def test_cancelling_all_tasks_does_not_count(self):
+        add("a")
+
+        async def main():
+            running = asyncio.Queue()
+
+            async def handler(held):
+                running.put_nowait(asyncio.current_task())
+                await asyncio.sleep(LIMIT)
+
+            worker = asyncio.create_task(coroutines.work(handler, together=1))
+            (await running.get()).cancel()  # asyncio.run() cancels them in any order
+            worker.cancel()
+            await worker
+
+        self.assertRaises(asyncio.CancelledError, asyncio.run, main())
+        self.assertEqual(self.jobs(), [("a", "open", 0)])
+
+
+class InvalidHandlerTest(QueueTest):
+    def test_it_is_refused_before_the_database_is_opened(self):
+        for handler in None, generator, async_generator:
+            self.assertRaises(TypeError, self.work, handler)
+        self.assertFalse(self.db.exists())
+
+
+class HoldExitTest(QueueTest):
+    def test_abandoned_generator_logs_the_discarded_output(self):
+        def steps():
+            with hold("a", output=self.file) as held:
+                yield write(held, "partial")
+
+        running = steps()
+        next(running)
+        with self.assertLogs("leasekit"):
+            running.close()
+
+    def test_sys_exit_logs_the_discarded_output(self):
+        with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
+            with hold("a", output=self.file) as held:
+                write(held, "finished")
+                sys.exit(0)
+        self.assertIn("report.md", logs.output[0])
+        self.assertFalse(self.file.exists())
+
+    def test_sys_exit_logs_the_missing_completion(self):
+        async def main():
+            async with coroutines.hold("a", once=True):
+                sys.exit(0)
+
+        with self.assertLogs("leasekit"):
+            self.assertRaises(SystemExit, asyncio.run, main())
+        self.assert_given_back("a")
+
+    def test_sys_exit_is_quiet_if_nothing_is_lost(self):
+        with self.assertNoLogs("leasekit"), self.assertRaises(SystemExit), hold("a"):
+            sys.exit(0)

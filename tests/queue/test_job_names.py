@@ -1,0 +1,185 @@
+"""Name lists, name limits, and names as paths and arguments."""
+
+import io
+import os
+import sqlite3
+import subprocess
+import sys
+import unittest
+from contextlib import closing
+
+from leasekit import add
+from leasekit.cli.name_lists import read_exact, read_lines
+from tests.cli import test_work
+from tests.support.commands import LIMIT
+
+NAMES = ["report/1", "café, 报告", 'a 5" disk']
+CLEAN = "\n".join(NAMES) + "\n"
+CELLS = 'report/1\n"café, 报告"\n"a 5"" disk"\n'
+posix_only = unittest.skipUnless(os.name == "posix", "`leases work` requires POSIX")
+
+
+class SlowPipe(io.BytesIO):
+    def read1(self, size):
+        return super().read1(1)
+
+
+class NameListTest(test_work.QueueTest):
+    def add_bytes(self, data, *options):
+        (self.folder / "list").write_bytes(data)
+        with open(self.folder / "list", "rb") as file:
+            process = self.start("add", *options, stdin=file)
+        errors = process.communicate(timeout=LIMIT)[1]
+        return process.returncode, errors
+
+    def names(self):
+        return [name for name, *_ in self.jobs()]
+
+    def test_saved_forms_give_the_names_of_a_clean_list(self):
+        endings = (
+            "\n",
+            "\r\n",
+            "\r",
+            "\r\r\n",
+            " \t\n\n  ",
+            "\xa0\n",
+            "\n\ufeff",
+            ",,\r\n,,\r\n",
+            ";\n",
+        )
+        texts = [text.replace("\n", ending) for text in (CLEAN, CELLS) for ending in endings]
+        texts += [CLEAN.rstrip(), CLEAN + "\x1a", "sep=,\n" + CELLS + '""\n']
+        encodings = "utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"
+        for text in texts:
+            for data in text.encode(), *(f"\ufeff{text}".encode(each) for each in encodings):
+                for stream in io.BytesIO, SlowPipe:
+                    self.assertEqual(read_lines(stream(data), "utf-8"), NAMES, data)
+
+    def test_the_command_reads_a_list_from_powershell(self):
+        self.assertEqual(self.add_bytes(CLEAN.replace("\n", " \r\n").encode("utf-16")), (0, ""))
+        self.assertEqual(self.names(), NAMES)
+
+    def test_list_without_a_mark_uses_the_locale(self):
+        self.assertEqual(read_lines(io.BytesIO(b"caf\xe9"), "cp1252"), ["café"])
+        self.assertEqual(read_lines(io.BytesIO("café".encode()), "ascii"), ["café"])
+
+    def test_punctuation_in_names_is_kept(self):
+        names = ["a,", "b,c", '"d" and "e"', "#f", "g\u2028h", "i;"]
+        self.assertEqual(read_lines(io.BytesIO("\n".join(names).encode()), "utf-8"), names)
+
+    def test_errors_name_the_line_and_the_remedy(self):
+        for data, expected in (
+            (b"a\n\ncaf\xe9\n", "line 3: .*UTF-8"),
+            (b"a\0b\0", "line 1: .*-0"),
+            (b"a\r\n" + b"x" * 16385, "line 2: .*16384"),
+        ):
+            self.assertRaisesRegex(ValueError, expected, read_lines, io.BytesIO(data), "utf-8")
+
+    def test_null_separated_names_are_exact(self):
+        names = ["\ufeffa ", " b\r\nc", '"d"']
+        self.environment["PYTHONIOENCODING"] = "utf-8"
+        self.assertEqual(self.add_bytes("\0".join([*names, ""]).encode(), "-0"), (0, ""))
+        self.assertEqual(self.names(), names)
+
+    def test_arguments_are_exact_and_may_be_negative_numbers(self):
+        self.here("add", "-1", " a ")
+        self.here("add", "--", "-0")
+        self.assertEqual(self.here("add", "-0", "b")[0], 2)
+        self.assertEqual(self.names(), ["-1", " a ", "-0"])
+
+    @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
+    def test_closed_standard_input_is_a_usage_error(self):
+        program = "sh", "-c", 'exec "$0" -m leasekit "$@" <&-', sys.executable
+        self.assertEqual(self.leases("add", program=program)[0], 2)
+
+    def test_limit_is_16_kib_of_utf8(self):
+        self.assertRaisesRegex(ValueError, "16384", add, "a", "é" * 8192 + "x", db=self.db)
+        status, _, errors = self.here("add", typed="a\n" + "x" * 140_000)
+        self.assertEqual((status, self.db.exists()), (2, False))
+        self.assertLess(len(errors), 200)
+        self.assertEqual(self.here("add", typed="é" * 8192 + " \r\n"), (0, "", ""))
+
+    def test_oversized_name_is_not_read_to_its_end(self):
+        for read in read_lines, read_exact:
+            stream = io.BytesIO(b"x" * 2_000_000)
+            self.assertRaisesRegex(ValueError, "16384", read, stream, "utf-8")
+            self.assertLess(stream.tell(), 200_000)
+
+
+@posix_only
+class FindTest(test_work.QueueTest):
+    def test_output_mirrors_the_tree(self):
+        (self.folder / "in/sub").mkdir(parents=True)
+        (self.folder / "out").mkdir()
+        for name in "in/a", "in/sub/b":
+            (self.folder / name).touch()
+        listing = subprocess.check_output(["find", "./in"], cwd=self.folder, text=True)
+        self.here("add", typed=listing)
+        script = 'echo "$LEASE_NAME" > "$LEASE_OUTPUT"'
+        status, _, errors = self.here("work", "--output", "out/{name}", "--", "sh", "-c", script)
+        self.assertEqual((status, errors.count("skipped")), (0, 2), errors)
+        for name in "in/a", "in/sub/b":
+            self.assertEqual(self.read(f"out/{name}"), f"./{name}\n")
+        skipped = {job for job in self.jobs() if job[1] != "done"}
+        self.assertEqual(skipped, {("./in", "cancelled", 0), ("./in/sub", "cancelled", 0)})
+
+    def test_directory_is_an_ordinary_job_if_its_output_collides_with_nothing(self):
+        for directory in "a", "b", "out":
+            (self.folder / directory).mkdir()
+        for pattern, names in ("out/{name}", ("a", "a.1", "a0")), ("out/{name}.tar", ("b", "b/c")):
+            self.here("add", *names)
+            self.assertEqual(
+                self.here("work", "--output", pattern, "touch", "{output}"), (0, "", "")
+            )
+        self.assertEqual([state for _, state, _ in self.jobs()], ["done"] * 5)
+
+    def test_leading_dot_does_not_allow_leaving_the_directory(self):
+        (self.folder / "out").mkdir()
+        self.here("add", "./../a", ".//a", "./a/..")
+        self.assertEqual(self.here("work", "--output", "out/{name}", "touch", "{output}")[0], 123)
+        self.assertEqual([state for _, state, _ in self.jobs()], ["given up"] * 3)
+
+
+@posix_only
+class UnstartableJobTest(test_work.QueueTest):
+    def assert_first_job_fails_alone(self, *command):
+        status, _, errors = self.leases("work", "--attempts", "1", "--", *command)
+        self.assertEqual([state for _, state, _ in self.jobs()], ["given up", "done"])
+        self.assertEqual(status, 123)
+        self.assertLess(len(errors), 1000)
+
+    def test_oversized_name_from_an_earlier_release(self):
+        self.here("add", "a", "b")
+        with closing(sqlite3.connect(self.db)) as connection, connection:
+            connection.execute("UPDATE leases_job SET name = ? WHERE name = 'a'", ["x" * 2_200_000])
+        self.assert_first_job_fails_alone("true")
+
+    def test_name_that_is_a_missing_program(self):
+        self.here("add", "./missing", "true")
+        self.assert_first_job_fails_alone("{name}")
+
+    @unittest.skipUnless(sys.platform == "linux", "other systems may always use UTF-8")
+    def test_name_that_the_locale_cannot_encode(self):
+        self.here("add", "报告", "b")
+        self.environment |= {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+        self.assert_first_job_fails_alone("true")
+
+
+@posix_only
+class PlaceholderTest(test_work.QueueTest):
+    def test_warning_precedes_the_first_job_and_appears_once(self):
+        self.here("add", "a", "b")
+        errors = self.here("work", "sh", "-c", "echo job >&2", "{name}", "{name}.bak")[2]
+        self.assertRegex(errors, r"\A.*'{name}.bak'.*\$LEASE_NAME.*\njob\njob\n\Z")
+
+    def test_paths_and_shell_scripts_get_a_warning(self):
+        for *command, variable in (
+            ("true", "--to=my files/{name}", "$LEASE_NAME"),
+            ("true", "{output}.tmp", "$LEASE_OUTPUT"),
+            ("sh", "-c", 'true "{name}"', "$LEASE_NAME"),
+        ):
+            self.assertIn(variable, self.here("run", "a", "--", *command)[2])
+
+    def test_substituted_placeholders_and_code_get_none(self):
+        words = "{name}", "if={name}", "${name}.x", "{{name}}", ".[] | {name}", 'print(f"{name}")'
+        self.assertEqual(self.here("run", "a", "true", *words), (0, "", ""))

@@ -1,0 +1,173 @@
+"""A queue worker resumes after its job was given up or taken over."""
+
+import os
+import signal
+import unittest
+from unittest import mock
+
+from leasekit import add, cancel, forget, hold, retry
+from leasekit.files.publish import Output
+from leasekit.queue.store import Jobs
+from leases import OutcomeUnknown
+from tests.cli import test_work
+from tests.support.holds import LIMIT, enter, write
+from tests.support.queues import QueueTest
+
+
+class StalledWorkerTest(QueueTest):
+    def stall_until_given_up(self, name):
+        self.clock.sleep(3600)
+        self.assertEqual(self.work(mock.Mock(), attempts=1), [name])
+
+    def work_on(self, name, during=lambda: None):
+        def handler(held):
+            write(held, "late")
+            during()
+
+        add(name)
+        with self.assertLogs("leasekit") as logs:
+            self.work(handler, attempts=1, ttl=600, output=self.folder / "{name}.md")
+        return logs.output[-1]
+
+    def test_stall_in_the_handler_ends_done_and_published(self):
+        self.assertIn(
+            "is now done", self.work_on("report", lambda: self.stall_until_given_up("report"))
+        )
+        self.assertEqual(self.jobs("state, reason"), [("done", None)])
+        self.assertEqual(self.file.read_text(), "late")
+
+    def test_stall_after_publishing_ends_done(self):
+        def publish_and_stall(output, publish=Output.publish):
+            publish(output)
+            self.stall_until_given_up("report")
+
+        with mock.patch.object(Output, "publish", publish_and_stall):
+            self.work_on("report")
+        self.assertEqual((self.jobs("state"), self.file.read_text()), ([("done",)], "late"))
+
+    def test_retry_during_the_stall_keeps_the_finished_work(self):
+        stalls = [lambda: (self.stall_until_given_up("report"), retry())]
+        self.work_on("report", lambda: stalls.pop()())  # a second run would fail
+        self.assertEqual(self.jobs("state"), [("done",)])
+
+    def test_cancel_just_before_the_rename_publishes_nothing(self):
+        def stall_and_publish(output, publish=Output.publish):
+            self.stall_until_given_up("report")
+            cancel("report")
+            publish(output)
+
+        with mock.patch.object(Output, "publish", stall_and_publish):
+            self.work_on("report")
+        self.assertEqual((self.jobs("state"), self.file.exists()), ([("cancelled",)], False))
+
+    def test_forgotten_job_publishes_nothing(self):
+        log = self.work_on(
+            "report", lambda: (self.stall_until_given_up("report"), forget("report"))
+        )
+        self.assertIn("lost", log)
+        self.assertEqual((self.jobs(), self.file.exists()), ([], False))
+
+    def test_old_attempt_does_not_complete_a_new_job_of_the_same_name(self):
+        epochs = []
+
+        def handler(held):
+            epochs.append(held.epoch)
+            if len(epochs) == 1:
+                self.stall_until_given_up("a")
+                forget("a")
+                add("a")
+
+        add("a")
+        self.work(handler, attempts=1, ttl=600)
+        self.assertEqual((epochs, self.jobs()), ([1, 2], [("a", "done", 1)]))
+
+    def test_both_workers_log_a_takeover(self):
+        def handler(held):
+            self.clock.sleep(3600)
+            self.work(mock.Mock())
+
+        add("a")
+        with self.assertLogs("leasekit") as logs:
+            self.work(handler, ttl=600)
+        takeover, loss = logs.output
+        self.assertRegex(takeover, f"'a' was taken over from .*:{os.getpid()}")
+        self.assertIn("lost the lease on 'a'", loss)
+
+    def test_loss_is_logged_during_shutdown(self):
+        interrupt = mock.patch.object(Jobs, "next", side_effect=KeyboardInterrupt)
+        self.addCleanup(interrupt.stop)
+
+        def handler(held):
+            self.clock.sleep(3600)
+            self.work(mock.Mock())
+            interrupt.start()
+
+        add("a")
+        with self.assertLogs("leasekit") as logs:
+            self.assertRaises(KeyboardInterrupt, self.work, handler, ttl=600)
+        self.assertIn("lost the lease on 'a'", logs.output[-1])
+
+    def test_loss_before_the_handler_starts_is_logged(self):
+        def stall(*_):
+            self.clock.sleep(3600)
+            self.work(mock.Mock())
+            return str(self.file)
+
+        with mock.patch("leasekit.queue.attempt.prepare_output_path", stall):
+            self.assertIn("lost the lease on 'report'", self.work_on("report"))
+
+    def test_lost_commit_reply_is_not_logged_as_a_lost_job(self):
+        errors = [OutcomeUnknown("the reply was lost")]
+
+        def lose_reply(jobs, ended, *arguments, original=Jobs.next, **options):
+            result = original(jobs, ended, *arguments, **options)
+            if ended and errors:
+                raise errors.pop()
+            return result
+
+        add("a", "b")
+        with mock.patch.object(Jobs, "next", lose_reply), self.assertNoLogs("leasekit"):
+            self.work(mock.Mock())
+        self.assertEqual((errors, self.jobs("state")), ([], [("done",)] * 2))
+
+    def test_loss_to_a_hold_is_logged(self):
+        def handler(held):
+            self.clock.sleep(3600)
+            enter(hold("a", once=True))
+
+        add("a")
+        with self.assertLogs("leasekit") as logs:
+            self.work(handler, ttl=600)
+        self.assertIn("lost the lease on 'a'", logs.output[0])
+
+    def test_stall_without_a_rival_logs_nothing(self):
+        add("a", "b")
+        with self.assertNoLogs("leasekit"):
+            self.work(lambda held: self.clock.sleep(3600), ttl=600)
+        self.assertEqual(self.jobs("state"), [("done",)] * 2)
+
+
+@unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+class StoppedProcessTest(test_work.QueueTest):
+    def stall(self, *options):
+        """Stop one worker while another runs; return the status and errors of both."""
+        self.here("add", "a")
+        command = f'echo first > "${{LEASE_OUTPUT:-/dev/null}}"; {test_work.ASK}'
+        first = self.begin("--ttl", "1", *options, command=command)
+        self.stop(first)
+        (self.folder / "go").write_text("0\n")
+        second = self.leases("work", *options, "true")
+        first.send_signal(signal.SIGCONT)
+        errors = first.communicate(timeout=LIMIT)[1]
+        return (first.returncode, errors), second[::2]
+
+    def test_state_and_file_agree_after_the_job_was_given_up(self):
+        first, second = self.stall("--attempts", "1", "--output", "{name}.md")
+        self.assertEqual((first[0], second[0]), (0, 123))
+        self.assertEqual((self.jobs(), self.read("a.md")), ([("a", "done", 1)], "first\n"))
+
+    def test_both_workers_report_a_takeover(self):
+        first, second = self.stall()
+        self.assertIn("lost the lease on 'a'", first[1])
+        self.assertIn("'a' was taken over", second[1])
+        self.assertEqual(self.jobs(), [("a", "done", 2)])
