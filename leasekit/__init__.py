@@ -27,14 +27,23 @@ package exports derive from `LeasesError` and can be pickled.
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
-from leasekit.backends.base import ServerBusy, ServerError, TransactionConflict, Unfit
-from leasekit.lease.hold import Done, Held, Taken, hold
-from leasekit.lease.keeper import Cancelled, Closed
+from leasekit.errors import (
+    Cancelled,
+    Changed,
+    Closed,
+    Done,
+    EtcdError,
+    ServerBusy,
+    ServerError,
+    Taken,
+    TransactionConflict,
+    Unfit,
+)
+from leasekit.lease.hold import Held, hold
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:
-    from leasekit.etcd.client import EtcdError
-    from leasekit.files.edit import Changed, edit
+    from leasekit.files.edit import edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
     from leasekit.queue.api import add, cancel, forget, retry, status
@@ -66,21 +75,20 @@ __all__ = [
     "work",
 ]
 
-LATER: Final = {
-    **dict.fromkeys(("Changed", "edit"), "files.edit"),
+# These are imported on first use, so that `leases run` starts faster.
+_LAZY_EXPORTS: Final = {
+    "edit": "files.edit",
     **dict.fromkeys(("add", "cancel", "forget", "retry", "status"), "queue.api"),
     "work": "queue.worker",
-    "EtcdError": "etcd.client",
     # Not in __all__: they require psycopg, and `import *` must work without it.
     **dict.fromkeys(("Refused", "Unanswered"), "postgres.driver"),
 }
 
 
 def __getattr__(name: str) -> object:
-    """Import what only some ask for: each `leases run` starts faster without."""
-    if name not in LATER:
+    if name not in _LAZY_EXPORTS:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"leasekit.{LATER[name]}"), name)
+    return getattr(import_module(f"leasekit.{_LAZY_EXPORTS[name]}"), name)
 
 
 def __dir__() -> list[str]:

@@ -34,10 +34,11 @@ from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, TypeVar
 
 from leasekit.backends.base import is_busy
+from leasekit.errors import Closed, Done, Taken
 from leasekit.files import edit as editing
-from leasekit.lease.hold import Done, Held, Taken
+from leasekit.lease.hold import Held
 from leasekit.lease.hold import hold as blocking_hold
-from leasekit.lease.keeper import POLL, Closed
+from leasekit.lease.keeper import POLL
 from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt, FatalFailure, Over, Unable
 from leasekit.queue.worker import Worker, log

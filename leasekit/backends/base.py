@@ -8,7 +8,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, Protocol
 
-from leases import LeaseRow, Leases, LeasesError, OutcomeUnknown, Sink, SinkRow
+from leasekit.errors import ServerBusy
+from leases import LeaseRow, Leases, OutcomeUnknown, Sink, SinkRow
 
 PASSING: Final = "is locked", "is full", "disk I/O error"  # of a full disk, too
 BUSY: Final = 5.0  # seconds, at most, that a call waits for a busy database
@@ -119,42 +120,6 @@ class Database(Protocol):
         """Ask without writing anything, not even a file beside the database."""
 
 
-class Busy(LeasesError):
-    """Base class of transient database server errors. The call can be retried."""
-
-
-class ServerError(LeasesError):
-    """The PostgreSQL server is unreachable or rejected an operation.
-
-    The transaction that failed was not committed. `OutcomeUnknown` is raised instead if the reply
-    to a commit was lost.
-    """
-
-
-class ServerBusy(ServerError, Busy):
-    """The PostgreSQL server is temporarily unreachable or busy. The call can be retried."""
-
-
-class Unfit(ServerError, ValueError):
-    """PostgreSQL cannot store a value.
-
-    Either the text has a character that the database's encoding lacks, or a name is too long for an
-    index. This exception is also a `ValueError`.
-    """
-
-
-class TransactionConflict(LeasesError):
-    """A queue transaction was rolled back because it could not update a row that it had read.
-
-    Conflicts between workers are retried automatically. This exception is raised after 50
-    consecutive conflicts, which suggests that a trigger or a row-level security policy is blocking
-    the update.
-    """
-
-    def __str__(self) -> str:
-        return "cannot update a job's rows; check the tables for triggers or row-level security"
-
-
 def clock() -> int:
     """Return the time in milliseconds, as all processes of a machine read it."""
     return time.time_ns() // 1_000_000
@@ -164,4 +129,4 @@ def is_busy(error: Exception) -> bool:
     """Tell whether a database only has to be asked again."""
     if isinstance(error, sqlite3.OperationalError):
         return any(words in str(error) for words in PASSING)
-    return isinstance(error, (Busy, OutcomeUnknown))
+    return isinstance(error, (ServerBusy, OutcomeUnknown))

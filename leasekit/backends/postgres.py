@@ -23,21 +23,9 @@ from functools import cache, partial
 from itertools import starmap
 from typing import Any, Final, TypeVar
 
-from leasekit.backends.base import (
-    BUSY,
-    NOTHING,
-    Database,
-    Question,
-    Seen,
-    ServerBusy,
-    ServerError,
-    TransactionConflict,
-    Unfit,
-    Value,
-    Words,
-    clock,
-)
+from leasekit.backends.base import BUSY, NOTHING, Database, Question, Seen, Value, Words, clock
 from leasekit.backends.passwords import redact
+from leasekit.errors import ServerBusy, ServerError, TransactionConflict, Unfit
 from leases import Lease, LeaseRow, LeasesError, OutcomeUnknown, SinkRow
 
 try:

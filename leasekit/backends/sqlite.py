@@ -13,17 +13,9 @@ from contextlib import closing, contextmanager, suppress
 from functools import cache
 from typing import Any, Final
 
-from leasekit.backends.base import (
-    BUSY,
-    NOTHING,
-    Database,
-    Question,
-    Seen,
-    TransactionConflict,
-    Words,
-    clock,
-)
+from leasekit.backends.base import BUSY, NOTHING, Database, Question, Seen, Words, clock
 from leasekit.backends.suspension import unstopped
+from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseRow, LeaseTable, SinkRow, is_mounted
 
 BESIDE: Final = "-wal", "-shm", "-journal"  # what SQLite has beside a database that is in use

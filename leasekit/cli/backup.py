@@ -14,7 +14,8 @@ from leasekit.backends.sqlite import BESIDE, files_of
 from leasekit.backends.urls import existing, locate
 from leasekit.cli.integrity import check_file
 from leasekit.cli.options import Ended, Options, Status, arguments, parser
-from leasekit.lease.hold import Taken, hold
+from leasekit.errors import Taken
+from leasekit.lease.hold import hold
 from leases import LeaseLost
 
 DESCRIPTION: Final = """\

@@ -14,8 +14,9 @@ from typing import Final
 from leasekit.cli.execution import REFUSALS, SYNTAX_HELP, command_parser
 from leasekit.cli.options import Ended, Status, arguments, say
 from leasekit.cli.run import RunOptions, read_held, run_held
+from leasekit.errors import Changed
 from leasekit.files import copies
-from leasekit.files.edit import Changed, Editing
+from leasekit.files.edit import Editing
 from leasekit.files.edit import edit as open_copy
 from leasekit.lease.keeper import POLL
 

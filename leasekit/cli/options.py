@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 from leasekit.backends.lock_holder import explained
 from leasekit.backends.passwords import redact
 from leasekit.backends.urls import check_command_line
-from leasekit.lease.keeper import Done
+from leasekit.errors import Done
 
 JOINERS: Final = "\u200c\u200d"  # Persian and Hindi are spelled with them; they steer nothing
 ENVIRONMENT_HELP: Final = """\

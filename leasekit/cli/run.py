@@ -18,8 +18,9 @@ from leasekit.cli.execution import (
 )
 from leasekit.cli.options import Ended, Status, arguments, leading, told
 from leasekit.cli.signals import Signals
-from leasekit.lease.hold import Done, Holding, Taken, hold
-from leasekit.lease.keeper import AWAY, Cancelled
+from leasekit.errors import Cancelled, Done, Taken
+from leasekit.lease.hold import Holding, hold
+from leasekit.lease.keeper import AWAY
 from leases import LeaseLost
 
 USAGE: Final = """\

@@ -18,7 +18,8 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from leases import LeasesError, check_name, to_seconds
+from leasekit.errors import EtcdError
+from leases import check_name, to_seconds
 
 __all__ = ["Client", "Doubt", "EtcdError"]
 
@@ -32,14 +33,6 @@ REFUSED = (3, 7, 12, 16)
 # RESOURCE_EXHAUSTED settles it by the next read: etcd applies the write that exceeds the quota,
 # and then answers "database space exceeded" all the same.
 EXHAUSTED = 8
-
-
-class EtcdError(OSError, LeasesError):
-    """An etcd call failed, and nothing has changed.
-
-    The call timed out, etcd rejected the request, or a key contains something other than a valid
-    row. The message lists the endpoints and the cause.
-    """
 
 
 class Doubt(Exception):

@@ -12,14 +12,15 @@ from typing import IO, Any
 
 from leasekit.backends.base import SCHEME
 from leasekit.backends.urls import VARIABLE, locate
+from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
 from leasekit.files.permissions import adopt
 from leasekit.files.publish import Output, syncing
 from leasekit.files.swap import EMPTY, content, replace
 from leasekit.lease.block import Held, check_times, wait_seconds
 from leasekit.lease.hold import Holding
-from leasekit.lease.keeper import Alarm, Cancelled, Kept, me
-from leases import Lease, LeasesError
+from leasekit.lease.keeper import Alarm, Kept, me
+from leases import Lease
 
 
 def edit(
@@ -90,34 +91,6 @@ def edit(
     output = Edited(file, database)
     name = output.resource.removeprefix(SCHEME)
     return Editing(database, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
-
-
-class Changed(LeasesError):
-    """An edit was not published because another process changed the file or is writing to it.
-
-    The file keeps the other process's content. Repeat the edit, or merge both changes with `leases
-    edit FILE --end COPY`, where `COPY` is the path in `output`.
-
-    Attributes:
-        file: Real path of the file.
-        output: Path of the edited copy that was not published.
-        input: Path of a copy of the content that the edit started from.
-        reason: Why the edit was refused, as text for display.
-        identical: Whether the file already has the same content as `output`. If so, there is
-            nothing to merge, and the next edit removes both copies.
-    """
-
-    identical = False
-
-    def __init__(self, file: str, output: Path, input: Path, reason: str) -> None:  # noqa: A002
-        super().__init__(file, output, input, reason)
-        self.file, self.output, self.input, self.reason = file, output, input, reason
-
-    def __str__(self) -> str:
-        ours = f"your version is {str(self.output)!r}, based on {str(self.input)!r}"
-        if self.identical:
-            ours = "it already matches your version, so repeat the edit if both changes must count"
-        return f"{self.file!r} was not replaced because {self.reason}; {ours}"
 
 
 class HeldCopy(Held):

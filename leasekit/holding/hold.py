@@ -1,5 +1,6 @@
 """Compatibility alias of `leasekit.lease.hold`."""
 
-from leasekit.lease.hold import Done, Held, Holding, Taken, hold
+from leasekit.errors import Done, Taken
+from leasekit.lease.hold import Held, Holding, hold
 
 __all__ = ["Done", "Held", "Holding", "Taken", "hold"]

@@ -14,17 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 from leasekit.backends.base import HAS_QUEUE, SCHEME, Database, Session
 from leasekit.backends.urls import locate
+from leasekit.errors import Closed, Done, Taken
 from leasekit.lease.block import Block, Held, check_times, open_output, wait_seconds
-from leasekit.lease.keeper import (
-    Alarm,
-    Closed,
-    Done,
-    Kept,
-    Taken,
-    patience,
-    take,
-    wait_for,
-)
+from leasekit.lease.keeper import Alarm, Kept, patience, take, wait_for
 from leases import check_name
 
 if TYPE_CHECKING:  # this takes as long to import as all others, and only files need it

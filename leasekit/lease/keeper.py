@@ -16,7 +16,8 @@ from typing import Final, TypeVar
 from leasekit.backends.base import BUSY, Session, clock, is_busy
 from leasekit.backends.lock_holder import explained
 from leasekit.backends.suspension import unstopped
-from leases import Lease, LeaseLost, LeaseRow, LeasesError, SinkRow, heartbeat, take_over
+from leasekit.errors import Cancelled, Done, Taken
+from leases import Lease, LeaseLost, LeaseRow, SinkRow, heartbeat, take_over
 
 POLL: Final = 0.25  # seconds between two looks at a lease that somebody else holds
 AWAY: Final = 3600.0  # seconds, at most, that a command waits for a database that does not answer
@@ -25,79 +26,6 @@ RESULT: Final = "done"  # what is recorded of work that has written nothing into
 every_signal: Final = cache(signal.valid_signals)  # to list them takes as long as to start a thread
 
 _Answer = TypeVar("_Answer")
-
-
-class Taken(LeasesError):
-    """Another worker holds the name or the output file.
-
-    Attributes:
-        name: The name that is held. For an output file, this is `file://` followed by its real
-            path, with the host name in between on PostgreSQL.
-        owner: The holder. Workers of `leasekit` identify themselves as `HOST:PID`.
-        until: When the lease expires unless it is renewed, as a timezone-aware `datetime`.
-    """
-
-    def __init__(self, name: str, owner: str, until: datetime) -> None:
-        super().__init__(name, owner, until)
-        self.name, self.owner, self.until = name, owner, until
-
-    def __str__(self) -> str:
-        return f"{self.name!r} is held by {self.owner!r} until {self.until:%Y-%m-%d %H:%M:%S}"
-
-
-class Closed(Taken):
-    """`hold(once=True)` was refused because the name is a job that was cancelled or given up.
-
-    Waiting does not help. Call `retry` to requeue the job.
-
-    Attributes:
-        name: Name of the job.
-        state: `"cancelled"` or `"given up"`.
-        owner: Always the empty string.
-        until: Always `datetime.max`, in UTC.
-    """
-
-    def __init__(self, name: str, state: str) -> None:
-        super().__init__(name, "", datetime.max.replace(tzinfo=timezone.utc))
-        self.state = state
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return type(self), (self.name, self.state), vars(self)
-
-    def __str__(self) -> str:
-        return f"{self.name!r} was {self.state}; requeue it with `leases retry`"
-
-
-class Done(LeasesError):
-    """The name is recorded as done, so it cannot be held, cancelled or retried.
-
-    Use a new name, or call `forget` to make this one available again.
-
-    Attributes:
-        name: The completed name.
-        result: The recorded result. For work that `leasekit` completed, this is the value that the
-            work wrote to the database's sink under this name, or `"done"` if it wrote none.
-    """
-
-    def __init__(self, name: str, result: str) -> None:
-        super().__init__(name, result)
-        self.name, self.result = name, result
-
-    def __str__(self) -> str:
-        return f"{self.name!r} is already done"
-
-
-class Cancelled(LeaseLost):
-    """The lease was revoked by `cancel` or `leases cancel`.
-
-    Attributes:
-        resource: Name of the lease.
-        epoch: The epoch that this worker held.
-        current: The latest epoch in the lease table.
-    """
-
-    def __str__(self) -> str:
-        return f"{self.resource!r} was cancelled"
 
 
 class Alarm:

@@ -9,7 +9,8 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import BUSY, HAS_QUEUE, SCHEME, Question, clock
 from leasekit.backends.urls import existing, locate
-from leasekit.lease.keeper import CANCELLER, Done
+from leasekit.errors import Done
+from leasekit.lease.keeper import CANCELLER
 from leasekit.queue import transitions as rules
 from leasekit.queue.names import check_job_name
 from leasekit.queue.store import Jobs

@@ -13,18 +13,9 @@ from typing import Final, NamedTuple, TypeVar
 from leasekit.backends.base import BUSY, clock, is_busy
 from leasekit.backends.lock_holder import explained
 from leasekit.backends.passwords import redact
+from leasekit.errors import Cancelled, Taken
 from leasekit.lease.block import Block, Held, open_output
-from leasekit.lease.keeper import (
-    AWAY,
-    POLL,
-    Alarm,
-    Cancelled,
-    Kept,
-    Taken,
-    Watch,
-    loss_of,
-    take,
-)
+from leasekit.lease.keeper import AWAY, POLL, Alarm, Kept, Watch, loss_of, take
 from leasekit.queue import transitions as rules
 from leasekit.queue.names import NAME, output_path, prepare_output_path, quoted
 from leasekit.queue.store import Jobs

@@ -10,15 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from leasekit.backends.base import (
-    HAS_QUEUE,
-    Question,
-    Session,
-    TransactionConflict,
-    Turn,
-    Value,
-    clock,
-)
+from leasekit.backends.base import HAS_QUEUE, Question, Session, Turn, Value, clock
+from leasekit.errors import TransactionConflict
 from leasekit.queue import transitions as rules
 from leasekit.queue.transitions import Job
 from leases import Lease, LeaseRow, SinkRow

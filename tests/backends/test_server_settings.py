@@ -10,8 +10,9 @@ from datetime import timedelta
 from unittest import mock
 
 from leasekit import etcd
-from leasekit.backends.base import Busy, ServerBusy, ServerError, Unfit, is_busy
+from leasekit.backends.base import Busy, is_busy
 from leasekit.cli.integrity import NoLeaseTables
+from leasekit.errors import ServerBusy, ServerError, Unfit
 from leases import LeasesError, heartbeat
 from tests.support.core import DatabaseTest, Time, waiting
 

@@ -25,11 +25,11 @@ from unittest import mock
 
 from leasekit import Changed, Taken, add, cancel, coroutines, edit, hold, status
 from leasekit.backends.urls import locate
+from leasekit.errors import Cancelled, Closed
 from leasekit.files import copies
 from leasekit.files import swap as exchange
 from leasekit.files.edit import Editing
 from leasekit.files.publish import place_of
-from leasekit.lease.keeper import Cancelled, Closed
 from leases import LeaseLost, LeasesError
 from tests.files.test_publish import IS_ROOT, USER, UserTest
 from tests.support.core import Time

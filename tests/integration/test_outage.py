@@ -23,8 +23,9 @@ import serve
 
 from leasekit import hold
 from leasekit.backends.base import Question, is_busy
-from leasekit.backends.postgres import Server, ServerError, ServerLeases
+from leasekit.backends.postgres import Server, ServerLeases
 from leasekit.backends.urls import locate
+from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect
 from leases import OutcomeUnknown
 from tests.support.holds import LIMIT, SHORT, enter

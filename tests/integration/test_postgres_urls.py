@@ -18,8 +18,8 @@ from psycopg import sql
 
 import leasekit
 from leasekit import coroutines
-from leasekit.backends.postgres import ServerError
 from leasekit.backends.urls import locate
+from leasekit.errors import ServerError
 from leasekit.postgres import LeaseTable
 from leasekit.postgres.driver import Refused, Unanswered, parse
 from leasekit.postgres.urls import to_libpq

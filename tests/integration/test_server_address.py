@@ -23,8 +23,9 @@ from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
 from leasekit.backends.base import is_busy
-from leasekit.backends.postgres import Server, ServerError, told
+from leasekit.backends.postgres import Server, told
 from leasekit.backends.urls import locate
+from leasekit.errors import ServerError
 from leasekit.postgres import fresh
 from leasekit.postgres.driver import Connection, connect
 from leases import LeaseLost, reconcile

@@ -20,8 +20,9 @@ import psycopg
 from leasekit import Held, Taken, add, cancel, hold, retry, status
 from leasekit.backends import postgres as server
 from leasekit.backends.base import clock, is_busy
-from leasekit.backends.postgres import Server, ServerError, ServerLeases, ServerSession, ServerTurn
+from leasekit.backends.postgres import Server, ServerLeases, ServerSession, ServerTurn
 from leasekit.backends.urls import locate
+from leasekit.errors import ServerError
 from leasekit.postgres.driver import Connection, connect
 from leasekit.queue.store import PICK, Jobs, _find
 from leasekit.queue.transitions import Job

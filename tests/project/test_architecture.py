@@ -88,7 +88,7 @@ class RoomsTest(unittest.TestCase):
 class KitTest(unittest.TestCase):
     """The kit's rooms, each on a floor: a module imports from its own and from those below."""
 
-    FLOORS = (("postgres", "etcd"), ("backends", "mixed"), ("lease", "files"), ("queue",))
+    FLOORS = (("errors", "postgres", "etcd"), ("backends", "mixed"), ("lease", "files"), ("queue",))
 
     def floor(self, module: str) -> int:
         """Return a module's floor; what people import and type is at the top."""

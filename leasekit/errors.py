@@ -1,0 +1,156 @@
+"""The public exceptions of `leasekit`. All derive from `leases.LeasesError`.
+
+`Refused` and `Unanswered` are defined in `leasekit.postgres.driver` instead, because they also
+derive from an exception of psycopg, which is optional.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING
+
+from leases import LeaseLost, LeasesError
+
+if TYPE_CHECKING:  # slow to import
+    from pathlib import Path
+
+
+class Taken(LeasesError):
+    """Another worker holds the name or the output file.
+
+    Attributes:
+        name: The name that is held. For an output file, this is `file://` followed by its real
+            path, with the host name in between on PostgreSQL.
+        owner: The holder. Workers of `leasekit` identify themselves as `HOST:PID`.
+        until: When the lease expires unless it is renewed, as a timezone-aware `datetime`.
+    """
+
+    def __init__(self, name: str, owner: str, until: datetime) -> None:
+        super().__init__(name, owner, until)
+        self.name, self.owner, self.until = name, owner, until
+
+    def __str__(self) -> str:
+        return f"{self.name!r} is held by {self.owner!r} until {self.until:%Y-%m-%d %H:%M:%S}"
+
+
+class Closed(Taken):
+    """`hold(once=True)` was refused because the name is a job that was cancelled or given up.
+
+    Waiting does not help. Call `retry` to requeue the job.
+
+    Attributes:
+        name: Name of the job.
+        state: `"cancelled"` or `"given up"`.
+        owner: Always the empty string.
+        until: Always `datetime.max`, in UTC.
+    """
+
+    def __init__(self, name: str, state: str) -> None:
+        super().__init__(name, "", datetime.max.replace(tzinfo=timezone.utc))
+        self.state = state
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.name, self.state), vars(self)
+
+    def __str__(self) -> str:
+        return f"{self.name!r} was {self.state}; requeue it with `leases retry`"
+
+
+class Done(LeasesError):
+    """The name is recorded as done, so it cannot be held, cancelled or retried.
+
+    Use a new name, or call `forget` to make this one available again.
+
+    Attributes:
+        name: The completed name.
+        result: The recorded result. For work that `leasekit` completed, this is the value that the
+            work wrote to the database's sink under this name, or `"done"` if it wrote none.
+    """
+
+    def __init__(self, name: str, result: str) -> None:
+        super().__init__(name, result)
+        self.name, self.result = name, result
+
+    def __str__(self) -> str:
+        return f"{self.name!r} is already done"
+
+
+class Cancelled(LeaseLost):
+    """The lease was revoked by `cancel` or `leases cancel`.
+
+    Attributes:
+        resource: Name of the lease.
+        epoch: The epoch that this worker held.
+        current: The latest epoch in the lease table.
+    """
+
+    def __str__(self) -> str:
+        return f"{self.resource!r} was cancelled"
+
+
+class Changed(LeasesError):
+    """An edit was not published because another process changed the file or is writing to it.
+
+    The file keeps the other process's content. Repeat the edit, or merge both changes with `leases
+    edit FILE --end COPY`, where `COPY` is the path in `output`.
+
+    Attributes:
+        file: Real path of the file.
+        output: Path of the edited copy that was not published.
+        input: Path of a copy of the content that the edit started from.
+        reason: Why the edit was refused, as text for display.
+        identical: Whether the file already has the same content as `output`. If so, there is
+            nothing to merge, and the next edit removes both copies.
+    """
+
+    identical = False
+
+    def __init__(self, file: str, output: Path, input: Path, reason: str) -> None:  # noqa: A002
+        super().__init__(file, output, input, reason)
+        self.file, self.output, self.input, self.reason = file, output, input, reason
+
+    def __str__(self) -> str:
+        ours = f"your version is {str(self.output)!r}, based on {str(self.input)!r}"
+        if self.identical:
+            ours = "it already matches your version, so repeat the edit if both changes must count"
+        return f"{self.file!r} was not replaced because {self.reason}; {ours}"
+
+
+class ServerError(LeasesError):
+    """The PostgreSQL server is unreachable or rejected an operation.
+
+    The transaction that failed was not committed. `OutcomeUnknown` is raised instead if the reply
+    to a commit was lost.
+    """
+
+
+class ServerBusy(ServerError):
+    """The PostgreSQL server is temporarily unreachable or busy. The call can be retried."""
+
+
+class Unfit(ServerError, ValueError):
+    """PostgreSQL cannot store a value.
+
+    Either the text has a character that the database's encoding lacks, or a name is too long for an
+    index. This exception is also a `ValueError`.
+    """
+
+
+class TransactionConflict(LeasesError):
+    """A queue transaction was rolled back because it could not update a row that it had read.
+
+    Conflicts between workers are retried automatically. This exception is raised after 50
+    consecutive conflicts, which suggests that a trigger or a row-level security policy is blocking
+    the update.
+    """
+
+    def __str__(self) -> str:
+        return "cannot update a job's rows; check the tables for triggers or row-level security"
+
+
+class EtcdError(OSError, LeasesError):
+    """An etcd call failed, and nothing has changed.
+
+    The call timed out, etcd rejected the request, or a key contains something other than a valid
+    row. The message lists the endpoints and the cause.
+    """
