@@ -11,8 +11,16 @@ from importlib import import_module
 from typing import Final
 
 from leasekit.backends.passwords import redact
-from leasekit.backends.suspension import stopping_later
-from leasekit.cli.options import ENVIRONMENT_HELP, Ended, Interrupted, Status, die, say, told
+from leasekit.backends.suspension import defer_suspension
+from leasekit.cli.options import (
+    ENVIRONMENT_HELP,
+    CommandError,
+    ExitStatus,
+    Interrupted,
+    die,
+    say,
+    told,
+)
 from leases import LeasesError, __version__
 
 # A verb is a function, in a module of its name that is imported only for it.
@@ -66,13 +74,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _do(verb: str = "", *words: str) -> int:
     try:
         try:
-            with stopping_later():
+            with defer_suspension():
                 return _find(verb)(words)
         finally:
             print(end="", flush=True)
     except BrokenPipeError:
         return 128 + 13  # as SIGPIPE ends what is read by `head`
-    except Ended as ended:
+    except CommandError as ended:
         if ended.text:
             say(ended.text)
         return ended.status
@@ -82,22 +90,24 @@ def _do(verb: str = "", *words: str) -> int:
         return die(signal.SIGINT)
     except (LeasesError, OSError, sqlite3.Error) as error:
         say(told(error))
-        return Status.FAILED
+        return ExitStatus.FAILED
     except Exception:  # a mistake of ours, which must not look like COMMAND's exit status 1
         sys.excepthook(*sys.exc_info())
-        return Status.FAILED
+        return ExitStatus.FAILED
 
 
 def _find(verb: str) -> Callable[[Sequence[str]], int]:
     if not verb:
-        return lambda _: print(USAGE) or Status.WRONG
+        return lambda _: print(USAGE) or ExitStatus.USAGE
     if verb in ("-h", "--help"):
         return lambda _: print(USAGE) or 0
     if verb == "--version":
         return lambda _: print(f"leases {__version__}") or 0
     if verb not in VERBS:
         verbs = ", ".join(VERBS)
-        raise Ended(Status.WRONG, f"unknown subcommand {redact(verb)!r} (choose from {verbs})")
+        raise CommandError(
+            ExitStatus.USAGE, f"unknown subcommand {redact(verb)!r} (choose from {verbs})"
+        )
     found: Callable[[Sequence[str]], int] = getattr(import_module(f"leasekit.cli.{verb}"), verb)
     return found
 

@@ -33,12 +33,12 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, TypeVar
 
-from leasekit.backends.base import is_busy
+from leasekit.backends.base import is_transient
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files import edit as editing
 from leasekit.lease.hold import Held
 from leasekit.lease.hold import hold as blocking_hold
-from leasekit.lease.keeper import POLL
+from leasekit.lease.keeper import POLL_SECONDS
 from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt, FatalFailure, Over, Unable
 from leasekit.queue.worker import Worker, log
@@ -95,9 +95,9 @@ class _Block(Generic[_Given]):
             except Exception as error:
                 left = began + self._wait - time.monotonic()
                 passes = isinstance(error, Taken) and not isinstance(error, Closed)
-                if left <= 0 or not (passes or is_busy(error)):
+                if left <= 0 or not (passes or is_transient(error)):
                     raise
-            await asyncio.sleep(min(left, POLL))  # in a thread it could not be cancelled
+            await asyncio.sleep(min(left, POLL_SECONDS))  # in a thread it could not be cancelled
 
     async def _begin(self) -> _Given:
         if self._in_use:
@@ -226,7 +226,7 @@ async def work(
                 while not await _do(thread, place.advance):
                     if await _do(thread, worker.is_over):
                         return False
-                    await asyncio.sleep(POLL)
+                    await asyncio.sleep(POLL_SECONDS)
             return True
 
         async def follow() -> None:

@@ -12,8 +12,8 @@ from leasekit.errors import ServerBusy
 from leases import LeaseRow, Leases, OutcomeUnknown, Sink, SinkRow
 
 PASSING: Final = "is locked", "is full", "disk I/O error"  # of a full disk, too
-BUSY: Final = 5.0  # seconds, at most, that a call waits for a busy database
-SCHEME: Final = "file://"  # begins the resource of a file, and no name
+BUSY_TIMEOUT_SECONDS: Final = 5.0  # seconds, at most, that a call waits for a busy database
+FILE_SCHEME: Final = "file://"  # begins the resource of a file, and no name
 
 Value = str | int | None
 NOTHING: Final = dict[str, Value]()
@@ -21,12 +21,12 @@ NOTHING: Final = dict[str, Value]()
 # words: {integer}, {text} and {serial} are types, {now} is the time, {tables} lists what is there,
 # {locked} and {skipping} keep the rows from others until the transaction ends, or skip theirs,
 # {indexed} tells SQLite which index to use, and {each} of many names is {added} or is {one}.
-Question = tuple[str, dict[str, Value]]
+Query = tuple[str, dict[str, Value]]
 
 HAS_QUEUE: Final = "SELECT 1 FROM {tables} WHERE name = 'leases_job'"
 
 
-class Words(dict[str, str]):
+class Dialect(dict[str, str]):
     """What a database is told for the words in braces; all others are values, each with a mark."""
 
     def __init__(self, mark: str, **words: str) -> None:
@@ -37,14 +37,14 @@ class Words(dict[str, str]):
         return self._mark.format(name)
 
 
-class Seen(NamedTuple):
+class Snapshot(NamedTuple):
     """What is in a database at one moment: the time, and the rows that each question finds."""
 
     now: int
-    found: list[list[tuple[Any, ...]]]
+    results: list[list[tuple[Any, ...]]]
 
 
-class Turn(Protocol):
+class Transaction(Protocol):
     """A transaction: what it has found `locked` stays so until it has ended, and been changed.
 
     Each row is changed only if it is as the caller knows it. Otherwise TransactionConflict is
@@ -52,7 +52,7 @@ class Turn(Protocol):
     """
 
     now: int
-    found: list[list[tuple[Any, ...]]]
+    results: list[list[tuple[Any, ...]]]
 
     def tell(self, statement: str, values: Mapping[str, Any] = NOTHING) -> None:
         """Make one of the kit's own tables or, given values, change a row of one."""
@@ -71,7 +71,7 @@ class Session(Protocol):
     """
 
     @property
-    def database(self) -> Database:
+    def database(self) -> Backend:
         """What it was opened on."""
 
     @property
@@ -82,10 +82,10 @@ class Session(Protocol):
     def sink(self) -> Sink:
         """The sink."""
 
-    def turn(self, *questions: Question) -> AbstractContextManager[Turn]:
+    def transaction(self, *questions: Query) -> AbstractContextManager[Transaction]:
         """Ask, decide in the block, and have all that it changes on disk at its end, or nothing."""
 
-    def look(self, *questions: Question) -> Seen:
+    def read(self, *questions: Query) -> Snapshot:
         """Ask without keeping anybody waiting."""
 
     def change(self, names: Iterable[str], *statements: str) -> list[int]:
@@ -101,13 +101,13 @@ class Session(Protocol):
         """Close it; a second time does nothing."""
 
 
-class Database(Protocol):
+class Backend(Protocol):
     """An address, and what can be opened there."""
 
     address: str  # an absolute path, or a URL with its passwords redacted
     machine: str  # whose files are leased, if others share the lease table; or ""
 
-    def is_there(self) -> bool:
+    def exists(self) -> bool:
         """Tell whether it was ever used, and make none."""
 
     def leases(self, timeout: float) -> Leases:
@@ -116,7 +116,7 @@ class Database(Protocol):
     def session(self, timeout: float) -> Session:
         """Open a session."""
 
-    def look(self, *questions: Question) -> Seen:
+    def read(self, *questions: Query) -> Snapshot:
         """Ask without writing anything, not even a file beside the database."""
 
 
@@ -125,7 +125,7 @@ def clock() -> int:
     return time.time_ns() // 1_000_000
 
 
-def is_busy(error: Exception) -> bool:
+def is_transient(error: Exception) -> bool:
     """Tell whether a database only has to be asked again."""
     if isinstance(error, sqlite3.OperationalError):
         return any(words in str(error) for words in PASSING)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from glob import glob
 from typing import Final
 
-from leasekit.backends.base import is_busy
+from leasekit.backends.base import is_transient
 
 # Where a writer's locks begin: in the index of the log, or in the file if there is no log.
 WRITING: Final = {"-shm": (120,), "": (0x40000000, 0x40000001)}
@@ -19,13 +19,13 @@ MAX_LISTINGS: Final = 5
 ATOMIC_LISTING_BYTES: Final = 2048  # safely less than a page
 
 
-def explained(error: Exception) -> str:
+def explain_error(error: Exception) -> str:
     """Return an error's message; where a file is busy, with who has it locked, or a full disk."""
     text = str(error)
     path = text.partition("(database: ")[2]
-    if not is_busy(error) or not path.endswith(")"):  # or it was explained before
+    if not is_transient(error) or not path.endswith(")"):  # or it was explained before
         return text
-    told = blocker(path[:-1])
+    told = describe_lock_holder(path[:-1])
     if "I/O" in text:
         from shutil import disk_usage  # slow to import
 
@@ -33,7 +33,7 @@ def explained(error: Exception) -> str:
     return "; ".join(filter(None, (text, told)))
 
 
-def blocker(database: str, *, stopped: bool = False) -> str:
+def describe_lock_holder(database: str, *, stopped: bool = False) -> str:
     """Say which process has a database locked, or "" if none is known; or only a `stopped` one."""
     places = [*_places(os.path.realpath(database))]
     for lock in _list_locks():

@@ -23,7 +23,16 @@ from functools import cache, partial
 from itertools import starmap
 from typing import Any, Final, TypeVar
 
-from leasekit.backends.base import BUSY, NOTHING, Database, Question, Seen, Value, Words, clock
+from leasekit.backends.base import (
+    BUSY_TIMEOUT_SECONDS,
+    NOTHING,
+    Backend,
+    Dialect,
+    Query,
+    Snapshot,
+    Value,
+    clock,
+)
 from leasekit.backends.passwords import redact
 from leasekit.errors import ServerBusy, ServerError, TransactionConflict, Unfit
 from leases import Lease, LeaseRow, LeasesError, OutcomeUnknown, SinkRow
@@ -95,7 +104,7 @@ WHERE (sink.fence, sink.epoch, sink.seq) = ({old_fence}, {old_epoch}, {old_seq})
 """
 
 NAMES: Final = "json_array_elements_text(%(names)s::json) AS added (name)"
-WORDS: Final = Words(
+WORDS: Final = Dialect(
     "%({})s",
     serial="bigint GENERATED ALWAYS AS IDENTITY",
     integer="bigint",
@@ -114,11 +123,11 @@ WORDS: Final = Words(
 
 
 @cache
-def _said(statement: str) -> str:
+def render_sql(statement: str) -> str:
     return statement.format_map(WORDS)
 
 
-class Server:
+class PostgresBackend:
     """A database on a server; `machine` tells whose file a leased one is."""
 
     def __init__(self, address: str) -> None:
@@ -126,24 +135,24 @@ class Server:
         # This also validates the URL. `reached` includes the password: never print or store it.
         self.schema, self.reached = _schema(to_libpq(address))
 
-    def is_there(self) -> bool:
+    def exists(self) -> bool:
         """Tell whether it was ever used, and make no table."""
-        return bool(self.look((IS_USED, {})).found[0])
+        return bool(self.read((IS_USED, {})).results[0])
 
     def leases(self, timeout: float) -> ServerLeases:
         """Open the lease table."""
         return ServerLeases(self, timeout)
 
-    def session(self, timeout: float) -> ServerSession:
+    def session(self, timeout: float) -> PostgresSession:
         """Open a session."""
-        return ServerSession(self, timeout)
+        return PostgresSession(self, timeout)
 
-    def look(self, *questions: Question) -> Seen:
+    def read(self, *questions: Query) -> Snapshot:
         """Ask without writing anything."""
         line = _line(self)
         line.users.add(id(questions))
         try:
-            return line.look(questions, BUSY)
+            return line.read(questions, BUSY_TIMEOUT_SECONDS)
         finally:
             line.leave(id(questions))
 
@@ -173,7 +182,7 @@ class _Line:
     One trip brings as many statements as there are, with their values in their text.
     """
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: PostgresBackend) -> None:
         self._server, self._process = server, os.getpid()
         self._until = 0.0  # when the current call has waited enough
         self.connection: Connection | None = None
@@ -210,21 +219,23 @@ class _Line:
             if self.connection and not self.users:
                 self.connection.close()
 
-    def begin(self, begins: str, questions: Iterable[Question], timeout: float) -> Seen:
+    def begin(self, begins: str, questions: Iterable[Query], timeout: float) -> Snapshot:
         """Begin a transaction and ask, in one trip."""
 
-        def ask() -> Seen:
+        def ask() -> Snapshot:
             """Ask anew, as nothing has come of it if it fails."""
             self.roll_back()
             if not self.open(timeout).autocommit:
                 self.open(timeout).autocommit = True  # the text begins and ends transactions
             begun = begins + _settings(self._server.schema, timeout)
-            _, ((now,),), *found = self.go([begun, _said(NOW), *starmap(self.filled, questions)])
-            return Seen(now, found)
+            _, ((now,),), *found = self.go(
+                [begun, render_sql(NOW), *starmap(self.filled, questions)]
+            )
+            return Snapshot(now, found)
 
         return self.insist(ask, timeout)
 
-    def look(self, questions: Iterable[Question], timeout: float) -> Seen:
+    def read(self, questions: Iterable[Query], timeout: float) -> Snapshot:
         """Ask for what is there at one moment."""
         try:
             return self.begin(AT_ONE_MOMENT, questions, timeout)
@@ -233,7 +244,9 @@ class _Line:
 
     def filled(self, statement: str, values: Mapping[str, Any]) -> str:
         """Return a statement with its values."""
-        return self._cursor.mogrify(_said(statement), values) if values else _said(statement)
+        return (
+            self._cursor.mogrify(render_sql(statement), values) if values else render_sql(statement)
+        )
 
     def fitted(self, values: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return a job's values with a reason that any encoding can hold, if not all can be."""
@@ -280,15 +293,15 @@ class _Lines(threading.local):
 _lines = _Lines()
 
 
-def _line(server: Server) -> _Line:
+def _line(server: PostgresBackend) -> _Line:
     return _lines.all.setdefault((os.getpid(), server.reached, server.schema), _Line(server))
 
 
-class ServerSession:
+class PostgresSession:
     """A thread's connection to a server."""
 
-    def __init__(self, server: Server, timeout: float) -> None:
-        self.database: Database = server
+    def __init__(self, server: PostgresBackend, timeout: float) -> None:
+        self.database: Backend = server
         self._timeout, self._thread = timeout, threading.get_ident()
         self._line = _line(server)
         self.leases = ServerLeases(server, timeout)
@@ -307,19 +320,21 @@ class ServerSession:
         """Tell whether it belongs to this thread."""
         return threading.get_ident() == self._thread
 
-    def look(self, *questions: Question) -> Seen:
+    def read(self, *questions: Query) -> Snapshot:
         """Ask without keeping anybody waiting."""
-        return self._line.look(questions, self._timeout)
+        return self._line.read(questions, self._timeout)
 
     @contextmanager
-    def turn(self, *questions: Question) -> Iterator[ServerTurn]:
+    def transaction(self, *questions: Query) -> Iterator[PostgresTransaction]:
         """Ask, decide in the block, and have all that it changes on disk at its end, or nothing.
 
         It takes two trips. A worker that is paused between them keeps nothing locked for longer
         than `timeout`: the server ends its transaction.
         """
         try:
-            turn = ServerTurn(self._line, *self._line.begin(IN_ORDER, questions, self._timeout))
+            turn = PostgresTransaction(
+                self._line, *self._line.begin(IN_ORDER, questions, self._timeout)
+            )
             yield turn
             turn.end()
         except psycopg.Error as error:
@@ -331,16 +346,16 @@ class ServerSession:
         """Run statements for {each} of many names, in one transaction."""
         listed: dict[str, Value] = {"names": json.dumps([*names])}
         counted = [(COUNTED.format(statement), listed) for statement in statements]
-        with self.turn((ONE_CHANGES, {}), *counted) as turn:
+        with self.transaction((ONE_CHANGES, {}), *counted) as turn:
             turn.is_changed = True
-            return [count for ((count,),) in turn.found]
+            return [count for ((count,),) in turn.results]
 
 
-class ServerTurn:
-    """A transaction, as `leasekit.backends.base.Turn` says."""
+class PostgresTransaction:
+    """A transaction, as `leasekit.backends.base.Transaction` says."""
 
     def __init__(self, line: _Line, now: int, found: list[list[tuple[Any, ...]]]) -> None:
-        self.now, self.found = now, found
+        self.now, self.results = now, found
         self._line, self._told = line, list[str]()
         self.is_changed = False  # by what was asked
 
@@ -395,7 +410,7 @@ def _may_pass(error: psycopg.Error) -> bool:
 class _Table(Schema[_Row]):
     """A table whose calls come one after the other on its thread's line; it lends no blocks."""
 
-    def __init__(self, server: Server, timeout: float) -> None:
+    def __init__(self, server: PostgresBackend, timeout: float) -> None:
         self._line = _line(server)
         opens = partial(super().__init__, server.schema, timeout=timeout, server=server.reached)
         self._line.insist(opens, timeout)
@@ -436,7 +451,7 @@ class ServerLeases(_Table[LeaseRow], LeaseTable):
             self._ahead = now - before
 
     def _now(self) -> int:
-        (now,) = self._execute(_said(NOW)).fetchone() or (0,)
+        (now,) = self._execute(render_sql(NOW)).fetchone() or (0,)
         return int(now)
 
     def claim(

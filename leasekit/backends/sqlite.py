@@ -13,14 +13,22 @@ from contextlib import closing, contextmanager, suppress
 from functools import cache
 from typing import Any, Final
 
-from leasekit.backends.base import BUSY, NOTHING, Database, Question, Seen, Words, clock
-from leasekit.backends.suspension import unstopped
+from leasekit.backends.base import (
+    BUSY_TIMEOUT_SECONDS,
+    NOTHING,
+    Backend,
+    Dialect,
+    Query,
+    Snapshot,
+    clock,
+)
+from leasekit.backends.suspension import prevent_suspension
 from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseRow, LeaseTable, SinkRow, is_mounted
 
 BESIDE: Final = "-wal", "-shm", "-journal"  # what SQLite has beside a database that is in use
 
-WORDS: Final = Words(
+WORDS: Final = Dialect(
     ":{}",
     serial="INTEGER",
     integer="INTEGER",
@@ -36,7 +44,7 @@ WORDS: Final = Words(
 
 
 @cache
-def _said(statement: str) -> str:
+def render_sql(statement: str) -> str:
     return statement.format_map(WORDS)
 
 
@@ -45,12 +53,12 @@ class _Leases(LeaseTable):
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
         """Renew, and be stopped only before or after."""
-        with unstopped():
+        with prevent_suspension():
             return super().renew(lease, now=now, ttl=ttl)
 
     def query(self, statement: str, values: Mapping[str, Any]) -> list[tuple[Any, ...]]:
         """Return a query's rows. Wait BUSY seconds for a lock, even if the timeout is shorter."""
-        deadline = time.monotonic() + BUSY
+        deadline = time.monotonic() + BUSY_TIMEOUT_SECONDS
         while True:
             try:
                 return self._db.query(statement, **values)
@@ -68,7 +76,7 @@ class _Leases(LeaseTable):
             return [self._db.execute_in_block(statement, rows) for statement in statements]
 
 
-class File:
+class SQLiteBackend:
     """A database in a file."""
 
     machine = ""
@@ -76,7 +84,7 @@ class File:
     def __init__(self, address: str) -> None:
         self.address = address
 
-    def is_there(self) -> bool:
+    def exists(self) -> bool:
         """Tell whether it was ever used, and make none."""
         try:
             is_file = stat.S_ISREG(os.stat(self.address).st_mode)
@@ -100,11 +108,11 @@ class File:
             raise PermissionError(errno.EACCES, told, folder)
         return _Leases(self.address, timeout=timeout)
 
-    def session(self, timeout: float) -> FileSession:
+    def session(self, timeout: float) -> SQLiteSession:
         """Open a session."""
-        return FileSession(self, timeout)
+        return SQLiteSession(self, timeout)
 
-    def look(self, *questions: Question) -> Seen:
+    def read(self, *questions: Query) -> Snapshot:
         """Ask without writing anything.
 
         To read a database that nobody has open would leave files beside it, and can't be done in a
@@ -119,18 +127,18 @@ class File:
                     return seen
         return self._look("mode=ro", questions)
 
-    def _look(self, how: str, questions: Iterable[Question]) -> Seen:
+    def _look(self, how: str, questions: Iterable[Query]) -> Snapshot:
         now = clock()
         with connect(self.address, how) as connection:
             connection.execute("BEGIN")  # all is read of one moment
-            return Seen(now, _ask(connection, questions, now))
+            return Snapshot(now, _ask(connection, questions, now))
 
 
-class FileSession:
+class SQLiteSession:
     """A thread's connection to a file."""
 
-    def __init__(self, database: File, timeout: float) -> None:
-        self.database: Database = database
+    def __init__(self, database: SQLiteBackend, timeout: float) -> None:
+        self.database: Backend = database
         self.leases = database.leases(timeout)
         try:
             self.sink = FencedSink(self.leases)
@@ -140,13 +148,13 @@ class FileSession:
         self._thread, self._file = threading.get_ident(), _identity(database.address)
         self.close = self.leases.close
 
-    def look(self, *questions: Question) -> Seen:
+    def read(self, *questions: Query) -> Snapshot:
         """Run queries on one snapshot; if possible on this connection, which keeps its locks."""
         if len(questions) != 1 or not self.is_usable():
-            return self.database.look(*questions)
+            return self.database.read(*questions)
         ((statement, values),) = questions
         now = clock()
-        return Seen(now, [self.leases.query(_said(statement), {**values, "now": now})])
+        return Snapshot(now, [self.leases.query(render_sql(statement), {**values, "now": now})])
 
     def is_usable(self) -> bool:
         """Tell whether it belongs to this thread, and to the file that is there now."""
@@ -154,30 +162,30 @@ class FileSession:
         return threading.get_ident() == self._thread and there == self._file
 
     @contextmanager
-    def turn(self, *questions: Question) -> Iterator[FileTurn]:
+    def transaction(self, *questions: Query) -> Iterator[SQLiteTransaction]:
         """Ask, decide in the block, and have all that it changes on disk at its end, or nothing."""
         with self.leases.together() as connection:
-            yield FileTurn(self, connection, questions)
+            yield SQLiteTransaction(self, connection, questions)
 
     def change(self, names: Iterable[str], *statements: str) -> list[int]:
         """Run statements for {each} of many names, in one transaction."""
         values = [{"name": name} for name in names]
-        return self.leases.execute_batch(map(_said, statements), values)
+        return self.leases.execute_batch(map(render_sql, statements), values)
 
 
-class FileTurn:
-    """A transaction, as `leasekit.backends.base.Turn` says: the library's calls do the rest."""
+class SQLiteTransaction:
+    """A transaction, as `leasekit.backends.base.Transaction` says: the library's calls do the rest."""
 
     def __init__(
-        self, session: FileSession, connection: sqlite3.Connection, questions: Iterable[Question]
+        self, session: SQLiteSession, connection: sqlite3.Connection, questions: Iterable[Query]
     ) -> None:
         self._leases, self._sink, self._connection = session.leases, session.sink, connection
         self.now = clock()
-        self.found = _ask(connection, questions, self.now)
+        self.results = _ask(connection, questions, self.now)
 
     def tell(self, statement: str, values: Mapping[str, Any] = NOTHING) -> None:
         """Make a table, or change a row."""
-        if self._connection.execute(_said(statement), values).rowcount == 0 and values:
+        if self._connection.execute(render_sql(statement), values).rowcount == 0 and values:
             raise TransactionConflict
 
     def lease(self, before: LeaseRow, after: LeaseRow) -> None:
@@ -214,7 +222,7 @@ def connect(path: str, how: str = "mode=rw") -> Iterator[sqlite3.Connection]:
     address = f"{Path(path).as_uri()}?{how}"
     try:
         with closing(
-            sqlite3.connect(address, uri=True, timeout=BUSY, isolation_level=None)
+            sqlite3.connect(address, uri=True, timeout=BUSY_TIMEOUT_SECONDS, isolation_level=None)
         ) as connection:
             yield connection
     except sqlite3.Error as error:
@@ -222,17 +230,17 @@ def connect(path: str, how: str = "mode=rw") -> Iterator[sqlite3.Connection]:
         raise
 
 
-def files_of(database: str) -> list[str]:
+def database_files(database: str) -> list[str]:
     """Return the real paths of a database and of what SQLite may have beside it."""
     real = os.path.realpath(database)
     return [real + ending for ending in ("", *BESIDE)]
 
 
 def _ask(
-    connection: sqlite3.Connection, questions: Iterable[Question], now: int
+    connection: sqlite3.Connection, questions: Iterable[Query], now: int
 ) -> list[list[tuple[Any, ...]]]:
     return [
-        connection.execute(_said(statement), {**values, "now": now}).fetchall()
+        connection.execute(render_sql(statement), {**values, "now": now}).fetchall()
         for statement, values in questions
     ]
 

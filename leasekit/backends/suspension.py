@@ -19,8 +19,8 @@ _background: Final = threading.Lock()
 
 
 @contextmanager
-def stopping_later() -> Iterator[None]:
-    """Let what would stop this process wait until `stoppable` or the block's end."""
+def defer_suspension() -> Iterator[None]:
+    """Let what would stop this process wait until `allow_suspension` or the block's end."""
     found = {n for n in signal.Signals if n.name in STOPS and signal.getsignal(n) == signal.SIG_DFL}
     if found:  # Windows has none
         deferred.update(found - signal.pthread_sigmask(signal.SIG_BLOCK, found))
@@ -33,7 +33,7 @@ def stopping_later() -> Iterator[None]:
 
 
 @contextmanager
-def stoppable() -> Iterator[None]:
+def allow_suspension() -> Iterator[None]:
     """Let the command be stopped in a block of the main thread, which has no transaction open."""
     if not deferred:
         yield
@@ -47,7 +47,7 @@ def stoppable() -> Iterator[None]:
 
 
 @contextmanager
-def unstopped() -> Iterator[None]:
+def prevent_suspension() -> Iterator[None]:
     """Let the command be stopped only before or after a block of a thread in the background."""
     with _background if deferred else nullcontext():
         yield
@@ -56,5 +56,5 @@ def unstopped() -> Iterator[None]:
 def stop(number: int) -> None:
     """Stop by a signal that was taken from those that wait; return once all goes on."""
     signal.raise_signal(number)  # so that it waits again, unless a SIGCONT comes
-    with stoppable():
+    with allow_suspension():
         pass

@@ -7,9 +7,9 @@ import os
 import re
 from typing import Final
 
-from leasekit.backends.base import Database
+from leasekit.backends.base import Backend
 from leasekit.backends.passwords import redact
-from leasekit.backends.sqlite import File
+from leasekit.backends.sqlite import SQLiteBackend
 from leases import PASSWORD_PATTERN, expand_home, is_connection_string
 
 VARIABLE: Final = "LEASES_DB"
@@ -21,7 +21,7 @@ IGNORED_SQLITE_OPTIONS: Final = frozenset(
 )
 
 
-def locate(db: str | os.PathLike[str] | None = None) -> Database:
+def locate(db: str | os.PathLike[str] | None = None) -> Backend:
     """Return the database at `db`, or at $LEASES_DB where that is None.
 
     Raise ValueError if neither names one: two workers that guess differently exclude nobody.
@@ -37,9 +37,9 @@ def locate(db: str | os.PathLike[str] | None = None) -> Database:
     if not address:
         raise ValueError("db must not be empty")
     if re.match(POSTGRES_URL, address):
-        from leasekit.backends.postgres import Server  # needs a driver
+        from leasekit.backends.postgres import PostgresBackend  # needs a driver
 
-        return Server(address)
+        return PostgresBackend(address)
     # No message quotes the value: in a malformed one, a password could be anywhere.
     if re.match(SQLITE_URL, address):
         path = _sqlite_path(source, address)
@@ -52,7 +52,7 @@ def locate(db: str | os.PathLike[str] | None = None) -> Database:
     if source == VARIABLE and not os.path.isabs(path):
         examples = "/data/jobs.db, ~/jobs.db or sqlite:////data/jobs.db"
         raise ValueError(f"{VARIABLE} must be an absolute path, such as {examples}")
-    return File(os.path.abspath(path))
+    return SQLiteBackend(os.path.abspath(path))
 
 
 def check_command_line(db: str) -> None:
@@ -98,13 +98,13 @@ def _sqlite_path(source: str, url: str) -> str:
     return path or ":memory:"
 
 
-def existing(db: str | os.PathLike[str] | None = None) -> Database:
+def existing(db: str | os.PathLike[str] | None = None) -> Backend:
     """Return the same, but make none: a wrong path would look like an empty database.
 
     Raise FileNotFoundError if there is none.
     """
     database = locate(db)
-    if not database.is_there():
+    if not database.exists():
         missing = "database has no lease tables" if database.machine else "no such database"
         raise FileNotFoundError(errno.ENOENT, missing, database.address)
     return database

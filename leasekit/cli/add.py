@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from io import BufferedIOBase
 from typing import Final, cast
 
-from leasekit.backends.suspension import stoppable
+from leasekit.backends.suspension import allow_suspension
 from leasekit.cli.name_lists import read_exact, read_lines
 from leasekit.cli.options import NameOptions, arguments, parser
-from leasekit.queue import api as managing
+from leasekit.queue import api
 
 DESCRIPTION: Final = """\
 Add jobs to the queue. A name that is already in the queue is left unchanged,
@@ -51,7 +51,7 @@ def add(words: Sequence[str]) -> int:
         made.error("-0 reads standard input, and cannot be combined with NAME")
     with arguments():
         names = options.names or _read_names(options)
-        new = managing.add(*names, db=options.db)
+        new = api.add(*names, db=options.db)
     if new < len(names):
         options.note(f"{len(names) - new} of {len(names)} names were already in the queue")
     return 0
@@ -64,5 +64,5 @@ def _read_names(options: AddOptions) -> list[str]:
         end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
         options.note(f"enter one name per line; {end_of_input} ends the list")
     read = read_exact if options.null else read_lines
-    with stoppable():
+    with allow_suspension():
         return read(cast(BufferedIOBase, sys.stdin.buffer), sys.stdin.encoding)

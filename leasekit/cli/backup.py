@@ -10,10 +10,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import BESIDE, files_of
+from leasekit.backends.sqlite import BESIDE, database_files
 from leasekit.backends.urls import existing, locate
 from leasekit.cli.integrity import check_file
-from leasekit.cli.options import Ended, Options, Status, arguments, parser
+from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser
 from leasekit.errors import Taken
 from leasekit.lease.hold import hold
 from leases import LeaseLost
@@ -56,7 +56,7 @@ def backup(words: Sequence[str]) -> int:
         database = locate(options.db)
     if database.machine:
         told = f"backup supports only SQLite; use pg_dump for {database.address!r}"
-        raise Ended(Status.FAILED, told)
+        raise CommandError(ExitStatus.FAILED, told)
     existing(options.db)
     _check_target(options.file, database.address)
     # Taking the lease writes to the database, which could spread corruption or make a truncated
@@ -69,26 +69,30 @@ def backup(words: Sequence[str]) -> int:
         with holding as held:
             _copy(database.address, held.output)
     except Taken as taken:
-        raise Ended(Status.TAKEN, str(taken)) from None
+        raise CommandError(ExitStatus.TAKEN, str(taken)) from None
     except LeaseLost:
         told = f"lost the lease on {options.file!r}; this backup was discarded"
-        raise Ended(Status.LOST, told) from None
+        raise CommandError(ExitStatus.LOST, told) from None
     return 0
 
 
 def _check_target(file: str, database: str) -> None:
     """Refuse to replace what is no backup: the database itself, another in use, a document."""
     real = os.path.realpath(file)
-    if real in files_of(database) or (os.path.exists(real) and os.path.samefile(real, database)):
-        raise Ended(Status.WRONG, f"{file!r} is the database itself")
+    if real in database_files(database) or (
+        os.path.exists(real) and os.path.samefile(real, database)
+    ):
+        raise CommandError(ExitStatus.USAGE, f"{file!r} is the database itself")
     for ending in BESIDE:
         if os.path.lexists(real + ending):
             told = f"refusing to overwrite {file!r}: it has a {ending} file and may be in use"
-            raise Ended(Status.FAILED, told)
+            raise CommandError(ExitStatus.FAILED, told)
     if os.path.isfile(real) and os.path.getsize(real):
         with open(real, "rb") as old:
             if old.read(16) != b"SQLite format 3\0":
-                raise Ended(Status.FAILED, f"refusing to overwrite {file!r}: not a SQLite database")
+                raise CommandError(
+                    ExitStatus.FAILED, f"refusing to overwrite {file!r}: not a SQLite database"
+                )
 
 
 def _copy(database: str, file: Path) -> None:
@@ -103,4 +107,6 @@ def _copy(database: str, file: Path) -> None:
 def _require_undamaged(path: str, description: str) -> None:
     if damage := check_file(path).damage:
         message = f"no backup was written: {description} is damaged ({damage[0].summary})"
-        raise Ended(Status.FAILED, f"{message}; run `leases check` for the recovery steps")
+        raise CommandError(
+            ExitStatus.FAILED, f"{message}; run `leases check` for the recovery steps"
+        )

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from leasekit.cli.options import NameOptions, each, parser
-from leasekit.queue import api as managing
+from leasekit.queue import api
 
 DESCRIPTION: Final = """\
 Cancel jobs, or revoke leases that are held outside the queue.
@@ -33,4 +33,4 @@ def cancel(words: Sequence[str]) -> int:
         help="name of a job or lease, or the path of a file that is being edited",
     )
     options = made.parse_args(words, NameOptions())
-    return each(options.names, partial(managing.cancel, db=options.db))
+    return each(options.names, partial(api.cancel, db=options.db))

@@ -16,8 +16,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from leasekit.backends.suspension import stoppable
-from leasekit.cli.options import Ended, Interrupted, Status
+from leasekit.backends.suspension import allow_suspension
+from leasekit.cli.options import CommandError, ExitStatus, Interrupted
 from leasekit.cli.signals import Signals, has_terminal
 from leasekit.lease.block import Held
 
@@ -32,7 +32,7 @@ EXIT_POLL_SECONDS: Final = 0.01  # between checks for processes that COMMAND lef
 Identity = tuple[int, str]  # of a process: its number, which another may have later, and its start
 
 
-class InvalidArguments(Ended):
+class InvalidArguments(CommandError):
     """The system cannot pass COMMAND its arguments or environment, which include the name."""
 
 
@@ -138,7 +138,7 @@ def run_child(
                 warn(TERMINATED)
     finally:
         child.clear()
-    with stoppable():  # COMMAND may have asked for it at its end
+    with allow_suspension():  # COMMAND may have asked for it at its end
         pass
     return status
 
@@ -168,8 +168,8 @@ def _wait_for_writers(
     was_open = output.is_open_for_writing() or output.may_be_open_in(_background_pids())
     child.clear()
     if was_open or not output.was_finished_at_exit():
-        raise Ended(
-            Status.FAILED,
+        raise CommandError(
+            ExitStatus.FAILED,
             f"a background process may still have been writing $LEASE_OUTPUT "
             f"{WRITER_WAIT_SECONDS:g} s after COMMAND exited, so nothing was published; "
             f"{WAIT_ADVICE}",
@@ -214,7 +214,9 @@ def _start(
         return spawn(program, command, environment)
     except UnicodeEncodeError as error:
         problem = f"its arguments or $LEASE_NAME cannot be encoded in {error.encoding}"
-        raise InvalidArguments(Status.REFUSED, f"{program!r} can't be run: {problem}") from None
+        raise InvalidArguments(
+            ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}"
+        ) from None
     except (FileNotFoundError, ValueError):  # the latter if it is empty
         from shlex import quote  # these are slow to import, and rarely needed
         from shutil import which
@@ -223,7 +225,7 @@ def _start(
             here = f" in $PATH; did you mean './{program}'?" if os.path.isfile(program) else ""
             if len(command) == 1 and any(c in program for c in " |&;<>$"):
                 here = f"; to run a shell command, use: sh -c {quote(program)}"
-            raise Ended(Status.MISSING, f"{program!r} was not found{here}") from None
+            raise CommandError(ExitStatus.NOT_FOUND, f"{program!r} was not found{here}") from None
         told = "the interpreter in its first line was not found"
     except OSError as error:
         if error.errno == errno.ENOEXEC:  # a script without such a line
@@ -233,8 +235,10 @@ def _start(
             return spawn("/bin/sh", ["sh", *script], environment)
         told = os.strerror(error.errno or 0)
         if error.errno == errno.E2BIG:
-            raise InvalidArguments(Status.REFUSED, f"{program!r} can't be run: {told}") from None
-    raise Ended(Status.REFUSED, f"{program!r} can't be run: {told}")
+            raise InvalidArguments(
+                ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {told}"
+            ) from None
+    raise CommandError(ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {told}")
 
 
 def _has_living(group: int) -> bool:

@@ -12,13 +12,13 @@ from shlex import quote
 from typing import Final
 
 from leasekit.cli.execution import REFUSALS, SYNTAX_HELP, command_parser
-from leasekit.cli.options import Ended, Status, arguments, say
+from leasekit.cli.options import CommandError, ExitStatus, arguments, say
 from leasekit.cli.run import RunOptions, read_held, run_held
 from leasekit.errors import Changed
 from leasekit.files import copies
 from leasekit.files.edit import Editing
 from leasekit.files.edit import edit as open_copy
-from leasekit.lease.keeper import POLL
+from leasekit.lease.keeper import POLL_SECONDS
 
 USAGE: Final = """\
 FILE [--ttl TIME] [--wait TIME] [--limit TIME] [--db PATH]
@@ -54,12 +54,12 @@ environment passed to COMMAND:
 
 exit status: that of COMMAND (128 + N if signal N killed it), or:
     0  --begin or --end succeeded
-  {Status.WRONG:3}  invalid arguments
-  {Status.TAKEN:3}  another worker still held FILE after --wait
-  {Status.LOST:3}  nothing was published: the edit was cancelled, or it conflicts with
+  {ExitStatus.USAGE:3}  invalid arguments
+  {ExitStatus.TAKEN:3}  another worker still held FILE after --wait
+  {ExitStatus.LOST:3}  nothing was published: the edit was cancelled, or it conflicts with
        another change and the last line printed says how to continue
-  {Status.LATE:3}  COMMAND exceeded --limit; nothing was published
-  {Status.FAILED:3}  database or file error, or the edit would empty FILE, or COMMAND
+  {ExitStatus.TIMEOUT:3}  COMMAND exceeded --limit; nothing was published
+  {ExitStatus.FAILED:3}  database or file error, or the edit would empty FILE, or COMMAND
        modified $LEASE_INPUT
 {REFUSALS}, or --end needs git and it is not installed
 
@@ -118,8 +118,9 @@ def edit(words: Sequence[str]) -> int:
         )
     output, given = editing.output, options.command
     if output.file in map(os.path.realpath, given) and "{output}" not in str(given):
-        raise Ended(
-            Status.WRONG, f"COMMAND must edit the copy: pass {{output}} instead of {options.name!r}"
+        raise CommandError(
+            ExitStatus.USAGE,
+            f"COMMAND must edit the copy: pass {{output}} instead of {options.name!r}",
         )
     output.warn, output.is_copied = say, bool(options.end)
     try:
@@ -136,12 +137,14 @@ def edit(words: Sequence[str]) -> int:
         return run_held(options, editing)
     except Changed as changed:
         if changed.identical:  # --end would report success and change nothing
-            raise Ended(Status.LOST, str(changed)) from None
+            raise CommandError(ExitStatus.LOST, str(changed)) from None
         merging = f"leases edit {quote(options.name)} --end {quote(str(changed.output))}"
-        raise Ended(Status.LOST, f"{changed}; to merge both changes, run: {merging}") from None
+        raise CommandError(
+            ExitStatus.LOST, f"{changed}; to merge both changes, run: {merging}"
+        ) from None
     except FileExistsError:
-        raise Ended(
-            Status.WRONG, f"{options.begin!r} already exists; choose another path for the copy"
+        raise CommandError(
+            ExitStatus.USAGE, f"{options.begin!r} already exists; choose another path for the copy"
         ) from None
 
 
@@ -150,8 +153,8 @@ def _end(options: EditOptions, editing: Editing) -> int:
     output, copy = editing.output, Path(os.path.abspath(options.end or ""))
     begun, until = copies.begun_of(copy, output.file), time.monotonic() + options.wait
     if not (copy.exists() and begun.exists()):
-        raise Ended(
-            Status.WRONG,
+        raise CommandError(
+            ExitStatus.USAGE,
             f"{options.end!r} is not an active copy of {options.name!r}: "
             "it was already published, or was not created from that file with --begin",
         )
@@ -167,21 +170,21 @@ def _end(options: EditOptions, editing: Editing) -> int:
             return status
         except Changed as changed:  # at the last moment
             if time.monotonic() > until:
-                raise Ended(
-                    Status.LOST,
+                raise CommandError(
+                    ExitStatus.LOST,
                     f"{options.name!r} was not replaced because {changed.reason}; "
                     f"keep {options.end!r}, wait a moment, and run --end again",
                 ) from None
-            time.sleep(POLL)
-        except Ended as ended:
-            if ended.text or ended.status != Status.LOST:
+            time.sleep(POLL_SECONDS)
+        except CommandError as ended:
+            if ended.text or ended.status != ExitStatus.LOST:
                 raise
             if _marks(copy) <= _marks(begun):
                 told = (
                     "cannot be merged by git; create a new copy with --begin and redo your change"
                 )
             break
-    raise Ended(Status.LOST, f"{options.end!r} {told}")
+    raise CommandError(ExitStatus.LOST, f"{options.end!r} {told}")
 
 
 def _marks(path: Path) -> int:

@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 
 from leasekit.cli.child import run_child
 from leasekit.cli.durations import seconds
-from leasekit.cli.options import Ended, Interrupted, Options, Status, leading, parser
+from leasekit.cli.options import CommandError, ExitStatus, Interrupted, Options, leading, parser
 from leasekit.cli.placeholders import fill, literal_placeholder_warning
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
@@ -27,8 +27,8 @@ COMMAND runs without a shell. A placeholder is substituted only if it is a whole
 argument or everything after the argument's first "=". In sh -c '...', use the
 variables instead. TIME is seconds or has units: 90, 500ms, 5min, 1h30m, 2d, 1w."""
 REFUSALS: Final = f"""\
-  {Status.REFUSED:3}  COMMAND could not be executed
-  {Status.MISSING:3}  COMMAND was not found"""
+  {ExitStatus.NOT_EXECUTABLE:3}  COMMAND could not be executed
+  {ExitStatus.NOT_FOUND:3}  COMMAND was not found"""
 UNWRITTEN: Final = """\
 COMMAND succeeded but did not create $LEASE_OUTPUT; try: sh -c '... > "$LEASE_OUTPUT"'"""
 
@@ -49,7 +49,7 @@ def command_parser(
     if os.name != "posix":
         called = {"run": "hold", "work": "work"}.get(verb)
         instead = f"; on this platform, use leasekit.{called} from Python" if called else ""
-        raise Ended(Status.FAILED, f"{verb} requires a POSIX system{instead}")
+        raise CommandError(ExitStatus.FAILED, f"{verb} requires a POSIX system{instead}")
     made = parser(verb, usage, about, more)
     if output:
         made.add_argument("--output", metavar=output[0], help=output[1])
@@ -111,11 +111,11 @@ def carry_out(
             if status:
                 _fail(confirm, status if status > 0 else 128 - status)
             if held.output and not os.path.lexists(held.output):
-                _fail(confirm, Status.FAILED, UNWRITTEN)
+                _fail(confirm, ExitStatus.FAILED, UNWRITTEN)
     except TimeoutError as late:
-        raise Ended(Status.LATE, f"{late}; nothing was published") from None
+        raise CommandError(ExitStatus.TIMEOUT, f"{late}; nothing was published") from None
     except ValueError as unfit:  # to be published
-        raise Ended(Status.FAILED, str(unfit)) from None
+        raise CommandError(ExitStatus.FAILED, str(unfit)) from None
 
 
 def _fail(confirm: Callable[[], None], status: int, text: str = "") -> NoReturn:
@@ -126,7 +126,7 @@ def _fail(confirm: Callable[[], None], status: int, text: str = "") -> NoReturn:
         raise
     except Exception:  # a database that does not answer says less than COMMAND
         pass
-    raise Ended(status, text)
+    raise CommandError(status, text)
 
 
 def _prepare(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, str]]:

@@ -8,7 +8,7 @@ from typing import Final
 
 from leasekit.cli.durations import seconds
 from leasekit.cli.options import NameOptions, arguments, each, parser
-from leasekit.queue import api as managing
+from leasekit.queue import api
 
 DESCRIPTION: Final = """\
 Remove the records of finished work, so that its names can be used again.
@@ -48,6 +48,6 @@ def forget(words: Sequence[str]) -> int:
         made.error("expected at least one NAME, or --before")
     if options.before is not None:
         with arguments():
-            count = managing.forget(before=options.before, db=options.db)
+            count = api.forget(before=options.before, db=options.db)
         options.note(f"names forgotten: {count}")
-    return each(options.names, partial(managing.forget, db=options.db))
+    return each(options.names, partial(api.forget, db=options.db))

@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import HAS_QUEUE, Database
+from leasekit.backends.base import HAS_QUEUE, Backend
 from leasekit.backends.sqlite import connect, idle_version
 from leases import LARGEST, LeasesError
 
@@ -111,16 +111,16 @@ _CONSTRAINTS: Final = {
 }
 
 
-def check_database(database: Database) -> CheckReport:
+def check_database(database: Backend) -> CheckReport:
     """Check one snapshot of an existing database.
 
     Raise the store's error if it is busy or unavailable, which says nothing about damage.
     """
     if not database.machine:
         return check_file(database.address)
-    tables = {name for (name,) in database.look((LIST_TABLES, {})).found[0]}
+    tables = {name for (name,) in database.read((LIST_TABLES, {})).results[0]}
     return _check_consistency(
-        tables, lambda queries: database.look(*((query, {}) for query in queries)).found
+        tables, lambda queries: database.read(*((query, {}) for query in queries)).results
     )
 
 
@@ -141,11 +141,11 @@ def check_file(path: str) -> CheckReport:
     return _check_snapshot(path, "mode=ro")
 
 
-def lost_attempts(database: Database) -> list[tuple[str, int]]:
+def lost_attempts(database: Backend) -> list[tuple[str, int]]:
     """Return the name and epoch of each job whose latest attempt the lease table has lost."""
-    if not database.look((HAS_QUEUE, {})).found[0]:
+    if not database.read((HAS_QUEUE, {})).results[0]:
         return []
-    (rows,) = database.look((_JOBS_AHEAD, {})).found
+    (rows,) = database.read((_JOBS_AHEAD, {})).results
     return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
 
 

@@ -12,7 +12,7 @@ from enum import IntEnum
 from functools import partial
 from typing import Final, NoReturn
 
-from leasekit.backends.lock_holder import explained
+from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.passwords import redact
 from leasekit.backends.urls import check_command_line
 from leasekit.errors import Done
@@ -24,20 +24,20 @@ environment:
               a sqlite:/// URL or a postgresql:// URL"""
 
 
-class Status(IntEnum):
+class ExitStatus(IntEnum):
     """The exit statuses that are not COMMAND's own."""
 
-    WRONG = 2  # arguments
+    USAGE = 2  # arguments
     TAKEN = 75  # by others; "try again later" in sysexits.h
     LOST = 76
     GIVEN_UP = 123  # some of many, as xargs(1) has it
-    LATE = 124  # this and the next three as timeout(1) has them
+    TIMEOUT = 124  # this and the next three as timeout(1) has them
     FAILED = 125
-    REFUSED = 126
-    MISSING = 127
+    NOT_EXECUTABLE = 126
+    NOT_FOUND = 127
 
 
-class Ended(Exception):
+class CommandError(Exception):
     """The command is over: its exit `status`, and the error that it has to tell, if any."""
 
     def __init__(self, status: int, text: str = "") -> None:
@@ -80,13 +80,13 @@ def each(names: list[str], do: Callable[[str], object]) -> int:
             do(name)
         except Done as done:
             say(str(done))
-            ended = ended or Status.FAILED
+            ended = ended or ExitStatus.FAILED
         except ValueError as error:
             say(str(error))
-            ended = ended or Status.WRONG
+            ended = ended or ExitStatus.USAGE
         except PermissionError as error:  # another user's file: the lease alone shuts them out
             say(f"{name!r}: {told(error)}")
-            ended = ended or Status.FAILED
+            ended = ended or ExitStatus.FAILED
     return ended
 
 
@@ -136,7 +136,7 @@ def arguments() -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise Ended(Status.WRONG, str(error)) from None
+        raise CommandError(ExitStatus.USAGE, str(error)) from None
 
 
 def say(text: str) -> None:
@@ -152,7 +152,7 @@ def told(error: Exception) -> str:
     """Return an error's message without the numbers of the system's own."""
     if isinstance(error, OSError) and error.strerror:
         return f"{error.strerror}: {error.filename!r}" if error.filename else error.strerror
-    return explained(error)
+    return explain_error(error)
 
 
 def plain(text: str) -> str:

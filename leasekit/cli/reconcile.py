@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import Final
 
-from leasekit.backends.base import BUSY
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
 from leasekit.backends.urls import existing
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
-from leasekit.cli.options import Ended, Options, Status, arguments, parser
+from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser
 from leases import check_int
 from leases import reconcile as put_right
 
@@ -63,7 +63,7 @@ def reconcile(words: Sequence[str]) -> int:
         check_int("margin", options.margin, 1)
     if not database.machine:
         _refuse_corrupt_file(database.address)
-    with closing(database.session(BUSY)) as session, arguments():
+    with closing(database.session(BUSY_TIMEOUT_SECONDS)) as session, arguments():
         for name, epoch in lost_attempts(database):  # the library does not read the queue
             session.leases.advance(name, epoch)
         findings = put_right(session.leases, session.sink, margin=options.margin)
@@ -81,4 +81,6 @@ def _refuse_corrupt_file(path: str) -> None:
     with suppress(NoLeaseTables):
         if check_file(path).corruption:
             message = f"refusing to reconcile {path!r}: the file is corrupt"
-            raise Ended(Status.FAILED, f"{message}; run `leases check` for the recovery steps")
+            raise CommandError(
+                ExitStatus.FAILED, f"{message}; run `leases check` for the recovery steps"
+            )

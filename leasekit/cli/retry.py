@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from leasekit.cli.options import NameOptions, arguments, each, parser
-from leasekit.queue import api as managing
+from leasekit.queue import api
 
 DESCRIPTION: Final = """\
 Requeue jobs that were cancelled or given up, and reset their attempt counts.
@@ -27,8 +27,8 @@ def retry(words: Sequence[str]) -> int:
     made.add_argument("names", metavar="NAME", nargs="*", help=told)
     options = made.parse_args(words, NameOptions())
     if options.names:
-        return each(options.names, partial(managing.retry, db=options.db))
+        return each(options.names, partial(api.retry, db=options.db))
     with arguments():
-        opened = managing.retry(db=options.db)
+        opened = api.retry(db=options.db)
     options.note(f"jobs requeued: {len(opened)}")
     return 0

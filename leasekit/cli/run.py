@@ -16,11 +16,11 @@ from leasekit.cli.execution import (
     command_parser,
     read_command,
 )
-from leasekit.cli.options import Ended, Status, arguments, leading, told
+from leasekit.cli.options import CommandError, ExitStatus, arguments, leading, told
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, Taken
 from leasekit.lease.hold import Holding, hold
-from leasekit.lease.keeper import AWAY
+from leasekit.lease.keeper import MAX_OUTAGE_SECONDS
 from leases import LeaseLost
 
 USAGE: Final = """\
@@ -43,13 +43,13 @@ MORE: Final = f"""\
 
 exit status: that of COMMAND (128 + N if signal N killed it), or:
     0  NAME is already done; COMMAND was not run
-  {Status.WRONG:3}  invalid arguments
-  {Status.TAKEN:3}  COMMAND was not run: another worker still held NAME or FILE after --wait,
+  {ExitStatus.USAGE:3}  invalid arguments
+  {ExitStatus.TAKEN:3}  COMMAND was not run: another worker still held NAME or FILE after --wait,
        or --once was given and NAME is a job that was cancelled or given up
-  {Status.LOST:3}  the lease was lost through a takeover, `leases cancel` or
+  {ExitStatus.LOST:3}  the lease was lost through a takeover, `leases cancel` or
        `leases reconcile`; COMMAND may have run in part or in full
-  {Status.LATE:3}  COMMAND exceeded --limit; nothing was published
-  {Status.FAILED:3}  database or file error, or COMMAND did not create $LEASE_OUTPUT
+  {ExitStatus.TIMEOUT:3}  COMMAND exceeded --limit; nothing was published
+  {ExitStatus.FAILED:3}  database or file error, or COMMAND did not create $LEASE_OUTPUT
 {REFUSALS}
 
 example:
@@ -85,19 +85,19 @@ def run_held(options: CommandOptions, holding: Holding) -> int:
     holding.tell = lambda reason: options.note(f"{told(reason)}; waiting")
     try:
         with Signals() as signals:
-            holding.sleep, holding.patience = signals.sleep, AWAY
+            holding.sleep, holding.patience = signals.sleep, MAX_OUTAGE_SECONDS
             carry_out(options, holding, holding.confirm, signals)
     except Done as done:
         options.note(str(done))
     except Taken as taken:
         options.note(str(taken))
-        return Status.TAKEN
+        return ExitStatus.TAKEN
     except LeaseLost as lost:
         what = str(lost) if isinstance(lost, Cancelled) else f"lost the lease on {lost.resource!r}"
         consequence = "nothing was published"
         if holding.output and holding.output.published:
             consequence = f"{holding.output.file!r} was published, but completion was not recorded"
-        raise Ended(Status.LOST, f"{what}; {consequence}") from None
+        raise CommandError(ExitStatus.LOST, f"{what}; {consequence}") from None
     return 0
 
 

@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Any, Final
 
-from leasekit.backends.sqlite import connect, files_of
+from leasekit.backends.sqlite import connect, database_files
 from leasekit.backends.urls import existing, locate
 from leasekit.cli.integrity import is_corruption
-from leasekit.cli.options import Ended, Options, Status, arguments, parser, say
-from leasekit.files.permissions import adopt
+from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser, say
+from leasekit.files.permissions import copy_permissions
 from leases import FULL_FSYNC
 
 DESCRIPTION: Final = """\
@@ -59,22 +59,22 @@ def salvage(argv: Sequence[str]) -> int:
     options = command.parse_args(argv, SalvageOptions())
     with arguments():
         if locate(options.db).machine:
-            raise Ended(Status.FAILED, "only a SQLite database can be salvaged")
+            raise CommandError(ExitStatus.FAILED, "only a SQLite database can be salvaged")
     database, file = existing(options.db).address, os.path.abspath(options.file)
-    if os.path.realpath(file) in files_of(database):
-        raise Ended(Status.WRONG, f"{options.file!r} is the database itself")
+    if os.path.realpath(file) in database_files(database):
+        raise CommandError(ExitStatus.USAGE, f"{options.file!r} is the database itself")
     if not os.path.getsize(database):
-        raise Ended(Status.FAILED, f"{database!r} is empty; restore a backup")
+        raise CommandError(ExitStatus.FAILED, f"{database!r} is empty; restore a backup")
     os.close(os.open(file, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
     try:
         with connect(database, "mode=ro") as source, closing(sqlite3.connect(file)) as target:
             _copy_database(source, target, options)
-        adopt(file, database)
+        copy_permissions(file, database)
     except BaseException as error:
         os.unlink(file)
         if is_corruption(error) or any(text in str(error) for text in GARBLED_SCHEMA_ERRORS):
             message = f"the schema of {database!r} is unreadable; restore a backup"
-            raise Ended(Status.FAILED, message) from None
+            raise CommandError(ExitStatus.FAILED, message) from None
         raise
     options.note(f"run `leases reconcile` before workers use {options.file!r}")
     return 0

@@ -10,11 +10,11 @@ from shutil import get_terminal_size
 from typing import Final
 from unicodedata import combining, east_asian_width
 
-from leasekit.backends.lock_holder import blocker
-from leasekit.backends.suspension import stoppable
+from leasekit.backends.lock_holder import describe_lock_holder
+from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate
-from leasekit.cli.options import NameOptions, Status, arguments, parser, plain, say
-from leasekit.queue import api as managing
+from leasekit.cli.options import ExitStatus, NameOptions, arguments, parser, plain, say
+from leasekit.queue import api
 from leasekit.queue.api import Job
 
 DESCRIPTION: Final = """\
@@ -53,7 +53,7 @@ class StatusOptions(NameOptions):
     json: bool
 
 
-@stoppable()  # it writes to nothing but a pager, which Ctrl-Z stops too
+@allow_suspension()  # it writes to nothing but a pager, which Ctrl-Z stops too
 def status(words: Sequence[str]) -> int:
     """Do `leases status`, and return its exit status."""
     made = parser("status", "[--db PATH] [--json] [--done] [NAME ...]", DESCRIPTION, EPILOG)
@@ -68,13 +68,13 @@ def status(words: Sequence[str]) -> int:
     )
     options = made.parse_args(words, StatusOptions())
     with arguments():
-        found = managing.status(*options.names, done=options.done, db=options.db)
-    if told := blocker(locate(options.db).address, stopped=True):
+        found = api.status(*options.names, done=options.done, db=options.db)
+    if told := describe_lock_holder(locate(options.db).address, stopped=True):
         options.note(f"writes to the database are blocked: {told}")
     unknown = {*options.names} - {job.name for job in found.jobs}
     for name in sorted(unknown):
         say(f"{name!r} is not in the queue and is not held")
-    ended = Status.WRONG if unknown else 0
+    ended = ExitStatus.USAGE if unknown else 0
     if options.json:
         jobs = [job._asdict() for job in found.jobs]
         print(json.dumps({"counts": found.counts, "jobs": jobs}))

@@ -17,7 +17,7 @@ from leasekit.cli.execution import (
     command_parser,
     read_command,
 )
-from leasekit.cli.options import Ended, Interrupted, Status, arguments, say
+from leasekit.cli.options import CommandError, ExitStatus, Interrupted, arguments, say
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
 from leasekit.queue.attempt import Attempt, Failure, FatalFailure, Notice, Over, Unable
@@ -50,9 +50,9 @@ MORE: Final = f"""\
 
 exit status: 128 + N if signal N stopped the worker, or:
     0  no jobs are left to run, and this worker gave up none
-  {Status.WRONG:3}  invalid arguments
-  {Status.GIVEN_UP:3}  this worker gave up at least one job; see `leases status`
-  {Status.FAILED:3}  database or file error; a database outage is first retried for an hour
+  {ExitStatus.USAGE:3}  invalid arguments
+  {ExitStatus.GIVEN_UP:3}  this worker gave up at least one job; see `leases status`
+  {ExitStatus.FAILED:3}  database or file error; a database outage is first retried for an hour
 {REFUSALS}
 
 example:
@@ -93,13 +93,13 @@ def work(words: Sequence[str]) -> int:
     try:
         with signals:
             signals.defer()  # for good, so that none cuts short what a worker has to record
-            is_there = worker.ask(worker.database.is_there)
+            exists = worker.ask(worker.database.exists)
             given_up = worker.work(run)
     except Unable as unable:
-        raise Ended(*unable.args) from None
-    if not is_there:
+        raise CommandError(*unable.args) from None
+    if not exists:
         options.note(f"no jobs have been added to {worker.database.address!r}")
-    return Status.GIVEN_UP if given_up else 0
+    return ExitStatus.GIVEN_UP if given_up else 0
 
 
 def _parse(words: Sequence[str]) -> WorkOptions:
@@ -141,10 +141,12 @@ def _judge(attempt: Attempt, signals: Signals, program: str) -> Iterator[Held]:
                 raise
             # Only COMMAND received SIGINT, and it could do so again after every restart.
             raise FatalFailure("killed by SIGINT") from interrupted
-        except Ended as ended:
+        except CommandError as ended:
             if number := signals.asked():
                 raise Interrupted(number) from None
-            cannot_start = ended.status in (Status.MISSING, Status.REFUSED) and ended.text
+            cannot_start = (
+                ended.status in (ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE) and ended.text
+            )
             depends_on_job = program == NAME or isinstance(ended, InvalidArguments)
             if cannot_start and not depends_on_job:
                 raise Unable(ended.status, ended.text) from None  # it would be so for every job

@@ -13,7 +13,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
 
-from leasekit.files.publish import places_of
+from leasekit.files.publish import list_staging_dirs
 from leasekit.files.swap import EMPTY, OPEN, content
 
 if sys.platform != "win32":  # which has no `edit`, but the rest of the kit
@@ -110,7 +110,7 @@ def left_over(file: str, *, keep: Path | None = None) -> list[Path]:
     Equal ones stay once, and more than ten for a month. The copy `keep` is never removed.
     """
     left = dict[bytes, Path]()
-    for place in sorted(places_of(file, "edit"), reverse=True):
+    for place in sorted(list_staging_dirs(file, "edit"), reverse=True):
         with suppress(OSError):
             if SIGN not in (names := os.listdir(place)) and names:
                 hide(place).close()  # an editor that did not wait has made it anew, to save there

@@ -10,16 +10,16 @@ from datetime import timedelta
 from pathlib import Path
 from typing import IO, Any
 
-from leasekit.backends.base import SCHEME
+from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.urls import VARIABLE, locate
 from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
-from leasekit.files.permissions import adopt
-from leasekit.files.publish import Output, syncing
+from leasekit.files.permissions import copy_permissions
+from leasekit.files.publish import StagedFile, syncing
 from leasekit.files.swap import EMPTY, content, replace
 from leasekit.lease.block import Held, check_times, wait_seconds
 from leasekit.lease.hold import Holding
-from leasekit.lease.keeper import Alarm, Kept, me
+from leasekit.lease.keeper import Cancellation, LeaseKeeper, worker_id
 from leases import Lease
 
 
@@ -88,8 +88,8 @@ def edit(
     ttl, limit = check_times(ttl, limit)
     wait = wait_seconds(wait)
     database: Any = locate(db) if db is not None or os.environ.get(VARIABLE) else None
-    output = Edited(file, database)
-    name = output.resource.removeprefix(SCHEME)
+    output = StagedEdit(file, database)
+    name = output.resource.removeprefix(FILE_SCHEME)
     return Editing(database, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
 
 
@@ -108,7 +108,7 @@ class HeldCopy(Held):
     input: Path
 
 
-class Edited(Output):
+class StagedEdit(StagedFile):
     """A file of which one holder changes a copy."""
 
     called, kind = "file", "edit"
@@ -117,7 +117,7 @@ class Edited(Output):
     _sign: IO[bytes] | None = None  # that the copy is in use
     _told: Path | None = None
 
-    def begin(self, take: Callable[[str], Kept]) -> Path:
+    def begin(self, take: Callable[[str], LeaseKeeper]) -> Path:
         """Copy the file, and shut out whoever may replace it by a lease that is over."""
         self._told = None
         path = super().begin(take)
@@ -144,7 +144,7 @@ class Edited(Output):
         # Nobody else has this one open, and the copy stays, whatever becomes of it.
         new = shutil.copyfile(self.path, f"{self.path}.new")
         with syncing(new):
-            adopt(new, self.file)
+            copy_permissions(new, self.file)
         with syncing(self._folder):
             refused = replace(new, self.file, begun)
         if refused:
@@ -182,16 +182,16 @@ class Edited(Output):
             self.warn(f"unpublished changes are kept in {', '.join(left[: copies.MOST])}")
 
 
-class Unhurried(Alarm):
+class Unhurried(Cancellation):
     """The alarm of an edit, whose work may count although its lease was lost."""
 
-    def ring(self, reason: Exception) -> None:
+    def cancel(self, reason: Exception) -> None:
         """End the work only if somebody wants that."""
         if isinstance(reason, (Cancelled, TimeoutError)):
-            super().ring(reason)
+            super().cancel(reason)
 
 
-class Free(Kept):
+class Free(LeaseKeeper):
     """Stands for a lease where no database is named: nobody is held back."""
 
     def start(self) -> None:
@@ -204,18 +204,18 @@ class Editing(Holding):
     """The context manager that `edit` returns. Entering it yields a `HeldCopy`."""
 
     alarm = Unhurried
-    output: Edited
+    output: StagedEdit
 
     def __enter__(self) -> HeldCopy:
         held = HeldCopy(*super().__enter__())
         held.input = self.output.input
         return held
 
-    def _open(self) -> Callable[[str], Kept]:
+    def _open(self) -> Callable[[str], LeaseKeeper]:
         if self._database:
             return super()._open()
         nowhere: Any = None
-        return lambda name: Free(nowhere, Lease(name, me(), 0, 0), 0, self._alarm)
+        return lambda name: Free(nowhere, Lease(name, worker_id(), 0, 0), 0, self._alarm)
 
     def confirm(self) -> None:
         """Verify that the edit may continue. A takeover by another worker is not an error.
@@ -227,7 +227,7 @@ class Editing(Holding):
         try:
             super().confirm()
         except Exception as reason:
-            self._alarm.ring(reason)
+            self._alarm.cancel(reason)
         self._block.check()
 
     def finish(self) -> None:

@@ -12,7 +12,7 @@ ACCESS: Final = "system.posix_acl_access"  # the access list, of which a mode is
 LABELS: Final = "security.selinux", "security.SMACK64"
 
 
-def adopt(path: str | Path, file: str) -> None:
+def copy_permissions(path: str | Path, file: str) -> None:
     """Give a new file the owner, group, access rules and security label of an old one.
 
     The user's attributes stay, too, but for those that the writer has set. Capabilities vouch for

@@ -20,10 +20,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.base import SCHEME, Database
-from leasekit.backends.sqlite import files_of
-from leasekit.files.permissions import adopt
-from leasekit.lease.keeper import Kept
+from leasekit.backends.base import FILE_SCHEME, Backend
+from leasekit.backends.sqlite import database_files
+from leasekit.files.permissions import copy_permissions
+from leasekit.lease.keeper import LeaseKeeper
 from leases import LeaseLost, check_name, is_mounted
 
 LONGEST: Final = 230  # bytes of a file's name: beside it stands one of at most 255
@@ -38,7 +38,7 @@ RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
 RENAME_RETRY_SECONDS: Final = 0.1
 
 
-class Output:
+class StagedFile:
     """A file that one holder is about to replace.
 
     A link to it stays a link, and another hard link keeps the old content. Where a file system
@@ -46,12 +46,12 @@ class Output:
     """
 
     called, kind = "output", "leases"  # by its user, and in the name of its place
-    kept: Kept | None = None  # the file's own lease
+    kept: LeaseKeeper | None = None  # the file's own lease
     retry_guards: tuple[Callable[[], None], ...] = ()  # each raises if the work must not publish
     _preserved_place = ""  # a staging directory with the only copy of finished work
 
     def __init__(
-        self, output: str | os.PathLike[str], database: Database | None, *, token: str = ""
+        self, output: str | os.PathLike[str], database: Backend | None, *, token: str = ""
     ) -> None:
         self.file, self._name = _resolve(output, self.called), os.path.basename(output)
         self._folder = os.path.dirname(self.file)
@@ -59,12 +59,12 @@ class Output:
         self._others, self.published = list[str](), False
         # One name, however the path was written.
         path = Path(self.file).as_posix().removeprefix("/")
-        self.resource = f"{SCHEME}{database.machine if database else ''}/{path}"
+        self.resource = f"{FILE_SCHEME}{database.machine if database else ''}/{path}"
         check_name(self.called, self.resource)
-        if database and self.file in files_of(database.address):
+        if database and self.file in database_files(database.address):
             raise ValueError(f"{self.called} must not be the database itself: {self.file!r}")
 
-    def begin(self, take: Callable[[str], Kept]) -> Path:
+    def begin(self, take: Callable[[str], LeaseKeeper]) -> Path:
         """Become the newest holder, and return the path to write to; `take` leases the file."""
         self._take = take
         try:
@@ -87,15 +87,17 @@ class Output:
 
     def make(self) -> None:
         """Make a place that was never anybody else's."""
-        self.place = place_of(self.file, self._token or new_token(), self.kind)
+        self.place = staging_path(self.file, self._token or new_token(), self.kind)
         self._token, self.published = "", False
         os.mkdir(self.place, 0o700)
-        adopt(self.place, self.file)  # tried now, so that what can't be kept shows before the work
+        copy_permissions(
+            self.place, self.file
+        )  # tried now, so that what can't be kept shows before the work
 
     def look(self) -> None:
         """List the places of others, whose lease is over."""
         if self.kept and self.kept.lease.epoch:  # without one, they may be at work
-            self._others = [place for place in places_of(self.file) if place != self.place]
+            self._others = [place for place in list_staging_dirs(self.file) if place != self.place]
 
     def confirm(self) -> None:
         """Make sure that nobody newer has come, whose place could be in the list."""
@@ -127,7 +129,7 @@ class Output:
         """Replace the file with the output; on failure, keep the output and name it."""
         try:
             with syncing(self.path):
-                adopt(self.path, self.file)
+                copy_permissions(self.path, self.file)
             with syncing(self._folder):
                 self._rename()
         except OSError as error:
@@ -158,7 +160,7 @@ class Output:
 
     def _keep_output(self) -> str:
         """Save the output where no later holder removes it; return a message with its path."""
-        saved = Path(place_of(self.file, new_token(), "kept"), self._name)
+        saved = Path(staging_path(self.file, new_token(), "kept"), self._name)
         try:
             saved.parent.mkdir(0o700)
             try:
@@ -191,7 +193,13 @@ class Output:
 # The order is the fence; tests/files/test_publish_interleavings.py searches all that three holders can do to each
 # other. Confirming the lease after the others were listed proves that nobody newer is among them.
 # And who comes later finds the place, since it was made before.
-STEPS: Final = (Output.claim, Output.make, Output.look, Output.confirm, Output.clear)
+STEPS: Final = (
+    StagedFile.claim,
+    StagedFile.make,
+    StagedFile.look,
+    StagedFile.confirm,
+    StagedFile.clear,
+)
 
 
 def new_token() -> str:
@@ -199,15 +207,15 @@ def new_token() -> str:
     return f"{time.time_ns() >> 20:011x}{os.urandom(2).hex()}"
 
 
-def place_of(file: str, token: str, kind: str = Output.kind) -> str:
+def staging_path(file: str, token: str, kind: str = StagedFile.kind) -> str:
     """Return the path of a place beside a file."""
     folder, base = os.path.split(file)
     return os.path.join(folder, f".{base}.{kind}-{token}")
 
 
-def places_of(file: str, kind: str = Output.kind) -> list[str]:
+def list_staging_dirs(file: str, kind: str = StagedFile.kind) -> list[str]:
     """Return the places that are beside a file."""
-    folder, prefix = os.path.split(place_of(file, "", kind))
+    folder, prefix = os.path.split(staging_path(file, "", kind))
     with os.scandir(folder) as entries:
         return [
             entry.path

@@ -9,14 +9,14 @@ from contextlib import ExitStack
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from leasekit.backends.base import Database
-from leasekit.lease.keeper import Alarm, Kept, start_deaf
+from leasekit.backends.base import Backend
+from leasekit.lease.keeper import Cancellation, LeaseKeeper, start_with_signals_blocked
 from leases import to_seconds
 
 if TYPE_CHECKING:  # these take as long to import as all others, and only files need them
     from pathlib import Path
 
-    from leasekit.files.publish import Output
+    from leasekit.files.publish import StagedFile
 
 SHORTEST: Final = 0.1  # seconds: a lease that ends sooner ends between two renewals
 
@@ -47,13 +47,13 @@ class Block:
     """The work under a lease that was taken: `hold`'s block, or an attempt at a job."""
 
     def __init__(
-        self, kept: Kept, alarm: Alarm, output: Output | None, limit: float | None
+        self, kept: LeaseKeeper, alarm: Cancellation, output: StagedFile | None, limit: float | None
     ) -> None:
         self.kept, self.output = kept, output
         self._alarm, self._limit = alarm, limit
         self._name, self._epoch, *_ = kept.lease[::2]  # a pause may raise the lease's epoch
 
-    def begin(self, leaving: ExitStack, take: Callable[[str], Kept]) -> Held:
+    def begin(self, leaving: ExitStack, take: Callable[[str], LeaseKeeper]) -> Held:
         """Make a place for the file, which `take` leases; `leaving` ends all that is begun."""
         path = None
         if self.output:
@@ -64,7 +64,7 @@ class Block:
             timer = threading.Timer(min(self._limit, threading.TIMEOUT_MAX), self._expire)
             timer.daemon = True
             leaving.callback(timer.cancel)
-            start_deaf(timer)
+            start_with_signals_blocked(timer)
         return Held(self._name, self._epoch, self._alarm.lost, path)
 
     def confirm(self) -> None:
@@ -99,7 +99,7 @@ class Block:
         )
 
     def _expire(self) -> None:
-        self._alarm.ring(TimeoutError(f"{self._name!r} has taken longer than {self._limit:g} s"))
+        self._alarm.cancel(TimeoutError(f"{self._name!r} has taken longer than {self._limit:g} s"))
 
 
 def wait_seconds(wait: float | timedelta) -> float:
@@ -121,8 +121,8 @@ def check_times(
     return ttl, limit
 
 
-def open_output(path: str | os.PathLike[str], database: Database, *, token: str = "") -> Output:
+def open_output(path: str | os.PathLike[str], database: Backend, *, token: str = "") -> StagedFile:
     """Return the file at a path, which a block is to replace; raise an error if that can't be."""
-    from leasekit.files.publish import Output
+    from leasekit.files.publish import StagedFile
 
-    return Output(path, database, token=token)
+    return StagedFile(path, database, token=token)

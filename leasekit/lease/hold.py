@@ -12,15 +12,15 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
-from leasekit.backends.base import HAS_QUEUE, SCHEME, Database, Session
+from leasekit.backends.base import FILE_SCHEME, HAS_QUEUE, Backend, Session
 from leasekit.backends.urls import locate
 from leasekit.errors import Closed, Done, Taken
 from leasekit.lease.block import Block, Held, check_times, open_output, wait_seconds
-from leasekit.lease.keeper import Alarm, Kept, patience, take, wait_for
+from leasekit.lease.keeper import Cancellation, LeaseKeeper, patience, take, wait_for
 from leases import check_name
 
 if TYPE_CHECKING:  # this takes as long to import as all others, and only files need it
-    from leasekit.files.publish import Output
+    from leasekit.files.publish import StagedFile
 
 __all__ = ["Done", "Held", "Holding", "Taken", "hold"]
 
@@ -104,9 +104,9 @@ def hold(
             process that was forked inside the block.
     """
     check_name("name", name)
-    if name.startswith(SCHEME):
+    if name.startswith(FILE_SCHEME):
         raise ValueError(
-            f"name must not start with {SCHEME}, which is reserved for files: {name!r}"
+            f"name must not start with {FILE_SCHEME}, which is reserved for files: {name!r}"
         )
     ttl, limit = check_times(ttl, limit)
     wait = wait_seconds(wait)
@@ -132,13 +132,13 @@ class Holding:
     """
 
     patience = 0.0  # or as long as `ttl`, if that is longer
-    alarm = Alarm
+    alarm = Cancellation
 
     def __init__(
         self,
-        database: Database,
+        database: Backend,
         name: str,
-        output: Output | None,
+        output: StagedFile | None,
         *,
         once: bool,
         ttl: float,
@@ -172,7 +172,7 @@ class Holding:
             self._leaving.close()
             raise
 
-    def _open(self) -> Callable[[str], Kept]:
+    def _open(self) -> Callable[[str], LeaseKeeper]:
         """Open the database, and return what takes the name or the file there."""
         until = time.monotonic() + self.wait
         waiting = partial(wait_for, until=until, tell=self._tell, sleep=self.sleep)
@@ -238,6 +238,6 @@ class Holding:
 
 def _check_open(session: Session, name: str) -> None:
     """Raise Closed if the queue says that nobody is to take a name; it need not know it."""
-    if session.look((HAS_QUEUE, {})).found[0]:
-        for (state,) in session.look((CLOSED, {"name": name})).found[0]:
+    if session.read((HAS_QUEUE, {})).results[0]:
+        for (state,) in session.read((CLOSED, {"name": name})).results[0]:
             raise Closed(name, state)

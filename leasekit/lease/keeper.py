@@ -13,22 +13,24 @@ from functools import cache, partial
 from types import BuiltinFunctionType
 from typing import Final, TypeVar
 
-from leasekit.backends.base import BUSY, Session, clock, is_busy
-from leasekit.backends.lock_holder import explained
-from leasekit.backends.suspension import unstopped
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session, clock, is_transient
+from leasekit.backends.lock_holder import explain_error
+from leasekit.backends.suspension import prevent_suspension
 from leasekit.errors import Cancelled, Done, Taken
 from leases import Lease, LeaseLost, LeaseRow, SinkRow, heartbeat, take_over
 
-POLL: Final = 0.25  # seconds between two looks at a lease that somebody else holds
-AWAY: Final = 3600.0  # seconds, at most, that a command waits for a database that does not answer
-CANCELLER: Final = "leases cancel"  # owns a name that was taken from its holder, who can be told
+POLL_SECONDS: Final = 0.25  # seconds between two looks at a lease that somebody else holds
+MAX_OUTAGE_SECONDS: Final = (
+    3600.0  # seconds, at most, that a command waits for a database that does not answer
+)
+CANCEL_OWNER: Final = "leases cancel"  # owns a name that was taken from its holder, who can be told
 RESULT: Final = "done"  # what is recorded of work that has written nothing into the sink itself
 every_signal: Final = cache(signal.valid_signals)  # to list them takes as long as to start a thread
 
 _Answer = TypeVar("_Answer")
 
 
-class Alarm:
+class Cancellation:
     """Tell a block that its work is to end: `lost` is set, and the first `reason` is kept.
 
     Its leases are renewed no more, so that others can have them even if the block hangs.
@@ -40,7 +42,7 @@ class Alarm:
         self.halts = list[Callable[[], None]]()
         self.is_unanswered = False  # whether the database was busy or away when last asked
 
-    def ring(self, reason: Exception) -> None:
+    def cancel(self, reason: Exception) -> None:
         """Give a reason."""
         self.reason = self.reason or reason
         self.lost.set()
@@ -56,17 +58,17 @@ class Watch:
 
     def __init__(self, ttl: float) -> None:
         self._age, self._ended = ttl / 6, threading.Event()  # a third would be soon enough
-        self._young = dict[Kept, float]()
+        self._young = dict[LeaseKeeper, float]()
         self._thread: threading.Thread | None = None
 
-    def add(self, kept: Kept) -> None:
+    def add(self, kept: LeaseKeeper) -> None:
         """Watch a lease."""
         self._young[kept] = time.monotonic()
         if self._thread is None:
             self._thread = threading.Thread(target=self._look, daemon=True)
-            start_deaf(self._thread)
+            start_with_signals_blocked(self._thread)
 
-    def forget(self, kept: Kept) -> None:
+    def forget(self, kept: LeaseKeeper) -> None:
         """Leave a lease alone."""
         self._young.pop(kept, None)
 
@@ -84,7 +86,7 @@ class Watch:
                     kept.renew()
 
 
-class Kept:
+class LeaseKeeper:
     """A lease that is renewed in the background from `start` until it is released, or until `halt`.
 
     A pause without a rival is no loss: a lease that ran out is claimed again, and if the new epoch
@@ -93,7 +95,12 @@ class Kept:
     """
 
     def __init__(
-        self, session: Session, lease: Lease, ttl: int, alarm: Alarm, watch: Watch | None = None
+        self,
+        session: Session,
+        lease: Lease,
+        ttl: int,
+        alarm: Cancellation,
+        watch: Watch | None = None,
     ) -> None:
         self.lease, self._watch = lease, watch  # the newest; None if it is renewed at once
         self._session, self._ttl, self._alarm = session, ttl, alarm
@@ -114,14 +121,14 @@ class Kept:
         with self._asking:
             if not self._halted:
                 self._thread = threading.Thread(target=self._keep, daemon=True)
-                start_deaf(self._thread)
+                start_with_signals_blocked(self._thread)
 
     def confirm(self) -> None:
         """Make sure of the lease now; raise LeaseLost if somebody else has come.
 
         To read is enough, as the renewals go on: whoever is not on record yet has not begun.
         """
-        with unstopped(), self._asking, self._open() as session:
+        with prevent_suspension(), self._asking, self._open() as session:
             table = session.leases
             resource, owner, epoch, _ = self.lease
             while row := table.get(resource):
@@ -160,7 +167,7 @@ class Kept:
         if self._session.is_usable():
             return nullcontext(self._session)
         # Whoever ends the work waits for what goes on in the background.
-        most = 1.0 if threading.current_thread() is self._thread else BUSY
+        most = 1.0 if threading.current_thread() is self._thread else BUSY_TIMEOUT_SECONDS
         return closing(self._session.database.session(min(most, patience(self._ttl))))
 
     def _keep(self) -> None:
@@ -174,7 +181,7 @@ class Kept:
                 if not self._halted:
                     self.insist(self.confirm)
         except Exception as reason:
-            self._alarm.ring(reason)
+            self._alarm.cancel(reason)
 
     def insist(
         self,
@@ -193,9 +200,9 @@ class Kept:
             try:
                 answer = call()
             except Exception as error:
-                self._alarm.is_unanswered = is_busy(error)
+                self._alarm.is_unanswered = is_transient(error)
                 is_over = self._halted and not seconds  # who has time goes on without renewals
-                if not is_busy(error) or is_over or time.monotonic() > give_up:
+                if not is_transient(error) or is_over or time.monotonic() > give_up:
                     raise
                 tell(error)
             else:
@@ -236,28 +243,28 @@ def result_of(row: SinkRow | None, begun: int) -> str:
 
 def loss_of(lease: Lease, row: LeaseRow | None) -> LeaseLost:
     """Return the error for a lease whose row is somebody else's by now."""
-    kind = Cancelled if row and row.owner == CANCELLER else LeaseLost
+    kind = Cancelled if row and row.owner == CANCEL_OWNER else LeaseLost
     return kind(lease.resource, lease.epoch, row.epoch if row else 0)
 
 
 def take(
     session: Session,
     resource: str,
-    alarm: Alarm,
+    alarm: Cancellation,
     *,
     ttl: int,
     until: float,
     tell: Callable[[Exception], None],
     sleep: Callable[[float], object] = time.sleep,
     watch: Watch | None = None,
-) -> Kept:
+) -> LeaseKeeper:
     """Take a resource over, for `ttl` milliseconds at a time once it is started.
 
     Raise Taken if somebody else still holds it when time.monotonic() has come to `until`, and Done
     once it has a result. `tell` is given the reason of each wait.
     """
     leases, sink = session.leases, session.sink
-    while not (lease := take_over(leases, sink, resource, me(), now=clock(), ttl=ttl)):
+    while not (lease := take_over(leases, sink, resource, worker_id(), now=clock(), ttl=ttl)):
         row = leases.get(resource)
         if row and row.result is not None:
             raise Done(resource, row.result)
@@ -266,8 +273,8 @@ def take(
             if time.monotonic() >= until:
                 raise taken
             tell(taken)
-        sleep(POLL)
-    return Kept(session, lease, ttl, alarm, watch)
+        sleep(POLL_SECONDS)
+    return LeaseKeeper(session, lease, ttl, alarm, watch)
 
 
 def wait_for(
@@ -282,16 +289,16 @@ def wait_for(
         try:
             return call()
         except Exception as error:
-            if not is_busy(error):
+            if not is_transient(error):
                 raise
             if time.monotonic() >= until:
-                error.args = (explained(error),)
+                error.args = (explain_error(error),)
                 raise
             tell(error)
-        sleep(POLL)
+        sleep(POLL_SECONDS)
 
 
-def start_deaf(thread: threading.Thread) -> None:
+def start_with_signals_blocked(thread: threading.Thread) -> None:
     """Start a thread that gets no signals, so that they reach whoever waits for them."""
     # gevent and eventlet replace threads with greenlets, which all share one signal mask.
     is_greenlet = not isinstance(threading.get_ident, BuiltinFunctionType)
@@ -307,10 +314,10 @@ def start_deaf(thread: threading.Thread) -> None:
 
 def patience(ttl: int) -> float:
     """Return how many seconds a call may wait for a busy database, so that its lease lives on."""
-    return min(BUSY, ttl / 2000)
+    return min(BUSY_TIMEOUT_SECONDS, ttl / 2000)
 
 
-def me() -> str:
+def worker_id() -> str:
     """Return the name that others see: the machine's, and the id of this process."""
     # The module `socket` would take longer to import than all of this package.
     machine = os.uname().nodename if os.name == "posix" else os.environ.get("COMPUTERNAME", "")

@@ -7,13 +7,13 @@ from contextlib import closing
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import BUSY, HAS_QUEUE, SCHEME, Question, clock
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, HAS_QUEUE, Query, clock
 from leasekit.backends.urls import existing, locate
 from leasekit.errors import Done
-from leasekit.lease.keeper import CANCELLER
-from leasekit.queue import transitions as rules
+from leasekit.lease.keeper import CANCEL_OWNER
+from leasekit.queue import transitions
 from leasekit.queue.names import check_job_name
-from leasekit.queue.store import Jobs
+from leasekit.queue.store import JobStore
 from leases import LARGEST, check_name, to_seconds
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
@@ -107,7 +107,7 @@ def add(*names: str, db: str | os.PathLike[str] | None = None) -> int:
     database = locate(db)
     for name in names:
         check_job_name(name)
-    with closing(Jobs(database.session(BUSY))) as jobs:
+    with closing(JobStore(database.session(BUSY_TIMEOUT_SECONDS))) as jobs:
         return jobs.add(names)
 
 
@@ -135,16 +135,16 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)
-    with closing(Jobs(existing(db).session(BUSY))) as jobs:
+    with closing(JobStore(existing(db).session(BUSY_TIMEOUT_SECONDS))) as jobs:
         database = jobs.session.database
-        if job := jobs.change(name, rules.cancel):
+        if job := jobs.change(name, transitions.cancel):
             if job.state == "done":
                 raise Done(name, job.lease.result or "")  # its lease may have been removed
         elif not (lease := jobs.free(name) or jobs.free(database.machine + os.path.realpath(name))):
             raise ValueError(f"{name!r} is not in the queue and is not held")
         elif lease.result is not None:
             raise Done(name, lease.result)
-        elif lease.owner != CANCELLER:
+        elif lease.owner != CANCEL_OWNER:
             raise ValueError(f"{name!r} is not in the queue and is not held")
     place = job and job.place
     if place and (not database.machine or os.path.isdir(os.path.dirname(place))):
@@ -175,11 +175,11 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
     """
     if name is not _OMITTED:
         names = (*names, name)
-    with closing(Jobs(existing(db).session(BUSY))) as jobs:
+    with closing(JobStore(existing(db).session(BUSY_TIMEOUT_SECONDS))) as jobs:
         opened = [*names] or jobs.given_up()
         for name in opened:
             check_name("name", name)
-            if not (job := jobs.change(name, rules.retry)):
+            if not (job := jobs.change(name, transitions.retry)):
                 raise ValueError(f"{name!r} is not in the queue")
             if job.state == "done":
                 raise Done(name, job.lease.result or "")
@@ -215,7 +215,7 @@ def forget(
         before = to_seconds("before", before)
     if not names and before is None:
         raise ValueError("forget() requires at least one name, or before=")
-    with closing(Jobs(existing(db).session(BUSY))) as jobs:
+    with closing(JobStore(existing(db).session(BUSY_TIMEOUT_SECONDS))) as jobs:
         for name in names:
             check_name("name", name)
             if not jobs.forget([name]):
@@ -246,22 +246,22 @@ def status(*names: str, done: bool = False, db: str | os.PathLike[str] | None = 
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     database = existing(db)
-    has_queue, has_leases = database.look((HAS_QUEUE, {}), (HAS_LEASES, {})).found
-    asked: list[Question] = []
+    has_queue, has_leases = database.read((HAS_QUEUE, {}), (HAS_LEASES, {})).results
+    asked: list[Query] = []
     if has_queue:
         asked += [(ONE, {"name": name}) for name in names] or [(ALL if done else NOT_DONE, {})]
     if has_leases:
         asked += [(ONE_HOLDER, {"name": name}) for name in names] or [(ALL_HOLDERS, {})]
     if has_queue and not names and not done:
         asked.append((COUNT_DONE, {}))
-    now, found = database.look(*asked)
+    now, found = database.read(*asked)
     counts = dict.fromkeys(STATES, 0)
     if has_queue and not names and not done:
         ((counts["done"],),) = found.pop()
     seen = dict[str, Job]()
     for row in (row for rows in found for row in rows):
         job = _job(now, row)
-        if job.name in seen or job.name.startswith(SCHEME):  # a file is held beside a name
+        if job.name in seen or job.name.startswith(FILE_SCHEME):  # a file is held beside a name
             continue
         seen[job.name] = job
         counts[job.state] += 1

@@ -10,15 +10,23 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, NamedTuple, TypeVar
 
-from leasekit.backends.base import BUSY, clock, is_busy
-from leasekit.backends.lock_holder import explained
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock, is_transient
+from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.passwords import redact
 from leasekit.errors import Cancelled, Taken
 from leasekit.lease.block import Block, Held, open_output
-from leasekit.lease.keeper import AWAY, POLL, Alarm, Kept, Watch, loss_of, take
-from leasekit.queue import transitions as rules
+from leasekit.lease.keeper import (
+    MAX_OUTAGE_SECONDS,
+    POLL_SECONDS,
+    Cancellation,
+    LeaseKeeper,
+    Watch,
+    loss_of,
+    take,
+)
+from leasekit.queue import transitions
 from leasekit.queue.names import NAME, output_path, prepare_output_path, quoted
-from leasekit.queue.store import Jobs
+from leasekit.queue.store import JobStore
 from leasekit.queue.transitions import Job
 from leases import Lease, LeaseLost, LeasesError
 
@@ -86,7 +94,7 @@ class Asking:
             try:
                 answer = call()
             except Exception as error:
-                if not is_busy(error):
+                if not is_transient(error):
                     raise
                 self._wait(error)
             else:
@@ -105,12 +113,12 @@ class Asking:
     def _wait(self, error: Exception) -> None:
         now = time.monotonic()
         self._since = self._since or now
-        if now - self._since > AWAY:
+        if now - self._since > MAX_OUTAGE_SECONDS:
             raise error
-        if now - self._since > BUSY and not self._is_told:
+        if now - self._since > BUSY_TIMEOUT_SECONDS and not self._is_told:
             self._is_told = True
-            self._tell(Over(f"{explained(error)}; waiting"))
-        self._sleep(POLL)
+            self._tell(Over(f"{explain_error(error)}; waiting"))
+        self._sleep(POLL_SECONDS)
 
 
 class Settings(NamedTuple):
@@ -127,9 +135,9 @@ class Settings(NamedTuple):
         """Return where a job's file will be written, by its name alone: others wait meanwhile."""
         if self.pattern is None:
             return None
-        from leasekit.files.publish import new_token, place_of  # only files need them
+        from leasekit.files.publish import new_token, staging_path  # only files need them
 
-        return place_of(output_path(self.pattern, name), new_token())
+        return staging_path(output_path(self.pattern, name), new_token())
 
 
 class Attempt:
@@ -137,10 +145,10 @@ class Attempt:
 
     is_done = False
 
-    def __init__(self, given: Settings, jobs: Jobs, lease: Lease, job: Job) -> None:
+    def __init__(self, given: Settings, jobs: JobStore, lease: Lease, job: Job) -> None:
         self._given, self._jobs, self.job = given, jobs, job  # as it was begun
-        self._alarm, self.name, self._ttl = Alarm(), lease.resource, round(given.ttl * 1000)
-        self._kept = Kept(jobs.session, lease, self._ttl, self._alarm, given.watch)
+        self._alarm, self.name, self._ttl = Cancellation(), lease.resource, round(given.ttl * 1000)
+        self._kept = LeaseKeeper(jobs.session, lease, self._ttl, self._alarm, given.watch)
 
     @contextmanager
     def hold(self) -> Iterator[Held]:
@@ -155,12 +163,12 @@ class Attempt:
             try:
                 held = self._begin(leaving)
             except (Taken, LeaseLost):  # its file
-                self.settle(lambda job, now: rules.give_back(job, due=now + LATER))
+                self.settle(lambda job, now: transitions.give_back(job, due=now + LATER))
                 raise Over from None
             except (OSError, ValueError) as error:
                 raise self._refuse(error) from error
             except Exception as error:
-                if not is_busy(error):
+                if not is_transient(error):
                     raise
                 self.give_back()
                 raise Over from None
@@ -201,10 +209,10 @@ class Attempt:
         is_directory = pattern.endswith(NAME) and os.path.isdir(self.name)
         if is_directory and self._jobs.has_jobs_under(self.name):
             reason = "it is a directory that contains other jobs"
-            self.settle(lambda job, _: rules.skip(job, reason))
+            self.settle(lambda job, _: transitions.skip(job, reason))
             raise Over(f"{quoted(self.name)} was skipped: {reason}")
 
-    def _take_file(self, resource: str) -> Kept:
+    def _take_file(self, resource: str) -> LeaseKeeper:
         """Lease the file, for which nobody waits, unless others have come while this one slept.
 
         Nobody would take its place away any more, were it killed once the job is done.
@@ -266,17 +274,19 @@ class Attempt:
     def give_back(self, *, after: int = 0) -> None:
         """Count the attempt no more, and let others have the job, now or later."""
         with suppress(Over):
-            self.settle(lambda job, now: rules.give_back(job, due=now + after if after else 0))
+            self.settle(
+                lambda job, now: transitions.give_back(job, due=now + after if after else 0)
+            )
 
     def _leave(self) -> None:
         """Give it back once, as whoever interrupts does not wait."""
         with suppress(sqlite3.Error, LeasesError):
-            self._jobs.change(self.name, rules.give_back, self.stop())
+            self._jobs.change(self.name, transitions.give_back, self.stop())
 
     def _fail(self, error: Exception) -> Over:
         """Settle an attempt that has failed, or has lost its file or its database."""
         ended = self._alarm.reason
-        if ended and is_busy(ended):  # for so long that others may have come
+        if ended and is_transient(ended):  # for so long that others may have come
             self.give_back()
             return Lost(
                 f"{quoted(self.name)} was stopped by a database outage and will be retried: {ended}"
@@ -286,7 +296,7 @@ class Attempt:
                 self._block.output.check()
         except LeaseLost:
             try:
-                self.settle(rules.give_back)
+                self.settle(transitions.give_back)
             except Over as over:  # the job was lost, too
                 return over
             return Lost(f"lost the lease on the output file of {quoted(self.name)}; job requeued")
@@ -303,11 +313,11 @@ class Attempt:
         """Settle a failure, and return what is to be told."""
         reason = _reason(error)
         try:
-            job = self.settle(lambda job, now: rules.fail(job, reason, now=now, most=most))
+            job = self.settle(lambda job, now: transitions.fail(job, reason, now=now, most=most))
         except Over as over:
             return over
         if job.state == "open":
-            again = f"retrying in {rules.delay(job.attempts) / 1000:g} s"
+            again = f"retrying in {transitions.delay(job.attempts) / 1000:g} s"
             told = (
                 f"{quoted(self.name)} failed (attempt {job.attempts} of {most}): {reason}; {again}"
             )

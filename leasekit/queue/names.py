@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from leasekit.backends.base import SCHEME
+from leasekit.backends.base import FILE_SCHEME
 from leases import check_name
 
 NAME: Final = "{name}"
@@ -18,9 +18,9 @@ def check_job_name(name: str) -> None:
     if isinstance(name, str):
         check_length(name)  # first, because the other checks copy the name
     check_name("name", name)
-    if name.startswith(SCHEME):
+    if name.startswith(FILE_SCHEME):
         raise ValueError(
-            f"name must not start with {SCHEME}, which is reserved for files: {quoted(name)}"
+            f"name must not start with {FILE_SCHEME}, which is reserved for files: {quoted(name)}"
         )
 
 

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from leasekit.backends.base import HAS_QUEUE, Question, Session, Turn, Value, clock
+from leasekit.backends.base import HAS_QUEUE, Query, Session, Transaction, Value, clock
 from leasekit.errors import TransactionConflict
-from leasekit.queue import transitions as rules
+from leasekit.queue import transitions
 from leasekit.queue.transitions import Job
 from leases import Lease, LeaseRow, SinkRow
 
@@ -96,7 +96,7 @@ WHERE resource {one} AND result IS NOT NULL
 )
 
 
-class Jobs:
+class JobStore:
     """The queue, for one thread. Each call is one transaction.
 
     What a worker says of an attempt counts only as long as nobody has come after it.
@@ -109,18 +109,18 @@ class Jobs:
         self.previous_worker: str | None = None  # had an unsettled attempt at the claimed job
         self.was_given_up = False  # the job to be recorded as done
         try:
-            if not session.look((HAS_QUEUE, {})).found[0]:
-                with session.turn() as turn:
+            if not session.read((HAS_QUEUE, {})).results[0]:
+                with session.transaction() as turn:
                     turn.tell(CREATE)
                     turn.tell(INDEX)
         except BaseException:
             session.close()
             raise
 
-    def _decide(self, questions: list[Question], decide: Callable[[Turn], _Answer]) -> _Answer:
+    def _decide(self, questions: list[Query], decide: Callable[[Transaction], _Answer]) -> _Answer:
         """Ask and decide in one transaction; anew, if others have changed what was found."""
         for _ in range(TRIES):
-            with suppress(TransactionConflict), self.session.turn(*questions) as turn:
+            with suppress(TransactionConflict), self.session.transaction(*questions) as turn:
                 return decide(turn)
         raise TransactionConflict
 
@@ -137,23 +137,23 @@ class Jobs:
         names = [""]
         while names:
             values: dict[str, Value] = {"after": names[-1], "first": first, "last": last}
-            names = [name for (name,) in self.session.look((OLD, values)).found[0]]
+            names = [name for (name,) in self.session.read((OLD, values)).results[0]]
             if names:
                 yield names
 
     def is_any(self) -> bool:
         """Tell whether a job seems to be free."""
-        return bool(self.session.look((IS_ANY, {"away": self._away()})).found[0])
+        return bool(self.session.read((IS_ANY, {"away": self._away()})).results[0])
 
     def is_open(self) -> bool:
         """Tell whether any job is left that is neither done nor given up nor cancelled."""
-        return bool(self.session.look((IS_OPEN, {})).found[0])
+        return bool(self.session.read((IS_OPEN, {})).results[0])
 
     def has_jobs_under(self, directory: str) -> bool:
         """Return whether any job's name is a path inside `directory`."""
         prefix = directory.rstrip("/")
         bounds: dict[str, Value] = {"low": f"{prefix}/", "high": f"{prefix}0"}  # "0" follows "/"
-        return bool(self.session.look((ANY_BETWEEN, bounds)).found[0])
+        return bool(self.session.read((ANY_BETWEEN, bounds)).results[0])
 
     def next(
         self,
@@ -175,18 +175,20 @@ class Jobs:
         if self.begun and (job := self.find(self.begun.resource)) and job.is_held_by(self.begun):
             return ended and self.find(ended.resource), job  # the answer was lost
         name = ended.resource if ended else ""
-        pick: Question = (PICK, {"ended": name, "away": self._away()})
+        pick: Query = (PICK, {"ended": name, "away": self._away()})
 
-        def decide(turn: Turn, old: Job | None) -> tuple[Job | None, Job | None]:
+        def decide(turn: Transaction, old: Job | None) -> tuple[Job | None, Job | None]:
             """Have both on record."""
             self.begun = new = None
             self.was_given_up = old is not None and old.state == "given up"
-            done = old and _settle(turn, old, rules.finish, ended)
-            for row in turn.found[0]:
+            done = old and _settle(turn, old, transitions.finish, ended)
+            for row in turn.results[0]:
                 old = _made(row[:8], row[8:13], row[13:])
                 self.previous_worker = old.worker
                 written = place(old.name)
-                new = rules.begin(old, worker, now=turn.now, most=most, ttl=ttl, place=written)
+                new = transitions.begin(
+                    old, worker, now=turn.now, most=most, ttl=ttl, place=written
+                )
                 _save(turn, old, new)
                 self.begun = Lease(old.name, worker, new.begun, before + ttl)
                 if new.is_over():
@@ -196,16 +198,16 @@ class Jobs:
         if not ended:
             return self._decide([pick], lambda turn: decide(turn, None))
         if known and known.is_held_by(ended):
-            with suppress(TransactionConflict), self.session.turn(pick) as turn:
+            with suppress(TransactionConflict), self.session.transaction(pick) as turn:
                 return decide(turn, known)
         return self._decide(
-            [pick, *_find(name)], lambda turn: decide(turn, _job(name, *turn.found[1:]))
+            [pick, *_find(name)], lambda turn: decide(turn, _job(name, *turn.results[1:]))
         )
 
     def give_back(self) -> None:
         """Count an attempt no more that was begun, and that nobody has taken on."""
         if self.begun:
-            self.change(self.begun.resource, rules.give_back, self.begun)
+            self.change(self.begun.resource, transitions.give_back, self.begun)
             self.begun = None
 
     def change(
@@ -213,9 +215,9 @@ class Jobs:
     ) -> Job | None:
         """Change a job by a rule, if `lease` still holds it or is None; return it as it is then."""
 
-        def decide(turn: Turn) -> Job | None:
+        def decide(turn: Transaction) -> Job | None:
             """Have it on record."""
-            old = _job(name, *turn.found)
+            old = _job(name, *turn.results)
             return old and _settle(turn, old, rule, lease)
 
         return self._decide(_find(name), decide)
@@ -227,13 +229,13 @@ class Jobs:
     def free(self, name: str) -> LeaseRow | None:
         """Take a name that is no job from its holder; return what is on record of it then."""
 
-        def decide(turn: Turn) -> LeaseRow | None:
+        def decide(turn: Transaction) -> LeaseRow | None:
             """Have it on record."""
-            _, leases, sinks = turn.found
+            _, leases, sinks = turn.results
             for row in leases:
                 old = _made((name, *[None] * 7), row, sinks[0] if sinks else (None,))
                 if old.lease.result is None and old.lease.deadline:  # who sleeps may wake
-                    new = rules.take_away(old)
+                    new = transitions.take_away(old)
                     _save(turn, old, new)
                     return new.lease
                 return old.lease
@@ -243,10 +245,10 @@ class Jobs:
 
     def given_up(self) -> list[str]:
         """Return the names that were given up."""
-        return [name for (name,) in self.session.look((GIVEN_UP, {})).found[0]]
+        return [name for (name,) in self.session.read((GIVEN_UP, {})).results[0]]
 
 
-def _find(name: str) -> list[Question]:
+def _find(name: str) -> list[Query]:
     return [(statement, {"name": name}) for statement in FIND]
 
 
@@ -270,9 +272,11 @@ def _made(job: Row, lease: Row, sink: Row) -> Job:
     )
 
 
-def _settle(turn: Turn, old: Job, rule: Callable[[Job, int], Job], lease: Lease | None) -> Job:
+def _settle(
+    turn: Transaction, old: Job, rule: Callable[[Job, int], Job], lease: Lease | None
+) -> Job:
     """Change a job by a rule. If the lease on it is over, or was settled before, leave it."""
-    if lease and rule is rules.finish:
+    if lease and rule is transitions.finish:
         if not old.can_be_finished_by(lease):
             return old
     elif lease and (old.worker is None or old.is_over() or not old.is_held_by(lease)):
@@ -282,7 +286,7 @@ def _settle(turn: Turn, old: Job, rule: Callable[[Job, int], Job], lease: Lease 
     return new
 
 
-def _save(turn: Turn, old: Job, new: Job) -> None:
+def _save(turn: Transaction, old: Job, new: Job) -> None:
     if new[:8] != old[:8]:
         before = {"was": old.state, "before": old.begun, "had": old.attempts}
         turn.tell(MOVE if new[1:3] != old[1:3] else CHANGE, before | new._asdict())

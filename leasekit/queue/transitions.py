@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from leasekit.lease.keeper import CANCELLER, result_of
+from leasekit.lease.keeper import CANCEL_OWNER, result_of
 from leases import Lease, LeaseRow, SinkRow
 
 LONGEST: Final = 3_600_000  # between two attempts
@@ -132,7 +132,7 @@ def take_away(job: Job) -> Job:
     """Take a name from whoever has it, and leave it free."""
     epoch = 1 + max(job.lease.epoch, job.sink.fence)
     return job._replace(
-        lease=LeaseRow(job.name, CANCELLER, epoch, 0, None), sink=job.sink._replace(fence=epoch)
+        lease=LeaseRow(job.name, CANCEL_OWNER, epoch, 0, None), sink=job.sink._replace(fence=epoch)
     )
 
 

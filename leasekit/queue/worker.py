@@ -14,8 +14,8 @@ from typing import Final
 
 from leasekit.backends.urls import locate
 from leasekit.lease.block import Held, check_times
-from leasekit.lease.keeper import POLL, Watch, me, patience
-from leasekit.queue import transitions as rules
+from leasekit.lease.keeper import POLL_SECONDS, Watch, patience, worker_id
+from leasekit.queue import transitions
 from leasekit.queue.attempt import (
     Asking,
     Attempt,
@@ -29,7 +29,7 @@ from leasekit.queue.attempt import (
     lost,
 )
 from leasekit.queue.names import NAME, quoted
-from leasekit.queue.store import Jobs
+from leasekit.queue.store import JobStore
 from leasekit.queue.transitions import Job
 from leases import Lease, LeasesError
 
@@ -153,8 +153,8 @@ class Worker:
         self._settings = Settings(pattern, attempts, ttl, limit, self.ask, Watch(ttl))
         self._unbegun = 0  # how many since the last that was done
         self.given_up = list[str]()
-        self._jobs: Jobs | None = None
-        self._me = me()
+        self._jobs: JobStore | None = None
+        self._me = worker_id()
         self._ended: Attempt | None = None  # is done, and on record with the next beginning
 
     def work(self, carry_out: Callable[[Attempt], None]) -> list[str]:
@@ -174,7 +174,7 @@ class Worker:
             self._ended = None
             if self.is_over():
                 return None
-            self._sleep(POLL)  # others have all that are left, or they are not due yet
+            self._sleep(POLL_SECONDS)  # others have all that are left, or they are not due yet
         return attempt
 
     def step(self, ended: Attempt | None) -> Attempt | None:
@@ -208,15 +208,15 @@ class Worker:
         return None
 
     def _take(
-        self, jobs: Jobs, ended: Lease | None, known: Job | None
+        self, jobs: JobStore, ended: Lease | None, known: Job | None
     ) -> tuple[Job | None, Job | None]:
         most, ttl = self._settings.attempts, round(self._settings.ttl * 1000)
         return jobs.next(ended, known, self._me, most=most, ttl=ttl, place=self._settings.place)
 
-    def _open(self) -> Jobs:
+    def _open(self) -> JobStore:
         if not self._jobs:
             seconds = min(HEED, patience(round(self._settings.ttl * 1000)))
-            self._jobs = self.ask(lambda: Jobs(self.database.session(seconds), self.ask.away))
+            self._jobs = self.ask(lambda: JobStore(self.database.session(seconds), self.ask.away))
         return self._jobs
 
     def is_over(self) -> bool:
@@ -239,7 +239,7 @@ class Worker:
         """Record an attempt that has succeeded, if none comes after it."""
         if ended.is_done:
             lease = ended.stop()
-            job = self._open().change(ended.name, rules.finish, lease)
+            job = self._open().change(ended.name, transitions.finish, lease)
             if not ended.has_completed(job):
                 self._tell(lost(lease, job))
 

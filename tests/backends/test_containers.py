@@ -91,7 +91,7 @@ class SameNameTest(HoldTest):
 
     def setUp(self) -> None:
         super().setUp()
-        named = mock.patch("leasekit.lease.keeper.me", lambda: "box:1")
+        named = mock.patch("leasekit.lease.keeper.worker_id", lambda: "box:1")
         named.start()
         self.addCleanup(named.stop)
 

@@ -107,7 +107,14 @@ class ConnectionStringTest(LocationTest):
 
     def test_real_paths_can_contain_equals_signs(self):
         os.mkdir("host=web")
-        for path in "a=b", "a=1 b=2", "user=me.db", "host=web/jobs", "./dbname=jobs", "me@web":
+        for path in (
+            "a=b",
+            "a=1 b=2",
+            "user=worker_id.db",
+            "host=web/jobs",
+            "./dbname=jobs",
+            "me@web",
+        ):
             check_command_line(path)
             leasekit.add("job", db=path)
             self.assertTrue(os.path.isfile(path), path)

@@ -10,7 +10,7 @@ from datetime import timedelta
 from unittest import mock
 
 from leasekit import etcd
-from leasekit.backends.base import Busy, is_busy
+from leasekit.backends.base import is_transient
 from leasekit.cli.integrity import NoLeaseTables
 from leasekit.errors import ServerBusy, ServerError, Unfit
 from leases import LeasesError, heartbeat
@@ -65,14 +65,13 @@ class StoreExceptionTest(unittest.TestCase):
     def test_exceptions_share_a_base_and_survive_pickling(self):
         for kind, bases in (
             (etcd.EtcdError, [OSError]),
-            (Busy, []),
             (NoLeaseTables, []),
             (ServerError, []),
-            (ServerBusy, [ServerError, Busy]),
+            (ServerBusy, [ServerError]),
             (Unfit, [ServerError, ValueError]),
         ):
             error = pickle.loads(pickle.dumps(kind("message")))
             self.assertEqual((type(error), str(error)), (kind, "message"))
-            self.assertEqual(is_busy(error), kind in (Busy, ServerBusy))
+            self.assertEqual(is_transient(error), kind is ServerBusy)
             for base in LeasesError, *bases:
                 self.assertIsInstance(error, base)

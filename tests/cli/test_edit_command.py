@@ -17,10 +17,10 @@ from pathlib import Path
 from unittest import mock
 
 from leasekit import hold
-from leasekit.cli.options import Ended
+from leasekit.cli.options import CommandError
 from leasekit.files import copies
 from leasekit.files import swap as exchange
-from leasekit.lease.keeper import POLL
+from leasekit.lease.keeper import POLL_SECONDS
 from tests.support.commands import LIMIT, CommandTest
 
 if os.name == "posix":
@@ -128,7 +128,9 @@ class OneStepTest(EditCommandTest):
         self.assertEqual((self.file.read_text(), self.names()), (f"{OLD}four\n", {"plan.md"}))
 
     def test_what_cannot_be_replaced_is_told_before_there_is_a_copy(self) -> None:
-        with mock.patch("leasekit.files.publish.adopt", side_effect=PermissionError(1, "no")):
+        with mock.patch(
+            "leasekit.files.publish.copy_permissions", side_effect=PermissionError(1, "no")
+        ):
             self.assertEqual(self.here("edit", "plan.md", "--begin", "mine.md")[0], 125)
         self.assertEqual(self.names(), {"plan.md"})
 
@@ -237,7 +239,7 @@ class StepsTest(EditCommandTest):
 
     def test_what_ended_the_merge_is_told(self) -> None:
         for status, told in (3, ""), (76, "it was cancelled"):
-            with mock.patch("leasekit.cli.edit.run_held", side_effect=Ended(status, told)):
+            with mock.patch("leasekit.cli.edit.run_held", side_effect=CommandError(status, told)):
                 self.edit("--end", "mine.md", status=status, told=told)
 
     def test_who_mends_it_from_memory_takes_back_no_other_change(self) -> None:
@@ -303,7 +305,7 @@ class StepsTest(EditCommandTest):
             with mock.patch.object(exchange, "exchange", late):
                 with mock.patch("leasekit.cli.edit.time", clock):
                     self.assertEqual(self.here("edit", "plan.md", "--end", str(copy))[0], 0)
-            clock.sleep.assert_called_once_with(POLL)
+            clock.sleep.assert_called_once_with(POLL_SECONDS)
             self.assertEqual(self.file.read_text(), f"zero\n{OLD}four\n")
 
     def test_a_merge_that_fails_spoils_nothing(self) -> None:

@@ -21,9 +21,9 @@ SHOW: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.arg
 ODD: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "--", "", "отчёт 报告", "a=b={name}"
 CANCEL_AFTER_RENAME: Final = """
 from leasekit import cancel
-from leasekit.files.publish import Output
-replace = Output.replace
-Output.replace = lambda output: (replace(output), cancel("a"))"""
+from leasekit.files.publish import StagedFile
+replace = StagedFile.replace
+StagedFile.replace = lambda output: (replace(output), cancel("a"))"""
 
 
 class LateLossTest(CommandTest):

@@ -82,41 +82,41 @@ class StateTest(QueueTest):
 class WritesNothingTest(QueueTest):
     """The database and its folder stay as they are."""
 
-    def look(self) -> dict[str, bytes]:
+    def read(self) -> dict[str, bytes]:
         """Return all files and what is in them."""
         return {path.name: path.read_bytes() for path in self.folder.iterdir()}
 
     def test_a_database_that_is_not_there_is_an_error(self) -> None:
         self.assertRaisesRegex(FileNotFoundError, "no such database", status)
-        self.assertEqual(self.look(), {})
+        self.assertEqual(self.read(), {})
 
     def test_a_database_without_a_queue_is_empty(self) -> None:
         with hold("a"):
             pass
-        before = self.look()
+        before = self.read()
         self.assertEqual(status(), (dict.fromkeys(STATES, 0), []))
-        self.assertEqual(self.look(), before)
+        self.assertEqual(self.read(), before)
 
     def test_a_database_without_leases_is_empty_too(self) -> None:
         self.db.touch()
         self.assertEqual(status(), (dict.fromkeys(STATES, 0), []))
-        self.assertEqual(self.look(), {"jobs.db": b""})
+        self.assertEqual(self.read(), {"jobs.db": b""})
 
     def test_one_that_nobody_has_open_stays_as_it_is(self) -> None:
         add("a")
-        before = self.look()
+        before = self.read()
         self.assertEqual([*before], ["jobs.db"])
         self.assertEqual(status().counts["waiting"], 1)
-        self.assertEqual(self.look(), before)
+        self.assertEqual(self.read(), before)
 
     def test_one_in_use_stays_as_it_is(self) -> None:
         add("a")
         with closing(sqlite3.connect(self.db)) as other, other:
             other.execute("UPDATE leases_job SET attempts = 7")
             other.commit()
-            before = {name: text for name, text in self.look().items() if name != "jobs.db-shm"}
+            before = {name: text for name, text in self.read().items() if name != "jobs.db-shm"}
             self.assertEqual(status().jobs[0].attempts, 7)
-            after = {name: text for name, text in self.look().items() if name != "jobs.db-shm"}
+            after = {name: text for name, text in self.read().items() if name != "jobs.db-shm"}
         self.assertEqual(after, before)
 
     def test_one_in_use_is_read_with_its_log_through_a_link_too(self) -> None:

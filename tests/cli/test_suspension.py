@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import add, hold
-from leasekit.backends.lock_holder import _command, _read, blocker, explained
+from leasekit.backends.lock_holder import _command, _read, describe_lock_holder, explain_error
 from tests.support.commands import CHANGED, LEASES, CommandTest, Process, end
 
 # Each renewal says that it is in the midst of its transaction, and stays there for a moment.
@@ -185,28 +185,28 @@ class StoppedTest(CommandTest):
         woken = f"holds the write lock and is stopped; resume it with `kill -CONT {process.pid}`\n"
         (self.folder / "link.db").symlink_to("log.db")
         for name in "log.db", "link.db", "journal.db", "whole.db", "jobs.db":
-            self.assertIn(named, blocker(str(self.folder / name), stopped=True))
+            self.assertIn(named, describe_lock_holder(str(self.folder / name), stopped=True))
         for words in ("run", "a", "--ttl", "0.1", "true"), ("status",):
             complained = self.here(*words)[2]
             self.assertIn(named, complained)
             self.assertTrue(complained.endswith(woken), complained)
         process.send_signal(signal.SIGCONT)
         self.assertEqual(process.wait(), 0)
-        self.assertEqual(blocker(str(self.db)), "")
+        self.assertEqual(describe_lock_holder(str(self.db)), "")
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_who_merely_writes_is_named_to_those_it_keeps_out(self) -> None:
         add("a", db=self.db)
         with self.locked():
             self.assertEqual(self.here("status")[2], "")
-            told = blocker(str(self.db))
+            told = describe_lock_holder(str(self.db))
             self.assertRegex(told, rf"^process {os.getpid()} \(.+\) holds the write lock$")
             with mock.patch("os.major", return_value=0):  # as on btrfs, where a lock has another
-                self.assertEqual(blocker(str(self.db)), told)
+                self.assertEqual(describe_lock_holder(str(self.db)), told)
             with mock.patch("os.major", return_value=4095):  # the same number on another disk
-                self.assertEqual(blocker(str(self.db)), "")
+                self.assertEqual(describe_lock_holder(str(self.db)), "")
             broken = f"file is not a database (database: {self.db})"  # no lock is to blame
-            self.assertEqual(explained(sqlite3.DatabaseError(broken)), broken)
+            self.assertEqual(explain_error(sqlite3.DatabaseError(broken)), broken)
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_a_lock_that_one_listing_omits_is_still_found(self) -> None:
@@ -217,7 +217,7 @@ class StoppedTest(CommandTest):
             return listings.pop() if path == "/proc/locks" and listings else _read(path)
 
         with self.locked(), mock.patch("leasekit.backends.lock_holder._read", read):
-            self.assertIn(f"process {os.getpid()} ", blocker(str(self.db)))
+            self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_a_command_is_named_as_it_was_typed(self) -> None:

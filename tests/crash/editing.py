@@ -42,7 +42,7 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from leasekit.cli.options import Status
+from leasekit.cli.options import ExitStatus
 from leasekit.files.copies import begun_of
 from leasekit.files.swap import exchange
 
@@ -148,9 +148,9 @@ class Desk:
         """Change a line, or append one; if that is refused, the word must be where it is said."""
         word, line = self.word("command"), str(self.dice.randint(1, LINES))
         status, paths = self.edit("--", "sh", "-c", self.dice.choice(COMMANDS), word, line)
-        if status == Status.LOST and not any(word in words(path) for path in paths):
+        if status == ExitStatus.LOST and not any(word in words(path) for path in paths):
             self.wrongs.append(f"the refused edit {word} was not saved in {[*map(str, paths)]}")
-        self.ends[{0: "published", Status.LOST: "refused"}.get(status, "")] += 1
+        self.ends[{0: "published", ExitStatus.LOST: "refused"}.get(status, "")] += 1
         self.left |= {path for path in paths if begun_of(path, str(self.file)).exists()}
 
     def copy(self) -> None:
@@ -238,7 +238,7 @@ class Desk:
                 status, told = -SIGKILL, (late.stderr or b"").decode()
                 self.ends["killed"] += 1
         # A copy that is left is cleared away as soon as all of it is in the file.
-        if status not in (0, Status.LOST, -SIGKILL, Status.WRONG):
+        if status not in (0, ExitStatus.LOST, -SIGKILL, ExitStatus.WRONG):
             self.wrongs.append(
                 f"leases edit {' '.join(options)} exited with status {status}: {told}"
             )

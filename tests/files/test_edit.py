@@ -29,7 +29,7 @@ from leasekit.errors import Cancelled, Closed
 from leasekit.files import copies
 from leasekit.files import swap as exchange
 from leasekit.files.edit import Editing
-from leasekit.files.publish import place_of
+from leasekit.files.publish import staging_path
 from leases import LeaseLost, LeasesError
 from tests.files.test_publish import IS_ROOT, USER, UserTest
 from tests.support.core import Time
@@ -46,7 +46,7 @@ class CopyTest(UserTest):
         super().setUp()
         self.file.write_text("old")
         self.told = list[str]()
-        warn = mock.patch("leasekit.files.edit.Edited.warn", self.told.append)
+        warn = mock.patch("leasekit.files.edit.StagedEdit.warn", self.told.append)
         warn.start()
         self.addCleanup(warn.stop)
 
@@ -467,7 +467,7 @@ class LeaseTest(CopyTest):
                 self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))
             self.assertEqual(clock.slept, [0.25])
 
-        with mock.patch("leasekit.coroutines.POLL", 99.0):  # and no longer than that
+        with mock.patch("leasekit.coroutines.POLL_SECONDS", 99.0):  # and no longer than that
             with edit(self.file):
                 in_vain(Taken)
             busy = sqlite3.OperationalError("database is locked")
@@ -504,7 +504,7 @@ class LeftTest(CopyTest):
             with hold("job", output=self.file) as held:
                 write(held, "new")
 
-        with mock.patch("leasekit.files.edit.Edited.warn", mock.Mock(side_effect=warn)):
+        with mock.patch("leasekit.files.edit.StagedEdit.warn", mock.Mock(side_effect=warn)):
             self.leave("ours")
         self.assertEqual(self.file.read_text(), "new")
 
@@ -586,7 +586,7 @@ class LeftTest(CopyTest):
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_who_is_only_beginning_is_left_alone(self) -> None:
-        place = Path(place_of(str(self.file), "abc", "edit"))
+        place = Path(staging_path(str(self.file), "abc", "edit"))
         place.mkdir()
         enter(edit(self.file))
         (place / ".gitignore").touch()

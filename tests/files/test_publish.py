@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Taken, hold, status
-from leasekit.files.publish import LONGEST, Output, new_token, place_of
+from leasekit.files.publish import LONGEST, StagedFile, new_token, staging_path
 from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTest, enter, write
 
@@ -87,7 +87,7 @@ class NameTest(HoldTest):
     def test_machines_that_share_a_table_have_files_of_their_own(self) -> None:
         database = mock.Mock(machine="box", address="")
         expected = self.file_resource.replace("file://", "file://box")
-        self.assertEqual(Output(self.file, database).resource, expected)
+        self.assertEqual(StagedFile(self.file, database).resource, expected)
 
     def test_names_are_text_and_nothing_else(self) -> None:
         odd = "a b", "'\"`$(x)", "two\nlines", "报告.md", "-rf", "%s {0} [a-z]*", "é" * 115
@@ -95,7 +95,7 @@ class NameTest(HoldTest):
             odd = "a b", "'`$(x)", "a;b", "报告.md", "-rf", "%s {0} [a-z]", "é" * 50
         for name in odd:
             with self.subTest(name):
-                Path(place_of(str(self.folder / name), new_token())).mkdir()
+                Path(staging_path(str(self.folder / name), new_token())).mkdir()
                 with hold(name, output=self.folder / name) as held:
                     self.assertRaises(Taken, enter, hold("other", output=self.folder / name))
                     write(held, name)

@@ -97,7 +97,7 @@ class KeptOutputTest(PublishTest):
 
     @posix_only
     def test_edit_keeps_and_logs_its_copy(self) -> None:
-        with self.assertLogs("leasekit") as logs, failing("leasekit.files.edit.adopt"):
+        with self.assertLogs("leasekit") as logs, failing("leasekit.files.edit.copy_permissions"):
             with self.assertRaises(OSError), edit(self.file) as held:
                 write(held, "new")
         self.assert_kept(logs.output[0])

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
-from leasekit.files.publish import STEPS, Output
-from leasekit.lease.keeper import Kept
+from leasekit.files.publish import STEPS, StagedFile
+from leasekit.lease.keeper import LeaseKeeper
 from leases import Lease, LeaseLost
 
 HOLDERS: Final = 3
@@ -158,7 +158,7 @@ class OrderTest(unittest.TestCase):
         self.assertIn(STALE, search(("claim", "look", "confirm", "make", "clear"), set()))
 
 
-class Claim(Kept):
+class Claim(LeaseKeeper):
     """A lease on the file in a table that knows the newest claim alone."""
 
     newest = 0
@@ -191,12 +191,12 @@ class CodeTest(unittest.TestCase):
 
     def replay(self, file: Path, dice: random.Random) -> set[str]:
         """Let holders take their steps in any order, and compare the places after each."""
-        state, outputs, endings = State(), list[Output](), set[str]()
+        state, outputs, endings = State(), list[StagedFile](), set[str]()
         for _ in range(40):
             number = dice.randrange(HOLDERS)
             if number >= len(outputs):
                 state = next(moves(state, ORDER)).state
-                outputs.append(Output(file, None))
+                outputs.append(StagedFile(file, None))
                 outputs[-1].kept = Claim()
             elif dice.random() < 0.1:
                 state = state.drop(number)
@@ -218,7 +218,7 @@ class CodeTest(unittest.TestCase):
                     self.assertEqual(output.path.parent.is_dir(), holder.placed)
         return endings
 
-    def publish(self, output: Output, file: Path, placed: bool) -> str:
+    def publish(self, output: StagedFile, file: Path, placed: bool) -> str:
         """Replace the file where the place is still there; otherwise be refused."""
         if not placed:
             self.assertRaises(LeaseLost, output.publish)

@@ -27,8 +27,8 @@ from tests.support.holds import HoldTest
 
 FILE: Final = "FILE"
 EDITORS: Final = "AB"
-Words = frozenset[str]
-NONE: Final = Words()
+Dialect = frozenset[str]
+NONE: Final = Dialect()
 ENDS: Final = {"", "another process changed it", "another process has it open for writing"}
 
 
@@ -40,17 +40,17 @@ class State(NamedTuple):
     """Names lead to files, and files have words. The careless one may have one open to write."""
 
     names: tuple[tuple[str, int], ...]
-    files: tuple[Words, ...]
+    files: tuple[Dialect, ...]
     answers: tuple[tuple[Any, ...], ...] = ((), ())  # to each editor
     written: int = 0  # how often somebody careless has begun to write
     open: int = -1
-    destroyed: Words = NONE  # by careless ones, who have written over it
+    destroyed: Dialect = NONE  # by careless ones, who have written over it
 
     def at(self, name: str) -> int:
         """Return the file of a name, or -1."""
         return dict(self.names).get(name, -1)
 
-    def words(self, name: str) -> Words:
+    def words(self, name: str) -> Dialect:
         """Return the words of a name's file; one that is not there has none."""
         return NONE if (file := self.at(name)) < 0 else self.files[file]
 
@@ -65,15 +65,15 @@ class State(NamedTuple):
             open=number[self.open],
         )
 
-    def make(self, name: str, words: Words) -> State:
+    def make(self, name: str, words: Dialect) -> State:
         """Let a name lead to a new file."""
         return self._replace(files=(*self.files, words)).lead(**{name: len(self.files)})
 
-    def write(self, file: int, words: Words) -> State:
+    def write(self, file: int, words: Dialect) -> State:
         """Change a file in place."""
         return self._replace(files=(*self.files[:file], words, *self.files[file + 1 :]))
 
-    def destroy(self, words: Words) -> State:
+    def destroy(self, words: Dialect) -> State:
         """Take note that nobody can blame an editor for the loss of these."""
         return self._replace(destroyed=self.destroyed | words)
 
@@ -152,7 +152,7 @@ class Search:
         """Visit every state that a file with these words can come to; return what is lost."""
         start = State((), ())
         if words:
-            start = start.make(FILE, Words(words))
+            start = start.make(FILE, Dialect(words))
         waiting, found, lost = [start], {start}, set[str]()
         with self.system():
             while waiting:
@@ -202,7 +202,7 @@ def answered(state: State, call: str, name: str, more: Any = None) -> tuple[Stat
 def careless(state: State, most: int) -> Iterator[State]:
     """Return what somebody can do who knows nothing of editors."""
     here, old = state.at(FILE), state.words(FILE)
-    word = Words({str(state.written + (state.open < 0))})
+    word = Dialect({str(state.written + (state.open < 0))})
     if state.open >= 0:
         yield state.write(state.open, state.files[state.open] | word)._replace(open=-1).lead()
     elif state.written < most:

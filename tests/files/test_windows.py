@@ -94,8 +94,8 @@ class WindowsCommandTest(CommandTest):
 
     def test_an_interrupt_exits_with_status_130(self) -> None:
         interrupt = (
-            "import signal; from leasekit.queue import api as managing; "
-            "managing.add = lambda *_, **__: signal.default_int_handler(signal.SIGINT, None)"
+            "import signal; from leasekit.queue import api; "
+            "api.add = lambda *_, **__: signal.default_int_handler(signal.SIGINT, None)"
         )
         program = sys.executable, "-c", CHANGED.format(interrupt)
         self.assertEqual(self.leases("add", "a", program=program), (130, "", ""))

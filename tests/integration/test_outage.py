@@ -22,8 +22,8 @@ import psycopg
 import serve
 
 from leasekit import hold
-from leasekit.backends.base import Question, is_busy
-from leasekit.backends.postgres import Server, ServerLeases
+from leasekit.backends.base import Query, is_transient
+from leasekit.backends.postgres import PostgresBackend, ServerLeases
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect
@@ -84,10 +84,10 @@ class OutageTest(unittest.TestCase):
         """Return the error of who asks with these variables, and finds no patience."""
         with (
             mock.patch.dict(os.environ, variables),
-            mock.patch("leasekit.backends.postgres.BUSY", 0),
+            mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", 0),
         ):
             with self.assertRaises(ServerError) as refused:
-                locate(ADDRESS).is_there()
+                locate(ADDRESS).exists()
         return refused.exception
 
 
@@ -112,7 +112,7 @@ class AwayTest(OutageTest):
 
     def test_a_standby_is_asked_again_where_a_password_is_used(self) -> None:
         wanted = {"PGTARGETSESSIONATTRS": "standby", "PGUSER": "app", "PGPASSWORD": "right"}
-        self.assertTrue(is_busy(self.refused(**wanted)))
+        self.assertTrue(is_transient(self.refused(**wanted)))
 
     def test_a_server_that_hangs_is_left_alone_after_a_while(self) -> None:
         with closing(locate(ADDRESS).leases(SHORT)) as leases:
@@ -123,11 +123,11 @@ class AwayTest(OutageTest):
                     leases.get("job")
             finally:
                 os.kill(backend, signal.SIGCONT)
-            self.assertTrue(is_busy(hung.exception))
+            self.assertTrue(is_transient(hung.exception))
             self.assertIsNone(leases.get("job"))
 
     def test_what_a_commit_that_hangs_has_changed_is_unknown(self) -> None:
-        with closing(ServerLeases(Server(ADDRESS), LIMIT)) as leases:
+        with closing(ServerLeases(PostgresBackend(ADDRESS), LIMIT)) as leases:
             backend, commit = leases._connection.info.backend_pid, leases._commit
 
             def late() -> None:
@@ -151,10 +151,13 @@ class AwayTest(OutageTest):
             self.assertEqual(answer, (10**6,))
 
     def test_who_only_looks_has_one_limit_for_all_questions(self) -> None:
-        slow: list[Question] = [("SELECT pg_sleep(0.9)", {})] * 5
+        slow: list[Query] = [("SELECT pg_sleep(0.9)", {})] * 5
         began = time.monotonic()
-        with mock.patch("leasekit.backends.postgres.BUSY", SHORT), self.assertRaises(ServerError):
-            locate(ADDRESS).look(*slow)
+        with (
+            mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", SHORT),
+            self.assertRaises(ServerError),
+        ):
+            locate(ADDRESS).read(*slow)
         self.assertLess(time.monotonic() - began, 4)
 
 
@@ -176,7 +179,7 @@ class RefusedTest(OutageTest):
             ({"PGOPTIONS": "-c nonsense=1"}, 'parameter "nonsense"'),
         ):
             refused = self.refused(**variables)
-            self.assertFalse(is_busy(refused))
+            self.assertFalse(is_transient(refused))
             self.assertIn(told, str(refused))
 
 

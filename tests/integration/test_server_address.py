@@ -22,8 +22,8 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.backends.base import is_busy
-from leasekit.backends.postgres import Server, told
+from leasekit.backends.base import is_transient
+from leasekit.backends.postgres import PostgresBackend, told
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres import fresh
@@ -167,25 +167,25 @@ class AddressTest(CommandTest):
         ):
             clock.monotonic = lambda: now[0]
             clock.sleep = lambda seconds: now.append(now.pop() + seconds)
-            self.assertRaises(ServerError, locate("postgresql://h/d").is_there)
+            self.assertRaises(ServerError, locate("postgresql://h/d").exists)
         self.assertEqual([tried.args[1] for tried in connects.mock_calls], [5, 5, 5, 4, 2])
 
     def test_an_error_passes_by_its_code(self) -> None:
-        passes = {kind for kind in PASSING + LASTING if is_busy(told(kind("")))}
+        passes = {kind for kind in PASSING + LASTING if is_transient(told(kind("")))}
         self.assertEqual(passes, {*PASSING})
 
     def told(self, fails: str) -> Exception:
         """Return our error for a connection that fails with one of libpq's."""
         text = f'connection failed: connection to server at "::1", port 5432 failed: {fails}'
         with mock.patch.object(Connection, "connect", side_effect=psycopg.OperationalError(text)):
-            with mock.patch("leasekit.backends.postgres.BUSY", 0):
+            with mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", 0):
                 with self.assertRaises(ServerError) as told:
-                    locate("postgresql://h/d").is_there()
+                    locate("postgresql://h/d").exists()
         return told.exception
 
     def test_what_is_refused_for_good_is_known_in_any_language(self) -> None:
         for fails, passes in FATAL:
-            self.assertEqual(is_busy(self.told(fails)), passes, fails)
+            self.assertEqual(is_transient(self.told(fails)), passes, fails)
 
     def test_a_pooler_is_told_with_what_mends_it(self) -> None:
         for fails, mends in (
@@ -311,7 +311,7 @@ class ServedTest(Addressed, HoldTest):
             address = f"postgresql:///postgres?options={quote(options)}"
             with psycopg.connect(address) as plain:
                 taken = plain.execute("SELECT current_schema()").fetchone()
-            asked = locate(address).look(("SELECT current_schema()", {})).found
+            asked = locate(address).read(("SELECT current_schema()", {})).results
             self.assertEqual(asked, [[taken]], options)
 
     def test_the_schema_is_no_option_which_a_pooler_would_refuse(self) -> None:
@@ -354,8 +354,8 @@ class ServedTest(Addressed, HoldTest):
     def test_the_server_has_a_second_to_say_that_time_is_up(self) -> None:
         own = "SELECT extract(epoch FROM current_setting('statement_timeout')::interval)::int"
         for timeout, limit in (0.1, 2), (3, 4):
-            with closing(Server(self.address).session(timeout)) as session:
-                self.assertEqual(session.look((own, {})).found, [[(limit - 1,)]])
+            with closing(PostgresBackend(self.address).session(timeout)) as session:
+                self.assertEqual(session.read((own, {})).results, [[(limit - 1,)]])
                 self.assertEqual(session.leases._connection.limit, limit)
 
     def test_a_refusal_of_the_server_is_one_line(self) -> None:

@@ -19,12 +19,17 @@ import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
 from leasekit.backends import postgres as server
-from leasekit.backends.base import clock, is_busy
-from leasekit.backends.postgres import Server, ServerLeases, ServerSession, ServerTurn
+from leasekit.backends.base import clock, is_transient
+from leasekit.backends.postgres import (
+    PostgresBackend,
+    PostgresSession,
+    PostgresTransaction,
+    ServerLeases,
+)
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import Connection, connect
-from leasekit.queue.store import PICK, Jobs, _find
+from leasekit.queue.store import PICK, JobStore, _find
 from leasekit.queue.transitions import Job
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
@@ -50,7 +55,7 @@ class Queued(Addressed, QueueTest):
     def setUp(self) -> None:
         super().setUp()
         self.frozen = ""
-        said, clocks = server._said, [server.WORDS[word] for word in ("now", "clock")]
+        said, clocks = server.render_sql, [server.WORDS[word] for word in ("now", "clock")]
 
         def later(statement: str) -> str:
             """Put the clock right in each statement."""
@@ -59,7 +64,7 @@ class Queued(Addressed, QueueTest):
                 told = told.replace(word, f"({self.frozen or word} + {self.clock.away // 10**6})")
             return told
 
-        patch = mock.patch.object(server, "_said", later)
+        patch = mock.patch.object(server, "render_sql", later)
         patch.start()
         self.addCleanup(patch.stop)
 
@@ -131,7 +136,7 @@ class PlanTest(Queued):
 
     def test_by_an_index_whether_it_has_counted_the_jobs_or_not(self) -> None:
         add("first")
-        picks = server._said(PICK).replace("%(ended)s", "''").replace("%(away)s", "0")
+        picks = server.render_sql(PICK).replace("%(ended)s", "''").replace("%(away)s", "0")
         with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
             plain.execute(MANY)
             plain.execute(server.IN_ORDER.partition(";")[2].encode())
@@ -189,7 +194,7 @@ class ServedTest(Queued):
 
     def begin(self) -> Job | None:
         """Take the next job."""
-        with closing(Jobs(locate().session(LIMIT))) as jobs:
+        with closing(JobStore(locate().session(LIMIT))) as jobs:
             return jobs.next(None, None, "A", most=1, ttl=60_000)[1]
 
     def test_nobody_waits_for_a_job_that_somebody_changes(self) -> None:
@@ -201,15 +206,15 @@ class ServedTest(Queued):
 
     def test_a_lease_that_was_taken_meanwhile_is_left_alone(self) -> None:
         add("a")
-        ends = ServerTurn.end
+        ends = PostgresTransaction.end
 
-        def late(turn: ServerTurn) -> None:
+        def late(turn: PostgresTransaction) -> None:
             """Let an older worker, which locks no job, take the lease first."""
             if not self.stored("SELECT 1 FROM lease"):
                 self.stored("INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING 1")
             ends(turn)
 
-        with mock.patch.object(ServerTurn, "end", late):
+        with mock.patch.object(PostgresTransaction, "end", late):
             self.assertIsNone(self.begin())
         self.assertEqual(self.stored("SELECT owner, epoch FROM lease"), [("B", 1)])
         self.assertEqual(self.jobs(), [("a", "open", 0)])
@@ -219,7 +224,7 @@ class ServedTest(Queued):
         session = locate().session(1)
         self.addCleanup(session.close)
         with self.assertRaises((ServerError, OutcomeUnknown)):
-            with session.turn(*_find("a")) as turn:
+            with session.transaction(*_find("a")) as turn:
                 turn.tell("UPDATE leases_job SET attempts = 9")
                 with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
                     plain.execute("UPDATE leases_job SET attempts = 7")  # waits for the server
@@ -227,18 +232,18 @@ class ServedTest(Queued):
 
     def test_a_connection_that_is_lost_between_two_trips_changes_nothing(self) -> None:
         add("a")
-        session = ServerSession(Server(self.address), 1)
+        session = PostgresSession(PostgresBackend(self.address), 1)
         self.addCleanup(session.close)
         change = "UPDATE leases_job SET attempts = {attempts}", {"attempts": 9}
         for knows in False, True:
             with self.assertRaises((ServerError, OutcomeUnknown)):
-                with session.turn(*_find("a")) as turn:
+                with session.transaction(*_find("a")) as turn:
                     self.stored(CUT)
                     if knows:
                         self.assertRaises(psycopg.Error, session._line.go, ["SELECT 1"])
                     turn.tell(*change)
             self.assertEqual(self.jobs(), [("a", "open", 0)])
-        with session.turn(*_find("a")) as turn:  # it goes on, on a new one
+        with session.transaction(*_find("a")) as turn:  # it goes on, on a new one
             turn.tell(*change)
         self.assertEqual(self.jobs(), [("a", "open", 9)])
 
@@ -299,9 +304,9 @@ class ServedTest(Queued):
                 raise errors.pop()
             return connect(server, seconds)
 
-        take, away = Jobs.next, ["a", "b"]
+        take, away = JobStore.next, ["a", "b"]
 
-        def take_later(jobs: Jobs, *what: Any, **more: Any) -> Any:
+        def take_later(jobs: JobStore, *what: Any, **more: Any) -> Any:
             if away:
                 away.pop()
                 self.stored(CUT)
@@ -309,9 +314,11 @@ class ServedTest(Queued):
             return take(jobs, *what, **more)
 
         with (
-            mock.patch("leasekit.lease.keeper.BUSY", 0.1),  # so that no call waits by itself
+            mock.patch(
+                "leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1
+            ),  # so that no call waits by itself
             mock.patch("leasekit.backends.postgres.connect", connect_later),
-            mock.patch.object(Jobs, "next", take_later),
+            mock.patch.object(JobStore, "next", take_later),
         ):
             self.assertEqual(self.work(test_queue.nothing, attempts=1), [])
         self.assertEqual((away, errors), ([], []))
@@ -351,10 +358,10 @@ class ServedTest(Queued):
         with socket.socket() as deaf:  # ours, so that nobody else listens there
             deaf.bind(("127.0.0.1", 0))
             port = deaf.getsockname()[1]
-            with mock.patch("leasekit.backends.postgres.BUSY", 0.1):
+            with mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", 0.1):
                 with self.assertRaisesRegex(ServerError, f"port {port}, ") as away:
-                    locate(f"postgresql://me@127.0.0.1:{port}/jobs").is_there()
-            self.assertTrue(is_busy(away.exception))
+                    locate(f"postgresql://me@127.0.0.1:{port}/jobs").exists()
+            self.assertTrue(is_transient(away.exception))
 
 
 class NoteTest(Addressed, CommandTest):
@@ -366,5 +373,5 @@ class NoteTest(Addressed, CommandTest):
 
     def test_a_server_that_is_away_as_a_worker_starts_is_waited_for(self) -> None:
         away = server.ServerBusy("the database system is starting up")
-        with mock.patch.object(Server, "is_there", side_effect=[away, True]):
+        with mock.patch.object(PostgresBackend, "exists", side_effect=[away, True]):
             self.assertEqual(self.here("work", "false"), (0, "", ""))

@@ -23,7 +23,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Done, Taken, hold
-from leasekit.lease.keeper import Alarm, Kept, Watch, me
+from leasekit.lease.keeper import Cancellation, LeaseKeeper, Watch, worker_id
 from leases import FencedSink, Lease, LeaseLost, LeaseTable, reconcile
 from tests.support.core import Time, waiting
 from tests.support.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
@@ -95,7 +95,7 @@ class UseTest(HoldTest):
         taken = caught.exception
         away = taken.until - datetime.now(timezone.utc)
         self.assertLess(abs(away - timedelta(seconds=60)), timedelta(seconds=LIMIT))
-        self.assertEqual((taken.name, taken.owner), ("job", me()))
+        self.assertEqual((taken.name, taken.owner), ("job", worker_id()))
         self.assertRegex(str(taken), r"^'job' is held by '.+:\d+' until 20\d\d-\d\d-\d\d [\d:]{8}$")
         self.assert_given_back("job")
 
@@ -322,7 +322,7 @@ class EndTest(HoldTest):
         ):
             with (
                 self.subTest(module),
-                mock.patch(f"leasekit.{module}.start_deaf", side_effect=then),
+                mock.patch(f"leasekit.{module}.start_with_signals_blocked", side_effect=then),
             ):
                 holding = hold("job", output=self.file, limit=LIMIT)
                 self.assertRaises(KeyboardInterrupt, enter, holding)
@@ -362,7 +362,7 @@ class EndTest(HoldTest):
     def test_a_lease_that_is_over_is_watched_no_more(self) -> None:
         watch = Watch(60)
         self.addCleanup(watch.close)
-        kept = Kept(mock.Mock(), Lease("a", "A", 1, 9), 60_000, Alarm(), watch)
+        kept = LeaseKeeper(mock.Mock(), Lease("a", "A", 1, 9), 60_000, Cancellation(), watch)
         kept.start()
         self.assertEqual([*watch._young], [kept])
         kept.stop()

@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import hold
-from leasekit.lease.keeper import Alarm
+from leasekit.lease.keeper import Cancellation
 from leases import FencedSink, Lease, LeaseLost, LeaseTable
 from tests.support.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
 
@@ -85,9 +85,9 @@ class LossTest(HoldTest):
         self.assert_given_back("job")
 
     def test_the_first_reason_is_told(self) -> None:
-        first, alarm = LeaseLost("job", 1, 2), Alarm()
+        first, alarm = LeaseLost("job", 1, 2), Cancellation()
         for reason in (first, TimeoutError()):
-            alarm.ring(reason)
+            alarm.cancel(reason)
         self.assertIs(alarm.reason, first)
 
     def test_threads_that_ask_at_once_after_a_pause_agree(self) -> None:

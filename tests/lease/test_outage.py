@@ -16,9 +16,9 @@ from contextlib import closing
 from unittest import mock
 
 from leasekit import Taken, coroutines, hold
-from leasekit.backends.sqlite import File, FileSession
+from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.lease.block import Block
-from leasekit.lease.keeper import Alarm, Kept
+from leasekit.lease.keeper import Cancellation, LeaseKeeper
 from leasekit.queue.api import add, cancel
 from leases import LeaseTable
 from tests.support.commands import CommandTest
@@ -93,7 +93,7 @@ class KeptTest(unittest.TestCase):
     """How long the background waits, for which whoever ends the work has to wait in turn."""
 
     def test_not_at_all_once_the_work_has_ended(self) -> None:
-        kept = Kept(mock.Mock(), mock.Mock(), 10**9, Alarm())
+        kept = LeaseKeeper(mock.Mock(), mock.Mock(), 10**9, Cancellation())
         kept.halt()
         with self.assertRaises(sqlite3.OperationalError):
             kept.insist(mock.Mock(side_effect=LOCKED), sleep=self.fail)
@@ -101,12 +101,12 @@ class KeptTest(unittest.TestCase):
         self.assertEqual(kept.insist(call, seconds=LIMIT, sleep=lambda _: None), "answer")
 
     def test_a_second_for_each_call(self) -> None:
-        session, alarm = mock.MagicMock(), Alarm()
+        session, alarm = mock.MagicMock(), Cancellation()
         session.is_usable.return_value = False  # in another thread
         opens = session.database.session
         opens.side_effect = sqlite3.DatabaseError("malformed")
         with mock.patch("leasekit.lease.keeper.heartbeat"):  # ends at once, as after a pause
-            Kept(session, mock.Mock(), 60_000, alarm).start()
+            LeaseKeeper(session, mock.Mock(), 60_000, alarm).start()
             self.assertTrue(alarm.lost.wait(LIMIT))
         opens.assert_called_once_with(1)
 
@@ -136,16 +136,16 @@ class TellingTest(HoldTest):
     def test_each_end_of_a_block_waits_and_says_so_once(self) -> None:
         holding, said = hold("job", once=True, wait=LIMIT), list[Exception]()
         holding.tell, holding.sleep = said.append, lambda _: None
-        session, busy = File.session, [LOCKED]
+        session, busy = SQLiteBackend.session, [LOCKED]
 
-        def later(database: File, timeout: float) -> FileSession:
+        def later(database: SQLiteBackend, timeout: float) -> SQLiteSession:
             if busy:
                 raise busy.pop()
             return session(database, timeout)
 
         with (
-            mock.patch.object(File, "session", later),
-            mock.patch.object(Kept, "confirm", side_effect=[LOCKED, None] * 2),
+            mock.patch.object(SQLiteBackend, "session", later),
+            mock.patch.object(LeaseKeeper, "confirm", side_effect=[LOCKED, None] * 2),
             mock.patch.object(Block, "record", side_effect=[False, True]),
         ):
             enter(holding)

@@ -4,7 +4,7 @@ import ast
 import re
 
 import leasekit
-from leasekit.cli.options import Status
+from leasekit.cli.options import ExitStatus
 from tests.support.commands import ROOT, CommandTest
 
 
@@ -49,7 +49,7 @@ class ReferenceTest(CommandTest):
 
     def test_every_exit_status_and_variable_is_listed(self):
         page = read_page("reference/cli.md")
-        self.assertEqual({*map(int, re.findall(r"(?m)^\| (\d+) \|", page))}, {0, 1, *Status})
+        self.assertEqual({*map(int, re.findall(r"(?m)^\| (\d+) \|", page))}, {0, 1, *ExitStatus})
         variables = {text for text in string_literals() if re.fullmatch(r"LEASES?_[A-Z]+", text)}
         self.assertEqual({name for name in first_column(page) if "LEASE" in name}, variables)
 

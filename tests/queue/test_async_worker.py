@@ -127,7 +127,7 @@ class BusyTest(CoroutineTest):
 
     def setUp(self) -> None:
         super().setUp()
-        patch = mock.patch("leasekit.lease.keeper.BUSY", 0.1)
+        patch = mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1)
         patch.start()
         self.addCleanup(patch.stop)
         self.other = sqlite3.connect(self.db, isolation_level=None)

@@ -30,13 +30,13 @@ WORKER: Final = f"""
 import faulthandler, os, signal, time
 from leasekit import work
 try:
-    from leasekit.queue import transitions as rules
+    from leasekit.queue import transitions
 except ImportError:  # an older release
-    from leasekit import jobs as rules
+    from leasekit import jobs as transitions
 
 faulthandler.dump_traceback_later({SLOW - 10}, exit=True)  # one that hangs says where
 
-rules.LONGEST = 100  # milliseconds, at most, between two attempts
+transitions.LONGEST = 100  # milliseconds, at most, between two attempts
 log = os.open("begun", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
 def job(held):

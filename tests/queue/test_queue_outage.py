@@ -17,13 +17,13 @@ from typing import Any
 from unittest import mock
 
 from leasekit import Held, add, hold
-from leasekit.backends.lock_holder import explained
-from leasekit.backends.sqlite import File
+from leasekit.backends.lock_holder import explain_error
+from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.backends.urls import locate
-from leasekit.files.publish import Output
-from leasekit.lease.keeper import AWAY, Kept
+from leasekit.files.publish import StagedFile
+from leasekit.lease.keeper import MAX_OUTAGE_SECONDS, LeaseKeeper
 from leasekit.queue.attempt import Asking, Over
-from leasekit.queue.store import Jobs
+from leasekit.queue.store import JobStore
 from tests.support.commands import CommandTest
 from tests.support.core import mounted
 from tests.support.holds import LIMIT, enter, write
@@ -46,15 +46,17 @@ class AskingTest(QueueTest):
         ask = Asking(slept.append, said.append, 30)
         with (
             mock.patch("leasekit.queue.attempt.time.monotonic", lambda: next(minutes)),
-            mock.patch("leasekit.backends.lock_holder.blocker", return_value="A has it locked"),
+            mock.patch(
+                "leasekit.backends.lock_holder.describe_lock_holder", return_value="A has it locked"
+            ),
         ):
             with self.assertRaises(sqlite3.OperationalError) as raised:
                 ask(mock.Mock(side_effect=LOCKED))
             self.assertIs(raised.exception, LOCKED)
-            self.assertEqual(len(slept), AWAY // 60 + 1)
+            self.assertEqual(len(slept), MAX_OUTAGE_SECONDS // 60 + 1)
             self.assertEqual([over.told for over in said], [f"{LOCKED}; A has it locked; waiting"])
             self.assertRaises(sqlite3.OperationalError, ask, mock.Mock(side_effect=LOCKED))
-            self.assertEqual(len(slept), AWAY // 60 + 1, "that took another hour")
+            self.assertEqual(len(slept), MAX_OUTAGE_SECONDS // 60 + 1, "that took another hour")
             ask(lambda: None)
             self.assertEqual(ask(mock.Mock(side_effect=[*[LOCKED] * 9, "answer"])), "answer")
             self.assertEqual(len(said), 2)
@@ -71,7 +73,7 @@ class AskingTest(QueueTest):
     def test_what_others_could_not_renew_has_not_run_out(self) -> None:
         ask, now = Asking(lambda _: None, self.fail, 30), mock.Mock(return_value=1)
         add("a")
-        with closing(Jobs(locate().session(LIMIT), ask.away)) as jobs:
+        with closing(JobStore(locate().session(LIMIT), ask.away)) as jobs:
             jobs.next(None, None, "A", most=1, ttl=30_000)
             jobs.begun = None  # somebody works on it
             with mock.patch("leasekit.queue.attempt.time.monotonic", now):
@@ -140,13 +142,13 @@ class MomentTest(QueueTest):
             write(held, "")
 
         for kind, call in (
-            (File, "session"),
-            (Jobs, "is_any"),
-            (Jobs, "next"),
-            (Kept, "confirm"),
-            (Output, "publish"),
-            (Jobs, "change"),
-            (Jobs, "is_open"),
+            (SQLiteBackend, "session"),
+            (JobStore, "is_any"),
+            (JobStore, "next"),
+            (LeaseKeeper, "confirm"),
+            (StagedFile, "publish"),
+            (JobStore, "change"),
+            (JobStore, "is_open"),
         ):
             add(call, f"bad {call}")
             with self.subTest(call), self.busy_at(kind, call):
@@ -156,7 +158,9 @@ class MomentTest(QueueTest):
 
     def test_is_waited_for_a_second_at_a_time(self) -> None:
         add("a")
-        with mock.patch.object(File, "session", autospec=True, side_effect=File.session) as opens:
+        with mock.patch.object(
+            SQLiteBackend, "session", autospec=True, side_effect=SQLiteBackend.session
+        ) as opens:
             self.work(nothing)
         opens.assert_called_once_with(mock.ANY, 1)  # or it would heed a signal later
 
@@ -186,7 +190,7 @@ class UnbegunTest(QueueTest):
                     pass
             with self.assertRaisesRegex(sqlite3.OperationalError, "; the disk is full$") as raised:
                 enter(hold("a", db=disk / "jobs.db"))
-            self.assertEqual(explained(raised.exception), str(raised.exception), "and once")
+            self.assertEqual(explain_error(raised.exception), str(raised.exception), "and once")
 
     def test_a_folder_that_is_closed_keeps_nobody_else_waiting(self) -> None:
         names = "closed/a", "closed/b", "bad", "closed/c", "closed/d", "good", "closed/e", "last"

@@ -6,8 +6,8 @@ import unittest
 from unittest import mock
 
 from leasekit import add, cancel, forget, hold, retry
-from leasekit.files.publish import Output
-from leasekit.queue.store import Jobs
+from leasekit.files.publish import StagedFile
+from leasekit.queue.store import JobStore
 from leases import OutcomeUnknown
 from tests.cli import test_work
 from tests.support.holds import LIMIT, enter, write
@@ -37,11 +37,11 @@ class StalledWorkerTest(QueueTest):
         self.assertEqual(self.file.read_text(), "late")
 
     def test_stall_after_publishing_ends_done(self):
-        def publish_and_stall(output, publish=Output.publish):
+        def publish_and_stall(output, publish=StagedFile.publish):
             publish(output)
             self.stall_until_given_up("report")
 
-        with mock.patch.object(Output, "publish", publish_and_stall):
+        with mock.patch.object(StagedFile, "publish", publish_and_stall):
             self.work_on("report")
         self.assertEqual((self.jobs("state"), self.file.read_text()), ([("done",)], "late"))
 
@@ -51,12 +51,12 @@ class StalledWorkerTest(QueueTest):
         self.assertEqual(self.jobs("state"), [("done",)])
 
     def test_cancel_just_before_the_rename_publishes_nothing(self):
-        def stall_and_publish(output, publish=Output.publish):
+        def stall_and_publish(output, publish=StagedFile.publish):
             self.stall_until_given_up("report")
             cancel("report")
             publish(output)
 
-        with mock.patch.object(Output, "publish", stall_and_publish):
+        with mock.patch.object(StagedFile, "publish", stall_and_publish):
             self.work_on("report")
         self.assertEqual((self.jobs("state"), self.file.exists()), ([("cancelled",)], False))
 
@@ -94,7 +94,7 @@ class StalledWorkerTest(QueueTest):
         self.assertIn("lost the lease on 'a'", loss)
 
     def test_loss_is_logged_during_shutdown(self):
-        interrupt = mock.patch.object(Jobs, "next", side_effect=KeyboardInterrupt)
+        interrupt = mock.patch.object(JobStore, "next", side_effect=KeyboardInterrupt)
         self.addCleanup(interrupt.stop)
 
         def handler(held):
@@ -119,14 +119,14 @@ class StalledWorkerTest(QueueTest):
     def test_lost_commit_reply_is_not_logged_as_a_lost_job(self):
         errors = [OutcomeUnknown("the reply was lost")]
 
-        def lose_reply(jobs, ended, *arguments, original=Jobs.next, **options):
+        def lose_reply(jobs, ended, *arguments, original=JobStore.next, **options):
             result = original(jobs, ended, *arguments, **options)
             if ended and errors:
                 raise errors.pop()
             return result
 
         add("a", "b")
-        with mock.patch.object(Jobs, "next", lose_reply), self.assertNoLogs("leasekit"):
+        with mock.patch.object(JobStore, "next", lose_reply), self.assertNoLogs("leasekit"):
             self.work(mock.Mock())
         self.assertEqual((errors, self.jobs("state")), ([], [("done",)] * 2))
 

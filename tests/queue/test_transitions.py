@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import unittest
 
-from leasekit.lease.keeper import CANCELLER, RESULT
-from leasekit.queue import transitions as rules
+from leasekit.lease.keeper import CANCEL_OWNER, RESULT
+from leasekit.queue import transitions
 from leasekit.queue.transitions import Job
 from leases import Lease, LeaseRow, SinkRow
 
@@ -22,7 +22,7 @@ NEW = Job(
 
 def begin(job: Job, worker: str = "A", *, now: int = NOW, most: int = 5) -> Job:
     """Begin an attempt."""
-    return rules.begin(job, worker, now=now, most=most, ttl=TTL)
+    return transitions.begin(job, worker, now=now, most=most, ttl=TTL)
 
 
 class BeginTest(unittest.TestCase):
@@ -67,43 +67,43 @@ class SettleTest(unittest.TestCase):
     """How an attempt ends."""
 
     def test_a_success_is_recorded_on_both_sides(self) -> None:
-        done = rules.finish(begin(NEW), NOW + 1)
+        done = transitions.finish(begin(NEW), NOW + 1)
         self.assertEqual((done.state, done.lease.result, done.sink.value), ("done", RESULT, RESULT))
         self.assertEqual((done.lease.epoch, done.sink.epoch, done.worker), (1, 1, None))
 
     def test_what_the_work_has_written_itself_is_its_result(self) -> None:
         begun = begin(NEW)
-        done = rules.finish(begun._replace(sink=SinkRow("a", 1, 1, 7, "mine")), NOW)
+        done = transitions.finish(begun._replace(sink=SinkRow("a", 1, 1, 7, "mine")), NOW)
         self.assertEqual((done.lease.result, done.sink), ("mine", ("a", 1, 1, 7, "mine")))
         older = begin(NEW._replace(sink=SinkRow("a", 4, 4, 0, "old")))
-        self.assertEqual(rules.finish(older, NOW).lease.result, RESULT)
+        self.assertEqual(transitions.finish(older, NOW).lease.result, RESULT)
 
     def test_a_lease_that_ran_out_without_a_rival_is_claimed_once_more(self) -> None:
-        done = rules.finish(begin(NEW), NOW + TTL)
+        done = transitions.finish(begin(NEW), NOW + TTL)
         self.assertEqual((done.lease.epoch, done.sink.epoch, done.begun), (2, 2, 1))
         self.assertGreater(done.lease.deadline, NOW + TTL)
 
     def test_a_failure_waits_longer_each_time(self) -> None:
         job, waits = NEW, list[int]()
         for _ in range(4):
-            job = rules.fail(begin(job), "no good", now=NOW, most=9)
+            job = transitions.fail(begin(job), "no good", now=NOW, most=9)
             waits.append(job.due - NOW)
             self.assertEqual((job.state, job.worker, job.lease.deadline), ("open", None, 0))
         self.assertEqual(waits, [1000, 4000, 16_000, 64_000])
-        self.assertEqual(rules.delay(99), rules.LONGEST)
+        self.assertEqual(transitions.delay(99), transitions.LONGEST)
 
     def test_the_last_failure_ends_it(self) -> None:
-        failed = rules.fail(begin(NEW), "no good", now=NOW, most=1)
+        failed = transitions.fail(begin(NEW), "no good", now=NOW, most=1)
         self.assertEqual((failed.state, failed.attempts, failed.reason), ("given up", 1, "no good"))
 
     def test_what_can_begin_nowhere_is_given_up_without_an_attempt(self) -> None:
-        failed = rules.fail(begin(NEW), "no name of a file", now=NOW, most=0)
+        failed = transitions.fail(begin(NEW), "no name of a file", now=NOW, most=0)
         self.assertEqual((failed.state, failed.attempts), ("given up", 0))
 
     def test_given_back_it_is_as_before(self) -> None:
-        given = rules.give_back(begin(NEW))
+        given = transitions.give_back(begin(NEW))
         self.assertEqual((given.attempts, given.due, given.worker), (0, 0, None))
-        self.assertEqual(rules.give_back(begin(NEW), due=7).due, 7)
+        self.assertEqual(transitions.give_back(begin(NEW), due=7).due, 7)
 
 
 class OwnerTest(unittest.TestCase):
@@ -111,32 +111,32 @@ class OwnerTest(unittest.TestCase):
 
     def test_a_cancelled_job_shuts_its_worker_out(self) -> None:
         begun = begin(NEW)._replace(place="somewhere")
-        ended = rules.cancel(begun)
+        ended = transitions.cancel(begun)
         self.assertFalse(ended.is_held_by(Lease(*begun.lease[:4])))
         self.assertEqual((ended.state, ended.attempts, ended.place), ("cancelled", 0, "somewhere"))
-        self.assertEqual((ended.lease.owner, ended.sink.fence), (CANCELLER, ended.lease.epoch))
-        self.assertEqual(rules.cancel(ended).place, "somewhere")
+        self.assertEqual((ended.lease.owner, ended.sink.fence), (CANCEL_OWNER, ended.lease.epoch))
+        self.assertEqual(transitions.cancel(ended).place, "somewhere")
 
     def test_one_that_nobody_has_begun_needs_no_lease(self) -> None:
-        self.assertEqual(rules.cancel(NEW), NEW._replace(state="cancelled"))
+        self.assertEqual(transitions.cancel(NEW), NEW._replace(state="cancelled"))
 
     def test_what_is_done_stays_so(self) -> None:
-        done = rules.finish(begin(NEW), NOW)
-        self.assertEqual((rules.cancel(done), rules.retry(done, NOW)), (done, done))
+        done = transitions.finish(begin(NEW), NOW)
+        self.assertEqual((transitions.cancel(done), transitions.retry(done, NOW)), (done, done))
         without_lease = done._replace(lease=NEW.lease)
-        self.assertEqual(rules.retry(without_lease, NOW).state, "done")
+        self.assertEqual(transitions.retry(without_lease, NOW).state, "done")
 
     def test_retry_counts_anew(self) -> None:
-        failed = rules.fail(begin(NEW), "no good", now=NOW, most=1)
-        again = rules.retry(failed, NOW)
+        failed = transitions.fail(begin(NEW), "no good", now=NOW, most=1)
+        again = transitions.retry(failed, NOW)
         self.assertEqual(
             (again.state, again.attempts, again.due, again.reason), ("open", 0, 0, None)
         )
 
     def test_an_attempt_under_way_is_the_first(self) -> None:
-        again = rules.retry(begin(begin(NEW)), NOW + 1)
+        again = transitions.retry(begin(begin(NEW)), NOW + 1)
         self.assertEqual((again.attempts, again.due, again.worker), (1, 0, "A"))
-        self.assertEqual(rules.retry(begin(NEW), NOW + TTL).attempts, 0)
+        self.assertEqual(transitions.retry(begin(NEW), NOW + TTL).attempts, 0)
 
 
 if __name__ == "__main__":

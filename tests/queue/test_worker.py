@@ -17,11 +17,11 @@ from typing import Any, Final
 from unittest import mock
 
 from leasekit import Done, Held, Taken, hold
-from leasekit.backends.sqlite import _said
-from leasekit.lease.keeper import Kept, take
+from leasekit.backends.sqlite import render_sql
+from leasekit.lease.keeper import LeaseKeeper, take
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
-from leasekit.queue.store import PICK, Jobs
+from leasekit.queue.store import PICK, JobStore
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import LIMIT, ROOT, enter, write
 from tests.support.queues import QueueTest
@@ -107,7 +107,10 @@ class WorkTest(QueueTest):
                     plain.execute(f"{numbers} INSERT OR IGNORE INTO {into}", (finished,))
             scanned = "SELECT 1 FROM leases_job WHERE reason = ''"
             found.append(
-                (self.steps(_said(PICK), {"now": 0, "away": 0, "ended": ""}), self.steps(scanned))
+                (
+                    self.steps(render_sql(PICK), {"now": 0, "away": 0, "ended": ""}),
+                    self.steps(scanned),
+                )
             )
         (few, scanned_few), (many, scanned_many) = found
         self.assertEqual(few, many)
@@ -267,15 +270,15 @@ class AttemptsTest(QueueTest):
 
     def test_a_beginning_of_which_nothing_was_heard_is_no_attempt(self) -> None:
         add("a")
-        take, errors = Jobs.next, [OutcomeUnknown("the reply was lost")]
+        take, errors = JobStore.next, [OutcomeUnknown("the reply was lost")]
 
-        def unheard(jobs: Jobs, *what: Any, **more: Any) -> Any:
+        def unheard(jobs: JobStore, *what: Any, **more: Any) -> Any:
             answer = take(jobs, *what, **more)
             if errors:
                 raise errors.pop()
             return answer
 
-        with mock.patch.object(Jobs, "next", unheard):
+        with mock.patch.object(JobStore, "next", unheard):
             self.assertEqual(self.work(nothing, attempts=1), [])
         self.assertEqual((errors, self.jobs()), ([], [("a", "done", 1)]))
 
@@ -319,7 +322,7 @@ class AttemptsTest(QueueTest):
         add("a")
         taking, output = [take], self.folder / "{name}.md"
 
-        def late(*what: Any, **more: Any) -> Kept:
+        def late(*what: Any, **more: Any) -> LeaseKeeper:
             if taking:
                 taking.pop()
                 self.clock.sleep(3600)  # our lease has run out
@@ -403,7 +406,7 @@ class BusyTest(QueueTest):
             connection.execute("BEGIN IMMEDIATE")
             threading.Timer(0.5, connection.close).start()
 
-        with mock.patch("leasekit.lease.keeper.BUSY", 0.1):
+        with mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1):
             self.assertEqual(self.work(locks, attempts=1, ttl=0.4), [])
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
