@@ -39,7 +39,8 @@ from leasekit.errors import (
     TransactionConflict,
     Unfit,
 )
-from leasekit.lease.hold import Held, hold
+from leasekit.lease.block import Held
+from leasekit.lease.hold import hold
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:

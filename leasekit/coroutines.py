@@ -24,90 +24,120 @@ import os
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Executor, ThreadPoolExecutor
-from contextlib import AbstractContextManager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import timedelta
 from functools import cache, partial, wraps
 from inspect import getdoc, iscoroutinefunction
 from itertools import count
 from types import TracebackType
-from typing import Any, Final, Generic, ParamSpec, TypeVar
+from typing import Final, Generic, ParamSpec, Protocol, TypeVar
 
-from leasekit.backends.base import is_transient
+from leasekit.backends.retry import POLL_SECONDS, RetryPolicy, poll_delay
 from leasekit.errors import Closed, Done, Taken
-from leasekit.files import edit as editing
-from leasekit.lease.hold import Held
+from leasekit.files.edit import edit as blocking_edit
+from leasekit.lease.block import Held
 from leasekit.lease.hold import hold as blocking_hold
-from leasekit.lease.keeper import POLL_SECONDS
 from leasekit.queue import handlers
-from leasekit.queue.attempt import Attempt, FatalFailure, Over, Unable
-from leasekit.queue.worker import Worker, log
+from leasekit.queue.attempt import Attempt
+from leasekit.queue.outcomes import Failure
+from leasekit.queue.worker import LogReporter, Worker
 
 __all__ = ["Done", "Held", "Taken", "edit", "hold", "work"]
 
-_Answer = TypeVar("_Answer")
-_Given = TypeVar("_Given")  # to the block
-_Options = ParamSpec("_Options")
+_Result = TypeVar("_Result")
+_Held = TypeVar("_Held", bound=Held, covariant=True)
+_Parameters = ParamSpec("_Parameters")
 
-# SQLite lets one write at a time: more threads would only wait for it, and take their share of the
-# loop's time. Each hold keeps to one, since what SQLite has open belongs to the thread it is in.
-THREADS: Final = 3
-MOST: Final = 50  # jobs side by side: each has files open and a thread that renews its lease
-_turns: Final = count()
+# SQLite has one writer at a time, so more threads would only compete with the event loop. Each hold
+# stays on one of them, because a connection belongs to the thread that opened it.
+HOLD_THREADS: Final = 3
+MAX_CONCURRENT_JOBS: Final = 50
+_hold_counter: Final = count()
 
 
 @cache
-def _thread(process: int, number: int) -> ThreadPoolExecutor:
-    """Return one of the threads; a forked process has its own."""
+def _hold_thread(pid: int, index: int) -> ThreadPoolExecutor:
+    """Return one of the shared threads. `pid` is in the cache key because of forks."""
     return ThreadPoolExecutor(1)
 
 
-async def _do(thread: Executor, call: Callable[[], _Answer]) -> _Answer:
-    """Make a call in a thread, and wait for its end also if cancelled meanwhile."""
-    made = asyncio.get_running_loop().run_in_executor(thread, call)
+async def _run_in(thread: ThreadPoolExecutor, call: Callable[[], _Result]) -> _Result:
+    """Run `call` in a thread. A cancellation takes effect only after the call has ended."""
+    future = asyncio.get_running_loop().run_in_executor(thread, call)
     try:
         # Not shield(): since Python 3.14 it logs any exception raised after a cancellation.
-        await asyncio.wait([made])
+        await asyncio.wait([future])
     except asyncio.CancelledError:
-        while not made.done():
+        while not future.done():
             with suppress(asyncio.CancelledError):
-                await asyncio.wait([made])
-        made.exception()  # which says less, and would be logged if nobody had asked for it
+                await asyncio.wait([future])
+        future.exception()  # asyncio would log an exception that is never retrieved
         raise
-    return made.result()
+    return future.result()
 
 
-class _Block(Generic[_Given]):
-    """`async with` for a `with` that blocks: a thread enters and leaves it."""
+class _BlockingHold(Protocol[_Held]):
+    """The context manager that the synchronous `hold` or `edit` returns."""
 
-    _wait = 0.0
+    wait: float
 
-    def __init__(self, opens: Callable[[], AbstractContextManager[_Given]]) -> None:
-        self._opens = opens
-        self._entered: AbstractContextManager[_Given] | None = None
+    def entry_policy(self) -> RetryPolicy: ...
+
+    def enter(self, retry: RetryPolicy, wait_seconds: float) -> _Held: ...
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None: ...
+
+
+class _AsyncHold(Generic[_Held]):
+    """Enters and leaves a synchronous hold in a thread.
+
+    It waits on the event loop, where the wait can be cancelled and occupies no shared thread.
+    """
+
+    def __init__(self, create: Callable[[], _BlockingHold[_Held]]) -> None:
+        self._create = create
+        self._entered: _BlockingHold[_Held] | None = None
         self._in_use = False
 
-    async def __aenter__(self) -> _Given:
-        began = time.monotonic()
+    async def __aenter__(self) -> _Held:
+        thread = _hold_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
+        holding = await _run_in(thread, self._create)  # validation accesses the file system
+        retry = holding.entry_policy()
+        wait_deadline = time.monotonic() + holding.wait
         while True:
             try:
-                return await self._begin()
-            except Exception as error:
-                left = began + self._wait - time.monotonic()
-                passes = isinstance(error, Taken) and not isinstance(error, Closed)
-                if left <= 0 or not (passes or is_transient(error)):
+                return await self._try_enter(thread, holding)
+            except Taken as taken:
+                if isinstance(taken, Closed) or time.monotonic() >= wait_deadline:
                     raise
-            await asyncio.sleep(min(left, POLL_SECONDS))  # in a thread it could not be cancelled
+                delay = poll_delay(wait_deadline)
+            except Exception as error:
+                if not retry.should_retry(error):
+                    raise
+                delay = poll_delay(retry.deadline)
+            await asyncio.sleep(delay)
 
-    async def _begin(self) -> _Given:
+    async def _try_enter(self, thread: ThreadPoolExecutor, holding: _BlockingHold[_Held]) -> _Held:
+        def enter() -> _Held:
+            held = holding.enter(RetryPolicy(0), wait_seconds=0)
+            self._entered = holding
+            return held
+
         if self._in_use:
             raise RuntimeError("this context manager is already in use; create a new one")
         self._in_use = True
-        self._thread = _thread(os.getpid(), next(_turns) % THREADS)
+        self._thread = thread
         try:
-            return await _do(self._thread, self._enter)
+            return await _run_in(thread, enter)
         except BaseException as error:
-            await self.__aexit__(type(error), error, None)  # it may have been cancelled meanwhile
+            # If the task was cancelled, the thread may still have acquired the lease.
+            await self.__aexit__(type(error), error, None)
             raise
 
     async def __aexit__(
@@ -119,43 +149,36 @@ class _Block(Generic[_Given]):
         entered, self._entered = self._entered, None
         try:
             if entered:
-                await _do(self._thread, partial(entered.__exit__, kind, error, traceback))
+                await _run_in(self._thread, partial(entered.__exit__, kind, error, traceback))
         finally:
             self._in_use = False
 
-    def _enter(self) -> _Given:
-        entered: Any = self._opens()
-        self._wait, entered.wait = entered.wait, 0.0
-        given: _Given = entered.__enter__()
-        self._entered = entered
-        return given
 
+def _make_async(
+    function: Callable[_Parameters, _BlockingHold[_Held]],
+) -> Callable[_Parameters, _AsyncHold[_Held]]:
+    """Adapt `hold` or `edit` for `async with`."""
 
-def _awaited(
-    opens: Callable[_Options, AbstractContextManager[_Given]],
-) -> Callable[_Options, _Block[_Given]]:
-    """Return the same for coroutines, with all errors raised as the block is entered or left."""
+    @wraps(function, updated=())
+    def wrapper(*args: _Parameters.args, **kwargs: _Parameters.kwargs) -> _AsyncHold[_Held]:
+        return _AsyncHold(partial(function, *args, **kwargs))
 
-    @wraps(opens, updated=())
-    def _made(*names: _Options.args, **options: _Options.kwargs) -> _Block[_Given]:
-        return _Block(partial(opens, *names, **options))
-
-    _made.__doc__ = (
-        f"Asynchronous version of `leasekit.{opens.__name__}`, for use with `async with`.\n\n"
+    wrapper.__doc__ = (
+        f"Asynchronous version of `leasekit.{function.__name__}`, for use with `async with`.\n\n"
         "Exceptions that the synchronous version raises from the call itself are raised on\n"
-        f"entering the block instead. Its documentation follows.\n\n{getdoc(opens)}"
+        f"entering the block instead. Its documentation follows.\n\n{getdoc(function)}"
     )
-    return _made
+    return wrapper
 
 
-hold = _awaited(blocking_hold)
+hold = _make_async(blocking_hold)
 """Hold a lease while an `async with` block runs.
 
 The arguments, the yielded `Held` and the exceptions are those of `leasekit.hold`, except that the
 arguments are validated on entering the block. Waiting for another holder can be cancelled.
 """
 
-edit = _awaited(editing.edit)
+edit = _make_async(blocking_edit)
 """Change a shared file in an `async with` block, without overwriting concurrent changes.
 
 The arguments, the yielded `HeldCopy` and the exceptions are those of `leasekit.edit`, except that
@@ -204,114 +227,109 @@ async def work(
         raise TypeError(f"function must be a coroutine function, not {function!r}")
     if type(together) is not int:
         raise TypeError(f"together must be an int, not {type(together).__name__}")
-    if not 1 <= together <= MOST:
-        raise ValueError(f"together must be from 1 to {MOST}, not {together}")
-    ended, waiting = threading.Event(), asyncio.Lock()
+    if not 1 <= together <= MAX_CONCURRENT_JOBS:
+        raise ValueError(f"together must be from 1 to {MAX_CONCURRENT_JOBS}, not {together}")
+    stopping = threading.Event()
 
     def sleep(seconds: float) -> None:
-        """Wait in a thread, and end with the jobs: no `cancel` of a coroutine reaches there."""
-        if ended.wait(seconds):
+        """Sleep in the worker's thread, which task cancellation does not reach."""
+        if stopping.wait(seconds):
             raise asyncio.CancelledError
 
     worker = Worker(
-        output=output, attempts=attempts, ttl=ttl, limit=limit, db=db, tell=log, sleep=sleep
+        output=output,
+        attempts=attempts,
+        ttl=ttl,
+        limit=limit,
+        db=db,
+        reporter=LogReporter(),
+        sleep=sleep,
     )
     with ThreadPoolExecutor(1) as thread:
-
-        async def find(place: _Place) -> bool:
-            """Hold the next job, once there is one; False when nothing is left for anybody."""
-            if await _do(thread, place.advance):
-                return True
-            async with waiting:  # one looks for all
-                while not await _do(thread, place.advance):
-                    if await _do(thread, worker.is_over):
-                        return False
-                    await asyncio.sleep(POLL_SECONDS)
-            return True
-
-        async def follow() -> None:
-            """Do one job after the other."""
-            place = _Place(worker)
-            try:
-                while not ended.is_set() and await find(place):
-                    try:
-                        await _run_handler(function, place.held, ended)
-                    except Exception as error:
-                        await _do(thread, partial(place.leave, error))
-                await _do(thread, place.end)
-            except BaseException as error:
-                await _do(thread, partial(place.leave, error))
-                raise
-
-        following = [asyncio.create_task(follow()) for _ in range(together)]
-        try:
-            for one in asyncio.as_completed(following):
-                await one
-        except Unable as error:
-            raise TypeError(*error.args) from None
-        finally:
-            ended.set()
-            for task in following:
-                task.cancel()
-            try:
-                await asyncio.gather(*following, return_exceptions=True)
-            finally:
-                await _do(thread, worker.close)
+        await _AsyncWorker(worker, function, thread, stopping).run(together)
     return worker.given_up
 
 
-async def _run_handler(
-    function: Callable[[Held], Awaitable[object]], held: Held, stopping: threading.Event
-) -> None:
-    """Await a handler, and raise each failure of its own as an ordinary Exception."""
-    try:
-        result = await function(held)
-    except asyncio.CancelledError as error:
-        await asyncio.sleep(0)  # if all tasks were cancelled at once, let `work` notice first
-        if stopping.is_set():
-            raise
-        raise FatalFailure("the handler raised CancelledError") from error
-    except BaseException as error:
-        handlers.raise_if_job_exited(error)
-        raise
-    handlers.check_result(result)
+class _AsyncWorker:
+    """Runs handlers in concurrent tasks, and makes all calls to one `Worker` in one thread."""
 
-
-class _Place:
-    """Has one job at a time, beside others; its calls are made in the worker's thread."""
-
-    held: Held
-
-    def __init__(self, worker: Worker) -> None:
+    def __init__(
+        self,
+        worker: Worker,
+        function: Callable[[Held], Awaitable[object]],
+        thread: ThreadPoolExecutor,
+        stopping: threading.Event,
+    ) -> None:
         self._worker = worker
-        self._attempt: Attempt | None = None
-        self._entered: AbstractContextManager[Held] | None = None
+        self._function = function
+        self._thread = thread
+        self._stopping = stopping
+        self._polling = asyncio.Lock()
 
-    def advance(self) -> bool:
-        """Leave a job whose work is done, and hold the next one; False if none is free."""
-        self.leave(None)
-        ended, self._attempt = self._attempt, None
-        while attempt := self._worker.step(ended):
-            ended, entering = None, attempt.hold()
+    async def run(self, concurrency: int) -> None:
+        """Run jobs until the queue is drained or one task raises an exception."""
+        tasks = [asyncio.create_task(self._run_jobs()) for _ in range(concurrency)]
+        try:
+            for finished in asyncio.as_completed(tasks):
+                await finished
+        finally:
+            self._stopping.set()
+            for task in tasks:
+                task.cancel()
             try:
-                self.held = entering.__enter__()
-                self._attempt, self._entered = attempt, entering
-                return True
-            except Over as over:
-                self._worker.settle(over)
-        return False
+                await asyncio.gather(*tasks, return_exceptions=True)
+            finally:
+                await _run_in(self._thread, self._worker.close)
 
-    def leave(self, error: BaseException | None) -> None:
-        """Leave a job, if there is one, after an error or without."""
-        entered, self._entered = self._entered, None
-        if entered:
+    async def _run_jobs(self) -> None:
+        """Run one job after another."""
+        attempt = await _run_in(self._thread, self._start_next) or await self._wait_for_job()
+        while attempt:
             try:
-                entered.__exit__(type(error) if error else None, error, None)
-            except Over as over:
-                self._worker.settle(over)
+                failure = await self._run_handler(attempt.held)
+            except BaseException as error:
+                await _run_in(self._thread, partial(attempt.abort, error))
+                raise
+            attempt = await _run_in(self._thread, partial(self._advance, attempt, failure))
+            attempt = attempt or await self._wait_for_job()
 
-    def end(self) -> None:
-        """Leave a job whose work is done, and have it on record."""
-        self.leave(None)
-        if self._attempt:
-            self._worker.record(self._attempt)
+    async def _wait_for_job(self) -> Attempt | None:
+        async with self._polling:  # one idle task polls, and the others queue behind it
+            while not self._stopping.is_set():
+                if attempt := await _run_in(self._thread, self._start_next):
+                    return attempt
+                if await _run_in(self._thread, self._worker.is_queue_drained):
+                    break
+                await asyncio.sleep(POLL_SECONDS)
+        return None
+
+    async def _run_handler(self, held: Held) -> Failure | None:
+        """Await the handler; the counterpart of `handlers.run_handler`."""
+        try:
+            result = await self._function(held)
+        except asyncio.CancelledError as error:
+            await asyncio.sleep(0)  # if all tasks were cancelled at once, let `run` notice first
+            if self._stopping.is_set():
+                raise
+            return Failure("the handler raised CancelledError", error, stops_worker=True)
+        except BaseException as error:
+            if failure := handlers.failure_from(error):
+                return failure
+            raise
+        handlers.check_result(result)
+        return None
+
+    # These methods run in the worker's thread.
+
+    def _advance(self, attempt: Attempt, failure: Failure | None) -> Attempt | None:
+        """Finish one attempt and start the next, with a single switch between threads."""
+        self._worker.finish(attempt, failure)
+        if self._stopping.is_set():
+            self._worker.flush()  # now, because other handlers may take long to stop
+        return self._start_next()
+
+    def _start_next(self) -> Attempt | None:
+        while not self._stopping.is_set() and (attempt := self._worker.claim_next()):
+            if self._worker.start(attempt):
+                return attempt
+        return None

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Iterator
 import griffe
 
 MAX_SIGNATURE_WIDTH = 88
-INTERNAL_BASES = {"Busy"}
 # Internal names that appear in public signatures, and what they mean to a caller.
 PUBLIC_SPELLINGS = {
     "PATIENCE": "5.0",
@@ -117,7 +116,7 @@ def _signature(item: griffe.Object) -> str:
         return ""
     if any(isinstance(section, griffe.DocstringSectionParameters) for section in _sections(item)):
         return _call(item.name, _parameters(item))
-    bases = ", ".join(base for base in map(str, item.bases) if base not in INTERNAL_BASES)
+    bases = ", ".join(map(str, item.bases))
     return f"class {item.name}({bases})" if bases else f"class {item.name}"
 
 

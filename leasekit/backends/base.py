@@ -1,132 +1,138 @@
-"""The interface that database backends implement, their errors, and the millisecond clock."""
+"""The interface that the SQLite and PostgreSQL backends implement.
+
+A backend does not retry. Each call waits for locks up to its session's timeout, and then raises an
+exception. The caller decides how long to keep trying, with a `leasekit.backends.retry.RetryPolicy`.
+"""
 
 from __future__ import annotations
 
-import sqlite3
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, Protocol
 
-from leasekit.errors import ServerBusy
-from leases import LeaseRow, Leases, OutcomeUnknown, Sink, SinkRow
+from leases import Lease, LeaseRow, Leases, Sink, SinkRow
 
-PASSING: Final = "is locked", "is full", "disk I/O error"  # of a full disk, too
-BUSY_TIMEOUT_SECONDS: Final = 5.0  # seconds, at most, that a call waits for a busy database
-FILE_SCHEME: Final = "file://"  # begins the resource of a file, and no name
+BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
+FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
+QUEUE_TABLE: Final = "leases_job"
 
-Value = str | int | None
-NOTHING: Final = dict[str, Value]()
-# A statement, and its values. In braces stand their names, and what each database says in its own
-# words: {integer}, {text} and {serial} are types, {now} is the time, {tables} lists what is there,
-# {locked} and {skipping} keep the rows from others until the transaction ends, or skip theirs,
-# {indexed} tells SQLite which index to use, and {each} of many names is {added} or is {one}.
-Query = tuple[str, dict[str, Value]]
-
-HAS_QUEUE: Final = "SELECT 1 FROM {tables} WHERE name = 'leases_job'"
+Parameters = Mapping[str, str | int | None]
+Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its parameters
+Row = tuple[Any, ...]
 
 
 class Dialect(dict[str, str]):
-    """What a database is told for the words in braces; all others are values, each with a mark."""
+    """The SQL that a backend substitutes for the placeholders in a template.
 
-    def __init__(self, mark: str, **words: str) -> None:
-        super().__init__(words)
-        self._mark = mark
+        {integer}, {text}, {serial}   column types
+        {now}                         the database's time, in milliseconds
+        {tables}                      a relation with the `name` of each existing table
+        {for_update}                  locks the selected rows until the transaction ends
+        {skip_locked}                 the same, but skips rows that are already locked
+
+    Statements for `Session.execute_for_names` can also use `SELECT {each_name} {from_names}` and
+    `WHERE column {in_names}`. Any other placeholder is a parameter of that name. PostgreSQL's
+    backend removes SQLite's `INDEXED BY` clause.
+    """
+
+    def __init__(self, *, parameter_format: str, **fragments: str) -> None:
+        super().__init__(fragments)
+        self._parameter_format = parameter_format
 
     def __missing__(self, name: str) -> str:
-        return self._mark.format(name)
+        return self._parameter_format.format(name)
 
 
 class Snapshot(NamedTuple):
-    """What is in a database at one moment: the time, and the rows that each question finds."""
+    """The database's time in milliseconds, and the rows that each query returned at that time."""
 
     now: int
-    results: list[list[tuple[Any, ...]]]
+    results: list[list[Row]]
 
 
 class Transaction(Protocol):
-    """A transaction: what it has found `locked` stays so until it has ended, and been changed.
+    """A write transaction that has run its queries; `results` has the rows of each.
 
-    Each row is changed only if it is as the caller knows it. Otherwise TransactionConflict is
-    raised, at once or at the end, and nothing of the transaction is kept.
+    Every update is a compare-and-swap. If the row has changed, `TransactionConflict` is raised,
+    either immediately or at the commit, and the whole transaction is rolled back.
     """
 
     now: int
-    results: list[list[tuple[Any, ...]]]
+    results: list[list[Row]]
 
-    def tell(self, statement: str, values: Mapping[str, Any] = NOTHING) -> None:
-        """Make one of the kit's own tables or, given values, change a row of one."""
+    def create(self, statement: str) -> None:
+        """Run a `CREATE ... IF NOT EXISTS` statement."""
 
-    def lease(self, before: LeaseRow, after: LeaseRow) -> None:
-        """Change a row of the lease table, if it is as it was found."""
+    def update_row(self, statement: str, parameters: Parameters) -> None:
+        """Run a statement that must change a row."""
 
-    def fence(self, before: SinkRow, after: SinkRow) -> None:
-        """Change a row of the sink, likewise."""
+    def update_lease(self, old: LeaseRow, new: LeaseRow) -> None:
+        """Replace a row of the lease table."""
+
+    def update_sink(self, old: SinkRow, new: SinkRow) -> None:
+        """Replace a row of the sink."""
 
 
 class Session(Protocol):
-    """A thread's connection to a database: both tables, and transactions over all that is there.
-
-    The tables are given this machine's ticks, and answer with them.
-    """
+    """One thread's connection to a database."""
 
     @property
-    def database(self) -> Backend:
-        """What it was opened on."""
+    def backend(self) -> Backend:
+        """The backend that opened this session."""
 
     @property
     def leases(self) -> Leases:
-        """The lease table."""
+        """The lease table. It accepts and returns times of this machine's `clock`."""
 
     @property
     def sink(self) -> Sink:
         """The sink."""
 
-    def transaction(self, *questions: Query) -> AbstractContextManager[Transaction]:
-        """Ask, decide in the block, and have all that it changes on disk at its end, or nothing."""
+    def read(self, *queries: Query) -> Snapshot:
+        """Run queries on one snapshot, without taking a write lock."""
 
-    def read(self, *questions: Query) -> Snapshot:
-        """Ask without keeping anybody waiting."""
+    def transaction(self, *queries: Query) -> AbstractContextManager[Transaction]:
+        """Begin a transaction and run `queries`. Commit it durably when the block ends."""
 
-    def change(self, names: Iterable[str], *statements: str) -> list[int]:
-        """Run statements for {each} of many names, in one transaction.
+    def execute_for_names(self, table: str, names: Iterable[str], *statements: str) -> list[int]:
+        """Run statements for many names in one transaction; return each one's changed row count.
 
-        Return how many rows each has changed. It may change the library's tables, too.
+        Calls with the same `table` exclude each other. The statements may also modify the lease
+        table and the sink.
+        """
+
+    def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
+        """Renew leases, and yield each renewed one with its new deadline.
+
+        Skip a lease that is no longer held, or whose row another transaction has locked.
         """
 
     def is_usable(self) -> bool:
-        """Tell whether it belongs to this thread, and to the database that is there now."""
+        """Return whether the calling thread owns this session, and the file was not replaced."""
 
     def close(self) -> None:
-        """Close it; a second time does nothing."""
+        """Close the session. Do nothing if it is already closed."""
 
 
 class Backend(Protocol):
-    """An address, and what can be opened there."""
+    """The location of a database. It has no open connection, and any thread can use it."""
 
     address: str  # an absolute path, or a URL with its passwords redacted
-    machine: str  # whose files are leased, if others share the lease table; or ""
+    is_server: bool
+    # Qualifies the lease names of this machine's files. Empty unless machines share the database.
+    local_host: str
 
     def exists(self) -> bool:
-        """Tell whether it was ever used, and make none."""
+        """Return whether the database has been set up, without creating anything."""
 
-    def leases(self, timeout: float) -> Leases:
-        """Open the lease table alone, which waits up to `timeout` seconds where it is busy."""
+    def session(self, timeout_seconds: float) -> Session:
+        """Open a session whose calls wait that long for locks. Create missing lease tables."""
 
-    def session(self, timeout: float) -> Session:
-        """Open a session."""
-
-    def read(self, *questions: Query) -> Snapshot:
-        """Ask without writing anything, not even a file beside the database."""
+    def read(self, *queries: Query) -> Snapshot:
+        """Run queries on one snapshot, without creating a table or a file."""
 
 
 def clock() -> int:
-    """Return the time in milliseconds, as all processes of a machine read it."""
+    """Return the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
-
-
-def is_transient(error: Exception) -> bool:
-    """Tell whether a database only has to be asked again."""
-    if isinstance(error, sqlite3.OperationalError):
-        return any(words in str(error) for words in PASSING)
-    return isinstance(error, (ServerBusy, OutcomeUnknown))

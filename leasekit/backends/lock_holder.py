@@ -11,7 +11,7 @@ from contextlib import suppress
 from glob import glob
 from typing import Final
 
-from leasekit.backends.base import is_transient
+from leasekit.backends.retry import is_transient
 
 # Where a writer's locks begin: in the index of the log, or in the file if there is no log.
 WRITING: Final = {"-shm": (120,), "": (0x40000000, 0x40000001)}

@@ -16,8 +16,7 @@ import os
 import re
 import socket
 import threading
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from itertools import starmap
@@ -25,12 +24,12 @@ from typing import Any, Final, TypeVar
 
 from leasekit.backends.base import (
     BUSY_TIMEOUT_SECONDS,
-    NOTHING,
+    QUEUE_TABLE,
     Backend,
     Dialect,
+    Parameters,
     Query,
     Snapshot,
-    Value,
     clock,
 )
 from leasekit.backends.passwords import redact
@@ -65,7 +64,6 @@ _Leased = TypeVar("_Leased", Lease, LeaseRow)
 MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
 NOW: Final = "SELECT {clock}"
 JITTER: Final = 100  # milliseconds that equal clocks may seem to differ, since a call takes time
-PAUSE: Final = 0.25  # seconds before a server is asked again, and twice as many each time after
 SEARCH_PATH: Final = re.compile(r"(?<!\S)(?:-c\s*|--)search[-_]path=((?:\\.|\S)*)", re.IGNORECASE)
 SCHEMA: Final = re.compile(r'"((?:[^"]|"")+)"|([^\s",]+)')
 # SQLSTATEs of a server that only has to be asked again: it is away, full, a standby or in use.
@@ -82,10 +80,10 @@ MENDS: Final = {  # what is told with a message that has these words
 # Where a server has not counted a new table yet, it would sort all jobs to find the first.
 IN_ORDER: Final = BEGIN + "SET LOCAL enable_sort = off;"
 AT_ONE_MOMENT: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;"
-IS_USED: Final = "SELECT 1 FROM {tables} WHERE name IN ('lease', 'leases_job')"
+IS_USED: Final = f"SELECT 1 FROM {{tables}} WHERE name IN ('lease', '{QUEUE_TABLE}')"
 
 # Two who change the same names in another order would wait for each other. Workers don't wait.
-ONE_CHANGES: Final = "LOCK TABLE leases_job IN SHARE UPDATE EXCLUSIVE MODE"
+ONE_CHANGES: Final = "LOCK TABLE {} IN SHARE UPDATE EXCLUSIVE MODE"
 # What was found is compared again, since `hold` and older workers lock no row of the queue's. Where
 # it has changed, nothing of the transaction is kept: a division by zero ends it.
 AS_FOUND: Final = "WITH changed AS ({} RETURNING 1) SELECT 1 / count(*) FROM changed"
@@ -103,9 +101,16 @@ seq = excluded.seq, value = excluded.value
 WHERE (sink.fence, sink.epoch, sink.seq) = ({old_fence}, {old_epoch}, {old_seq})
 """
 
+RENEW_UNLESS_LOCKED: Final = """
+UPDATE lease SET deadline = greatest(deadline, {now} + {ttl_ms}) WHERE resource = (
+    SELECT resource FROM lease WHERE resource = {resource} AND owner = {owner} AND epoch = {epoch}
+    AND deadline > {now} AND result IS NULL {skip_locked})
+RETURNING 1
+"""
+
 NAMES: Final = "json_array_elements_text(%(names)s::json) AS added (name)"
 WORDS: Final = Dialect(
-    "%({})s",
+    parameter_format="%({})s",
     serial="bigint GENERATED ALWAYS AS IDENTITY",
     integer="bigint",
     text='text COLLATE "C"',  # as the lease table has it, to which names are compared
@@ -113,25 +118,27 @@ WORDS: Final = Dialect(
     clock=MILLISECONDS.format("clock_timestamp"),
     tables="""(SELECT tablename AS name FROM pg_tables WHERE schemaname = current_schema()) AS "all"
     """,
-    locked="FOR UPDATE",
-    skipping="FOR UPDATE SKIP LOCKED",
-    indexed="",
-    each="added.name",
-    added=f"FROM {NAMES}",
-    one=f"IN (SELECT added.name FROM {NAMES})",
+    for_update="FOR UPDATE",
+    skip_locked="FOR UPDATE SKIP LOCKED",
+    each_name="added.name",
+    from_names=f"FROM {NAMES}",
+    in_names=f"IN (SELECT added.name FROM {NAMES})",
 )
 
 
 @cache
 def render_sql(statement: str) -> str:
-    return statement.format_map(WORDS)
+    """Translate a SQL template for PostgreSQL."""
+    return re.sub(r"INDEXED BY \w+", "", statement).format_map(WORDS)
 
 
 class PostgresBackend:
     """A database on a server; `machine` tells whose file a leased one is."""
 
+    is_server = True
+
     def __init__(self, address: str) -> None:
-        self.address, self.machine = redact(address), socket.gethostname()
+        self.address, self.local_host = redact(address), socket.gethostname()
         # This also validates the URL. `reached` includes the password: never print or store it.
         self.schema, self.reached = _schema(to_libpq(address))
 
@@ -143,9 +150,9 @@ class PostgresBackend:
         """Open the lease table."""
         return ServerLeases(self, timeout)
 
-    def session(self, timeout: float) -> PostgresSession:
+    def session(self, timeout_seconds: float) -> PostgresSession:
         """Open a session."""
-        return PostgresSession(self, timeout)
+        return PostgresSession(self, timeout_seconds)
 
     def read(self, *questions: Query) -> Snapshot:
         """Ask without writing anything."""
@@ -184,33 +191,24 @@ class _Line:
 
     def __init__(self, server: PostgresBackend) -> None:
         self._server, self._process = server, os.getpid()
-        self._until = 0.0  # when the current call has waited enough
         self.connection: Connection | None = None
         self.users = set[int]()
 
     def open(self, timeout: float) -> Connection:
         """Return the connection, made anew if it is lost."""
         if self.connection is None or self.connection.closed:
-            left = math.ceil(self._until - time.monotonic())
+            left = math.ceil(timeout)
             self.connection = connect(self._server.reached, max(2, left))  # libpq's least
             self._cursor = psycopg.ClientCursor(self.connection)
         self.connection.limit = max(LEAST / 1000, timeout) + 1  # after the server's own
         return self.connection
 
-    def insist(self, call: Callable[[], _Answer], seconds: float) -> _Answer:
-        """Return what a call returns; raise the driver's errors as our own, in one line.
-
-        A server that restarts, or is replaced by its standby, is waited for like a busy file.
-        """
-        pause, self._until = PAUSE, time.monotonic() + seconds
-        while True:
-            try:
-                return call()
-            except psycopg.Error as error:
-                if not _may_pass(error) or time.monotonic() + pause > self._until:
-                    raise told(error) from error
-            time.sleep(pause)
-            pause *= 2
+    def translated(self, call: Callable[[], _Answer]) -> _Answer:
+        """Return the result of `call`, and translate psycopg's exceptions."""
+        try:
+            return call()
+        except psycopg.Error as error:
+            raise told(error) from error
 
     def leave(self, user: int) -> None:
         """Close the connection after its last user; a second time, or in a fork, do nothing."""
@@ -233,7 +231,7 @@ class _Line:
             )
             return Snapshot(now, found)
 
-        return self.insist(ask, timeout)
+        return self.translated(ask)
 
     def read(self, questions: Iterable[Query], timeout: float) -> Snapshot:
         """Ask for what is there at one moment."""
@@ -301,7 +299,7 @@ class PostgresSession:
     """A thread's connection to a server."""
 
     def __init__(self, server: PostgresBackend, timeout: float) -> None:
-        self.database: Backend = server
+        self.backend: Backend = server
         self._timeout, self._thread = timeout, threading.get_ident()
         self._line = _line(server)
         self.leases = ServerLeases(server, timeout)
@@ -342,11 +340,21 @@ class PostgresSession:
         finally:
             self._line.roll_back()
 
-    def change(self, names: Iterable[str], *statements: str) -> list[int]:
+    def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
+        """Renew any number of leases in two round trips, without waiting for row locks."""
+        deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
+        queries = [(RENEW_UNLESS_LOCKED, {**lease._asdict(), "ttl_ms": ttl_ms}) for lease in leases]
+        with self.transaction(*queries) as transaction:
+            transaction.is_changed = any(transaction.results)
+        for lease, rows in zip(leases, transaction.results, strict=True):
+            if rows:
+                yield lease._replace(deadline=deadline)
+
+    def execute_for_names(self, table: str, names: Iterable[str], *statements: str) -> list[int]:
         """Run statements for {each} of many names, in one transaction."""
-        listed: dict[str, Value] = {"names": json.dumps([*names])}
+        listed: Parameters = {"names": json.dumps([*names])}
         counted = [(COUNTED.format(statement), listed) for statement in statements]
-        with self.transaction((ONE_CHANGES, {}), *counted) as turn:
+        with self.transaction((ONE_CHANGES.format(table), {}), *counted) as turn:
             turn.is_changed = True
             return [count for ((count,),) in turn.results]
 
@@ -359,22 +367,25 @@ class PostgresTransaction:
         self._line, self._told = line, list[str]()
         self.is_changed = False  # by what was asked
 
-    def tell(self, statement: str, values: Mapping[str, Any] = NOTHING) -> None:
-        """Make a table, or change a row, at the end."""
-        if not values:
-            self._told.append(OPENING)  # IF NOT EXISTS itself races
-        made = AS_FOUND.format(statement) if values else statement
-        self._told.append(self._line.filled(made, self._line.fitted(values)))
+    def create(self, statement: str) -> None:
+        """Create a table or an index at the commit."""
+        self._told += [OPENING, render_sql(statement)]  # IF NOT EXISTS itself races
 
-    def lease(self, before: LeaseRow, after: LeaseRow) -> None:
+    def update_row(self, statement: str, parameters: Parameters) -> None:
+        """Change a row at the commit."""
+        self._told.append(
+            self._line.filled(AS_FOUND.format(statement), self._line.fitted(parameters))
+        )
+
+    def update_lease(self, before: LeaseRow, after: LeaseRow) -> None:
         """Change a row of the lease table, if it is as it was found."""
         old = {"old_epoch": before.epoch, "old_deadline": before.deadline}
-        self.tell(LEASE, old | after._asdict())
+        self.update_row(LEASE, old | after._asdict())
 
-    def fence(self, before: SinkRow, after: SinkRow) -> None:
+    def update_sink(self, before: SinkRow, after: SinkRow) -> None:
         """Change a row of the sink, likewise."""
         old = {"old_fence": before.fence, "old_epoch": before.epoch, "old_seq": before.seq}
-        self.tell(FENCE, old | after._asdict())
+        self.update_row(FENCE, old | after._asdict())
 
     def end(self) -> None:
         """Commit what there is."""
@@ -413,7 +424,7 @@ class _Table(Schema[_Row]):
     def __init__(self, server: PostgresBackend, timeout: float) -> None:
         self._line = _line(server)
         opens = partial(super().__init__, server.schema, timeout=timeout, server=server.reached)
-        self._line.insist(opens, timeout)
+        self._line.translated(opens)
 
     def _connect(self) -> None:
         self._use(self._line.open(self._timeout))
@@ -425,10 +436,10 @@ class _Table(Schema[_Row]):
         self._line.leave(id(self))
 
     def _transact(self, decide: Callable[[], _Answer], *, joins: bool = False) -> _Answer:
-        return self._line.insist(partial(super()._transact, decide, joins=joins), self._timeout)
+        return self._line.translated(partial(super()._transact, decide, joins=joins))
 
     def _read(self, query: str, resource: str) -> list[_Row]:
-        return self._line.insist(partial(Schema._read, self, query, resource), self._timeout)
+        return self._line.translated(partial(Schema._read, self, query, resource))
 
 
 class _Sink(_Table[SinkRow], FencedSink):

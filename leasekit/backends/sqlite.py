@@ -7,85 +7,58 @@ import os
 import sqlite3
 import stat
 import threading
-import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import cache
-from typing import Any, Final
+from typing import Final
 
 from leasekit.backends.base import (
     BUSY_TIMEOUT_SECONDS,
-    NOTHING,
-    Backend,
     Dialect,
+    Parameters,
     Query,
+    Row,
     Snapshot,
     clock,
 )
-from leasekit.backends.suspension import prevent_suspension
 from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseRow, LeaseTable, SinkRow, is_mounted
 
-BESIDE: Final = "-wal", "-shm", "-journal"  # what SQLite has beside a database that is in use
+SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database
 
-WORDS: Final = Dialect(
-    ":{}",
+DIALECT: Final = Dialect(
+    parameter_format=":{}",  # {now} is a parameter too
     serial="INTEGER",
     integer="INTEGER",
     text="TEXT",
     tables="sqlite_master",
-    locked="",  # whoever writes is alone
-    skipping="",
-    indexed="INDEXED BY leases_job_due",
-    each=":name",
-    added="",
-    one="= :name",
+    # A write transaction locks the whole database.
+    for_update="",
+    skip_locked="",
+    # Each statement runs once per name.
+    each_name=":name",
+    from_names="",
+    in_names="= :name",
 )
 
 
 @cache
-def render_sql(statement: str) -> str:
-    return statement.format_map(WORDS)
-
-
-class _Leases(LeaseTable):
-    """A lease table in which a thread renews while the main thread may have to stop."""
-
-    def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
-        """Renew, and be stopped only before or after."""
-        with prevent_suspension():
-            return super().renew(lease, now=now, ttl=ttl)
-
-    def query(self, statement: str, values: Mapping[str, Any]) -> list[tuple[Any, ...]]:
-        """Return a query's rows. Wait BUSY seconds for a lock, even if the timeout is shorter."""
-        deadline = time.monotonic() + BUSY_TIMEOUT_SECONDS
-        while True:
-            try:
-                return self._db.query(statement, **values)
-            except sqlite3.OperationalError as error:
-                if "is locked" not in str(error) or time.monotonic() >= deadline:
-                    raise
-
-    def execute_batch(self, statements: Iterable[str], rows: list[dict[str, str]]) -> list[int]:
-        """Run each statement for all rows in one transaction; return the changed row counts.
-
-        Unlike a block's SQL, the statements may change leases and fences. A separate connection
-        would lose its write lock if another thread copied the database.
-        """
-        with self.together():
-            return [self._db.execute_in_block(statement, rows) for statement in statements]
+def render_sql(template: str) -> str:
+    """Translate a SQL template for SQLite."""
+    return template.format_map(DIALECT)
 
 
 class SQLiteBackend:
-    """A database in a file."""
+    """Implements `Backend` for a database file."""
 
-    machine = ""
+    is_server = False
+    local_host = ""
 
     def __init__(self, address: str) -> None:
         self.address = address
 
     def exists(self) -> bool:
-        """Tell whether it was ever used, and make none."""
+        """Return whether the file exists."""
         try:
             is_file = stat.S_ISREG(os.stat(self.address).st_mode)
         except (FileNotFoundError, NotADirectoryError):
@@ -94,135 +67,160 @@ class SQLiteBackend:
             raise sqlite3.OperationalError(f"{MOUNTED_ALONE} (database: {self.address})")
         return is_file
 
-    def leases(self, timeout: float) -> _Leases:
-        """Open the lease table."""
-        if not os.path.isdir(folder := os.path.dirname(self.address)):
-            raise FileNotFoundError(errno.ENOENT, "no such directory", folder)
-        if os.path.exists(self.address) and not _can_write(self.address):
-            # SQLite would try, and leave a log beside it that its owner can't write either.
-            told = "the database is not writable by this user, or its file system is read-only"
-            raise PermissionError(errno.EACCES, told, self.address)
-        folder = os.path.dirname(real := os.path.realpath(self.address))
-        if not os.path.exists(f"{real}-shm") and not _can_write(folder):
-            told = "cannot create the WAL because the database directory is not writable"
-            raise PermissionError(errno.EACCES, told, folder)
-        return _Leases(self.address, timeout=timeout)
+    def session(self, timeout_seconds: float) -> SQLiteSession:
+        """Open a session, and create the file if it is missing."""
+        _check_writable(self.address)
+        return SQLiteSession(self, timeout_seconds)
 
-    def session(self, timeout: float) -> SQLiteSession:
-        """Open a session."""
-        return SQLiteSession(self, timeout)
+    def read(self, *queries: Query) -> Snapshot:
+        """Run queries without writing anything.
 
-    def read(self, *questions: Query) -> Snapshot:
-        """Ask without writing anything.
-
-        To read a database that nobody has open would leave files beside it, and can't be done in a
-        folder of somebody else's. So it is read as a file that does not change, if that proves
-        true.
+        Even a read-only connection creates -wal and -shm files, which fails in another user's
+        directory. An idle database is therefore read without locking, and the result is discarded
+        if the file changed in the meantime.
         """
-        unchanged = idle_version(self.address)
-        if unchanged:
-            with suppress(sqlite3.Error):  # it may change as it is read
-                seen = self._look("mode=ro&immutable=1", questions)
-                if idle_version(self.address) == unchanged:
-                    return seen
-        return self._look("mode=ro", questions)
+        if version := idle_version(self.address):
+            with suppress(sqlite3.Error):  # a concurrent write can look like corruption
+                snapshot = self._read("mode=ro&immutable=1", queries)
+                if idle_version(self.address) == version:
+                    return snapshot
+        return self._read("mode=ro", queries)
 
-    def _look(self, how: str, questions: Iterable[Query]) -> Snapshot:
+    def _read(self, uri_parameters: str, queries: Iterable[Query]) -> Snapshot:
         now = clock()
-        with connect(self.address, how) as connection:
-            connection.execute("BEGIN")  # all is read of one moment
-            return Snapshot(now, _ask(connection, questions, now))
+        with connect(self.address, uri_parameters) as connection:
+            connection.execute("BEGIN")
+            return Snapshot(now, _run_queries(connection, queries, now))
+
+
+class _SessionLeaseTable(LeaseTable):
+    """A lease table that also runs the session's SQL on its connection.
+
+    A separate connection would lose its locks if another thread copied the database.
+    """
+
+    def query(self, statement: str, parameters: Parameters) -> list[Row]:
+        """Return the rows of a query."""
+        return self._db.query(statement, **parameters)
+
+    def execute_batch(self, statements: Iterable[str], rows: Sequence[Parameters]) -> list[int]:
+        """Run each statement for all rows in one transaction; return the changed row counts.
+
+        Unlike SQL in a `together` block, the statements may change leases and fences.
+        """
+        with self.together():
+            return [self._db.execute_in_block(statement, rows) for statement in statements]
 
 
 class SQLiteSession:
-    """A thread's connection to a file."""
+    """Implements `Session`."""
 
-    def __init__(self, database: SQLiteBackend, timeout: float) -> None:
-        self.database: Backend = database
-        self.leases = database.leases(timeout)
+    def __init__(self, backend: SQLiteBackend, timeout_seconds: float) -> None:
+        self.backend = backend
+        self.leases = _SessionLeaseTable(backend.address, timeout=timeout_seconds)
         try:
             self.sink = FencedSink(self.leases)
         except BaseException:
             self.leases.close()
             raise
-        self._thread, self._file = threading.get_ident(), _identity(database.address)
-        self.close = self.leases.close
+        self._thread_id = threading.get_ident()
+        self._file_id = _file_id(backend.address)
 
-    def read(self, *questions: Query) -> Snapshot:
+    def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot; if possible on this connection, which keeps its locks."""
-        if len(questions) != 1 or not self.is_usable():
-            return self.database.read(*questions)
-        ((statement, values),) = questions
+        if len(queries) != 1 or not self.is_usable():
+            return self.backend.read(*queries)
+        template, parameters = queries[0]
         now = clock()
-        return Snapshot(now, [self.leases.query(render_sql(statement), {**values, "now": now})])
-
-    def is_usable(self) -> bool:
-        """Tell whether it belongs to this thread, and to the file that is there now."""
-        there = _identity(self.database.address)
-        return threading.get_ident() == self._thread and there == self._file
+        return Snapshot(now, [self.leases.query(render_sql(template), {**parameters, "now": now})])
 
     @contextmanager
-    def transaction(self, *questions: Query) -> Iterator[SQLiteTransaction]:
-        """Ask, decide in the block, and have all that it changes on disk at its end, or nothing."""
+    def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
+        """Take the database's write lock and run `queries`. Commit when the block ends."""
         with self.leases.together() as connection:
-            yield SQLiteTransaction(self, connection, questions)
+            yield SQLiteTransaction(self, connection, queries)
 
-    def change(self, names: Iterable[str], *statements: str) -> list[int]:
-        """Run statements for {each} of many names, in one transaction."""
-        values = [{"name": name} for name in names]
-        return self.leases.execute_batch(map(render_sql, statements), values)
+    def execute_for_names(self, table: str, names: Iterable[str], *statements: str) -> list[int]:
+        """Run statements for many names in one transaction, which locks every table."""
+        rows = [{"name": name} for name in names]
+        return self.leases.execute_batch(map(render_sql, statements), rows)
+
+    def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
+        """Renew leases one by one: SQLite has no row locks, and a renewal needs no sync."""
+        for lease in leases:
+            if renewed := self.leases.renew(lease, now=clock(), ttl=ttl_ms):
+                yield renewed
+
+    def is_usable(self) -> bool:
+        """Return whether the calling thread owns this session, and the file was not replaced."""
+        is_same_file = _file_id(self.backend.address) == self._file_id
+        return is_same_file and threading.get_ident() == self._thread_id
+
+    def close(self) -> None:
+        """Close the connection."""
+        self.leases.close()
 
 
 class SQLiteTransaction:
-    """A transaction, as `leasekit.backends.base.Transaction` says: the library's calls do the rest."""
+    """Implements `Transaction`. Leases and fences change only through the library's own calls."""
 
     def __init__(
-        self, session: SQLiteSession, connection: sqlite3.Connection, questions: Iterable[Query]
+        self, session: SQLiteSession, connection: sqlite3.Connection, queries: Iterable[Query]
     ) -> None:
-        self._leases, self._sink, self._connection = session.leases, session.sink, connection
+        self._leases = session.leases
+        self._sink = session.sink
+        self._connection = connection
         self.now = clock()
-        self.results = _ask(connection, questions, self.now)
+        self.results = _run_queries(connection, queries, self.now)
 
-    def tell(self, statement: str, values: Mapping[str, Any] = NOTHING) -> None:
-        """Make a table, or change a row."""
-        if self._connection.execute(render_sql(statement), values).rowcount == 0 and values:
+    def create(self, statement: str) -> None:
+        """Create a table or an index."""
+        self._connection.execute(render_sql(statement))
+
+    def update_row(self, statement: str, parameters: Parameters) -> None:
+        """Run a statement that must change a row."""
+        if self._connection.execute(render_sql(statement), parameters).rowcount == 0:
             raise TransactionConflict
 
-    def lease(self, before: LeaseRow, after: LeaseRow) -> None:
-        """Change a row of the lease table."""
-        name, owner, epoch, deadline, result = after
-        now, lease, made = self.now, Lease(*after[:4]), True
-        if before.deadline > now and (epoch > before.epoch or not deadline):
-            made = self._leases.release(Lease(*before[:4]), now=now)
-        if epoch > before.epoch:
-            ttl = max(1, deadline - now)
-            made = self._leases.claim(name, owner, now=now, ttl=ttl, above=epoch - 1) is not None
-            if not deadline:
-                self._leases.release(lease, now=now)
-        if result is not None:
-            made = made and self._leases.complete(lease, result, now=now)
-        if not made:
+    def update_lease(self, old: LeaseRow, new: LeaseRow) -> None:
+        """Release, claim or complete the lease, as needed to turn `old` into `new`."""
+        leases, now = self._leases, self.now
+        has_new_epoch = new.epoch > old.epoch
+        is_released = new.deadline == 0
+        succeeded = True
+        if old.deadline > now and (has_new_epoch or is_released):
+            succeeded = leases.release(_as_lease(old), now=now)
+        if has_new_epoch:
+            ttl_ms = max(1, new.deadline - now)
+            lease = leases.claim(new.resource, new.owner, now=now, ttl=ttl_ms, above=new.epoch - 1)
+            succeeded = lease is not None
+            if is_released:
+                leases.release(_as_lease(new), now=now)
+        if succeeded and new.result is not None:
+            succeeded = leases.complete(_as_lease(new), new.result, now=now)
+        if not succeeded:
             raise TransactionConflict
 
-    def fence(self, before: SinkRow, after: SinkRow) -> None:
-        """Change a row of the sink."""
-        if after.value is None or after[2:] == before[2:]:
-            made = self._sink.seal(after.resource, after.fence)
+    def update_sink(self, old: SinkRow, new: SinkRow) -> None:
+        """Raise the fence or write the value, as needed to turn `old` into `new`."""
+        is_same_write = (new.epoch, new.seq, new.value) == (old.epoch, old.seq, old.value)
+        if new.value is None or is_same_write:
+            outcome = self._sink.seal(new.resource, new.fence)
         else:
-            made = self._sink.write(after.resource, after.epoch, after.value, seq=after.seq)
-        if made not in ("sealed", "written"):
+            outcome = self._sink.write(new.resource, new.epoch, new.value, seq=new.seq)
+        if outcome not in ("sealed", "written"):
             raise TransactionConflict
 
 
 @contextmanager
-def connect(path: str, how: str = "mode=rw") -> Iterator[sqlite3.Connection]:
-    """Open a database that is there; its path is in the message of each error."""
-    from pathlib import Path  # a plain `leases run` starts faster without
+def connect(path: str, uri_parameters: str = "mode=rw") -> Iterator[sqlite3.Connection]:
+    """Open a plain connection to an existing database, and add its path to error messages."""
+    from pathlib import Path  # slow to import
 
-    address = f"{Path(path).as_uri()}?{how}"
+    uri = f"{Path(path).as_uri()}?{uri_parameters}"
     try:
         with closing(
-            sqlite3.connect(address, uri=True, timeout=BUSY_TIMEOUT_SECONDS, isolation_level=None)
+            sqlite3.connect(uri, uri=True, timeout=BUSY_TIMEOUT_SECONDS, isolation_level=None)
         ) as connection:
             yield connection
     except sqlite3.Error as error:
@@ -230,19 +228,47 @@ def connect(path: str, how: str = "mode=rw") -> Iterator[sqlite3.Connection]:
         raise
 
 
-def database_files(database: str) -> list[str]:
-    """Return the real paths of a database and of what SQLite may have beside it."""
-    real = os.path.realpath(database)
-    return [real + ending for ending in ("", *BESIDE)]
+def database_files(path: str) -> list[str]:
+    """Return the real paths of a database and of the files that SQLite may create next to it."""
+    real_path = os.path.realpath(path)
+    return [real_path + suffix for suffix in ("", *SIDECAR_SUFFIXES)]
 
 
-def _ask(
-    connection: sqlite3.Connection, questions: Iterable[Query], now: int
-) -> list[list[tuple[Any, ...]]]:
+def idle_version(path: str) -> tuple[int, int, int] | None:
+    """Return a value that changes when the file does, or None if it has a WAL or a journal."""
+    path = os.path.realpath(path)  # the WAL is next to the target of a symbolic link
+    if os.path.exists(f"{path}-wal") or os.path.exists(f"{path}-journal"):
+        return None
+    status = os.stat(path)
+    return status.st_ino, status.st_mtime_ns, status.st_size
+
+
+def _run_queries(
+    connection: sqlite3.Connection, queries: Iterable[Query], now: int
+) -> list[list[Row]]:
     return [
-        connection.execute(render_sql(statement), {**values, "now": now}).fetchall()
-        for statement, values in questions
+        connection.execute(render_sql(template), {**parameters, "now": now}).fetchall()
+        for template, parameters in queries
     ]
+
+
+def _as_lease(row: LeaseRow) -> Lease:
+    return Lease(row.resource, row.owner, row.epoch, row.deadline)
+
+
+def _check_writable(path: str) -> None:
+    """Raise OSError unless this user can write the database and its WAL."""
+    if not os.path.isdir(directory := os.path.dirname(path)):
+        raise FileNotFoundError(errno.ENOENT, "no such directory", directory)
+    if os.path.exists(path) and not _can_write(path):
+        # SQLite would try anyway, and leave a WAL that the database's owner cannot write.
+        message = "the database is not writable by this user, or its file system is read-only"
+        raise PermissionError(errno.EACCES, message, path)
+    real_path = os.path.realpath(path)
+    directory = os.path.dirname(real_path)
+    if not os.path.exists(f"{real_path}-shm") and not _can_write(directory):
+        message = "cannot create the WAL because the database directory is not writable"
+        raise PermissionError(errno.EACCES, message, directory)
 
 
 def _can_write(path: str) -> bool:
@@ -250,18 +276,9 @@ def _can_write(path: str) -> bool:
     return os.access(path, os.W_OK, effective_ids=effective)
 
 
-def _identity(path: str) -> tuple[int, int] | None:
+def _file_id(path: str) -> tuple[int, int] | None:
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except OSError:
         return None
-    return found.st_dev, found.st_ino
-
-
-def idle_version(path: str) -> tuple[int, int, int] | None:
-    """Return a value that changes when the file does, or None if it has a WAL or a journal."""
-    path = os.path.realpath(path)  # what SQLite has beside it is not beside a link
-    if os.path.exists(f"{path}-wal") or os.path.exists(f"{path}-journal"):
-        return None
-    found = os.stat(path)
-    return found.st_ino, found.st_mtime_ns, found.st_size
+    return status.st_dev, status.st_ino

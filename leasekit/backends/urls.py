@@ -9,6 +9,7 @@ from typing import Final
 
 from leasekit.backends.base import Backend
 from leasekit.backends.passwords import redact
+from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend
 from leases import PASSWORD_PATTERN, expand_home, is_connection_string
 
@@ -104,7 +105,7 @@ def existing(db: str | os.PathLike[str] | None = None) -> Backend:
     Raise FileNotFoundError if there is none.
     """
     database = locate(db)
-    if not database.exists():
-        missing = "database has no lease tables" if database.machine else "no such database"
+    if not retry_briefly(database.exists):
+        missing = "database has no lease tables" if database.is_server else "no such database"
         raise FileNotFoundError(errno.ENOENT, missing, database.address)
     return database

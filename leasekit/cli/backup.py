@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import BESIDE, database_files
+from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files
 from leasekit.backends.urls import existing, locate
 from leasekit.cli.integrity import check_file
 from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser
@@ -54,7 +54,7 @@ def backup(words: Sequence[str]) -> int:
     options = made.parse_args(words, BackupOptions())
     with arguments():
         database = locate(options.db)
-    if database.machine:
+    if database.is_server:
         told = f"backup supports only SQLite; use pg_dump for {database.address!r}"
         raise CommandError(ExitStatus.FAILED, told)
     existing(options.db)
@@ -83,7 +83,7 @@ def _check_target(file: str, database: str) -> None:
         os.path.exists(real) and os.path.samefile(real, database)
     ):
         raise CommandError(ExitStatus.USAGE, f"{file!r} is the database itself")
-    for ending in BESIDE:
+    for ending in SIDECAR_SUFFIXES:
         if os.path.lexists(real + ending):
             told = f"refusing to overwrite {file!r}: it has a {ending} file and may be in use"
             raise CommandError(ExitStatus.FAILED, told)

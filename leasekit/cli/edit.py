@@ -11,6 +11,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.execution import REFUSALS, SYNTAX_HELP, command_parser
 from leasekit.cli.options import CommandError, ExitStatus, arguments, say
 from leasekit.cli.run import RunOptions, read_held, run_held
@@ -18,7 +19,6 @@ from leasekit.errors import Changed
 from leasekit.files import copies
 from leasekit.files.edit import Editing
 from leasekit.files.edit import edit as open_copy
-from leasekit.lease.keeper import POLL_SECONDS
 
 USAGE: Final = """\
 FILE [--ttl TIME] [--wait TIME] [--limit TIME] [--db PATH]
@@ -129,9 +129,9 @@ def edit(words: Sequence[str]) -> int:
                 return _end(options, editing)
         if options.begin:
             try:
-                output.make()  # or say at once why the file can't be replaced
+                output.create_staging_dir()  # or say at once why the file can't be replaced
             finally:
-                output.end()
+                output.clean_up()
             copies.start(Path(os.path.abspath(options.begin)), output.file)
             return 0
         return run_held(options, editing)

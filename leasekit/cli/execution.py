@@ -5,9 +5,8 @@ from __future__ import annotations
 import argparse
 import os
 import signal
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
-from typing import Final, NoReturn
+from collections.abc import Sequence
+from typing import Final
 
 from leasekit.cli.child import run_child
 from leasekit.cli.durations import seconds
@@ -15,7 +14,6 @@ from leasekit.cli.options import CommandError, ExitStatus, Interrupted, Options,
 from leasekit.cli.placeholders import fill, literal_placeholder_warning
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
-from leases import LeaseLost
 
 COMMAND_ENVIRONMENT_HELP: Final = """\
 environment passed to COMMAND:
@@ -85,48 +83,27 @@ def read_command(
         options.note(warning)
 
 
-def carry_out(
-    options: CommandOptions,
-    holding: AbstractContextManager[Held],
-    confirm: Callable[[], None],
-    signals: Signals,
-    *,
-    reads: bool = True,
+class CommandFailed(CommandError):
+    """COMMAND ran, but exited with a non-zero status or did not create its output."""
+
+
+def run_command(
+    options: CommandOptions, held: Held, signals: Signals, *, reads: bool = True
 ) -> None:
-    """Run COMMAND while something is held; return once it has succeeded and all is published.
+    """Run COMMAND under a lease. Return if it succeeded, or if `held.lost` stopped it.
 
-    `confirm` raises LeaseLost if that is held by others by now, and COMMAND `reads` our input. All
-    paths of our own are absolute by now.
-    Raise Taken or Done if it can't be held, Ended with the exit status if COMMAND or the lease did
-    not come to a good end, and Interrupted for a signal, also for the Ctrl-C that ended COMMAND.
+    Raise CommandError if it failed or could not be started, and Interrupted if SIGINT killed it.
     """
-    try:
-        with holding as held:
-            command, environment = _prepare(options.command, held)
-            status = run_child(command, environment, signals, held, options.note, reads=reads)
-            if held.lost.is_set():
-                return  # and what is held knows why
-            if status == -signal.SIGINT:
-                raise Interrupted(signal.SIGINT)
-            if status:
-                _fail(confirm, status if status > 0 else 128 - status)
-            if held.output and not os.path.lexists(held.output):
-                _fail(confirm, ExitStatus.FAILED, UNWRITTEN)
-    except TimeoutError as late:
-        raise CommandError(ExitStatus.TIMEOUT, f"{late}; nothing was published") from None
-    except ValueError as unfit:  # to be published
-        raise CommandError(ExitStatus.FAILED, str(unfit)) from None
-
-
-def _fail(confirm: Callable[[], None], status: int, text: str = "") -> NoReturn:
-    """End with a status, unless the lease is lost: others may have taken away COMMAND's folder."""
-    try:
-        confirm()
-    except LeaseLost:
-        raise
-    except Exception:  # a database that does not answer says less than COMMAND
-        pass
-    raise CommandError(status, text)
+    command, environment = _prepare(options.command, held)
+    status = run_child(command, environment, signals, held, options.note, reads=reads)
+    if held.lost.is_set():
+        return  # the hold or attempt reports the reason instead of publishing
+    if status == -signal.SIGINT:
+        raise Interrupted(signal.SIGINT)
+    if status:
+        raise CommandFailed(status if status > 0 else 128 - status)
+    if held.output and not os.path.lexists(held.output):
+        raise CommandFailed(ExitStatus.FAILED, UNWRITTEN)
 
 
 def _prepare(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, str]]:

@@ -7,14 +7,16 @@ import sqlite3
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import HAS_QUEUE, Backend
+from leasekit.backends.base import QUEUE_TABLE, Backend
+from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import connect, idle_version
+from leasekit.queue import sql
 from leases import LARGEST, LeasesError
 
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem
 MAX_EXAMPLE_LENGTH: Final = 120  # characters
 DEFAULT_MARGIN: Final = 1000  # of `leases reconcile`
-LIST_TABLES: Final = "SELECT name FROM {tables} WHERE name IN ('lease', 'sink', 'leases_job')"
+LIST_TABLES: Final = f"SELECT name FROM {{tables}} WHERE name IN ('lease', 'sink', '{QUEUE_TABLE}')"
 
 _Rows = list[tuple[Any, ...]]
 
@@ -67,14 +69,6 @@ WHERE fence > coalesce(lease.epoch, 0)
 _GRANTED_HERE: Final = f"""
 (coalesce(owner, '') <> '' AND result IS NULL AND fence <= {LARGEST - DEFAULT_MARGIN})
 """
-# Starting an attempt stores its epoch in all three tables in one transaction.
-_JOBS_AHEAD: Final = """
-SELECT name, job.epoch, coalesce(lease.epoch, 0) AS lease_epoch, coalesce(fence, 0) AS fence
-FROM leases_job AS job
-LEFT JOIN lease ON lease.resource = name LEFT JOIN sink ON sink.resource = name
-WHERE state <> 'done' AND result IS NULL
-AND (job.epoch > coalesce(lease.epoch, 0) OR job.epoch > coalesce(fence, 0))
-"""
 # There is no rule for a fence below its lease, or for a result without a value: `claim` does not
 # seal, and `complete` does not require a write.
 _RULES: Final = (
@@ -86,8 +80,8 @@ _RULES: Final = (
         is_damage=True,
     ),
     _ConsistencyRule(
-        {"lease", "sink", "leases_job"},
-        _JOBS_AHEAD,
+        {"lease", "sink", QUEUE_TABLE},
+        sql.LIST_LOST_ATTEMPTS,
         "jobs whose latest attempt is missing from the lease table or the sink",
         "{!r}: attempt epoch {}, lease epoch {}, fence {}",
         is_damage=True,
@@ -107,7 +101,7 @@ _CONSTRAINTS: Final = {
     "sink": """typeof(fence) = 'integer' AND fence >= 1
         AND typeof(epoch) = 'integer' AND epoch BETWEEN 0 AND fence
         AND typeof(seq) = 'integer' AND seq >= 0 AND (value IS NULL) = (epoch = 0)""",
-    "leases_job": "state IN ('open', 'done', 'given up', 'cancelled') AND attempts >= 0",
+    QUEUE_TABLE: sql.ROW_IS_VALID,
 }
 
 
@@ -116,8 +110,12 @@ def check_database(database: Backend) -> CheckReport:
 
     Raise the store's error if it is busy or unavailable, which says nothing about damage.
     """
-    if not database.machine:
+    if not database.is_server:
         return check_file(database.address)
+    return retry_briefly(lambda: _check_server(database))
+
+
+def _check_server(database: Backend) -> CheckReport:
     tables = {name for (name,) in database.read((LIST_TABLES, {})).results[0]}
     return _check_consistency(
         tables, lambda queries: database.read(*((query, {}) for query in queries)).results
@@ -143,9 +141,9 @@ def check_file(path: str) -> CheckReport:
 
 def lost_attempts(database: Backend) -> list[tuple[str, int]]:
     """Return the name and epoch of each job whose latest attempt the lease table has lost."""
-    if not database.read((HAS_QUEUE, {})).results[0]:
+    if not database.read((sql.HAS_QUEUE, {})).results[0]:
         return []
-    (rows,) = database.read((_JOBS_AHEAD, {})).results
+    (rows,) = database.read((sql.LIST_LOST_ATTEMPTS, {})).results
     return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
 
 

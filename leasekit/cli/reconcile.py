@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from typing import Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
+from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import existing
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
 from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser
@@ -61,9 +62,10 @@ def reconcile(words: Sequence[str]) -> int:
     with arguments():
         database = existing(options.db)
         check_int("margin", options.margin, 1)
-    if not database.machine:
+    if not database.is_server:
         _refuse_corrupt_file(database.address)
-    with closing(database.session(BUSY_TIMEOUT_SECONDS)) as session, arguments():
+    session = retry_briefly(lambda: database.session(BUSY_TIMEOUT_SECONDS))
+    with closing(session), arguments():
         for name, epoch in lost_attempts(database):  # the library does not read the queue
             session.leases.advance(name, epoch)
         findings = put_right(session.leases, session.sink, margin=options.margin)

@@ -6,21 +6,22 @@ from argparse import ArgumentParser
 from collections.abc import Sequence
 from typing import Final
 
+from leasekit.backends.retry import MAX_OUTAGE_SECONDS
 from leasekit.cli.durations import seconds_or_forever
 from leasekit.cli.execution import (
     COMMAND_ENVIRONMENT_HELP,
     REFUSALS,
     SYNTAX_HELP,
+    CommandFailed,
     CommandOptions,
-    carry_out,
     command_parser,
     read_command,
+    run_command,
 )
 from leasekit.cli.options import CommandError, ExitStatus, arguments, leading, told
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, Taken
 from leasekit.lease.hold import Holding, hold
-from leasekit.lease.keeper import MAX_OUTAGE_SECONDS
 from leases import LeaseLost
 
 USAGE: Final = """\
@@ -86,7 +87,16 @@ def run_held(options: CommandOptions, holding: Holding) -> int:
     try:
         with Signals() as signals:
             holding.sleep, holding.patience = signals.sleep, MAX_OUTAGE_SECONDS
-            carry_out(options, holding, holding.confirm, signals)
+            with holding as held:
+                try:
+                    run_command(options, held, signals)
+                except CommandFailed:
+                    _raise_if_lost(holding)
+                    raise
+    except TimeoutError as error:
+        raise CommandError(ExitStatus.TIMEOUT, f"{error}; nothing was published") from None
+    except ValueError as error:  # the output cannot be published
+        raise CommandError(ExitStatus.FAILED, str(error)) from None
     except Done as done:
         options.note(str(done))
     except Taken as taken:
@@ -99,6 +109,16 @@ def run_held(options: CommandOptions, holding: Holding) -> int:
             consequence = f"{holding.output.file!r} was published, but completion was not recorded"
         raise CommandError(ExitStatus.LOST, f"{what}; {consequence}") from None
     return 0
+
+
+def _raise_if_lost(holding: Holding) -> None:
+    """Raise LeaseLost if a takeover, which removes the staging directory, explains a failure."""
+    try:
+        holding.confirm()
+    except LeaseLost:
+        raise
+    except Exception:  # COMMAND's failure is more informative than a database error
+        pass
 
 
 def _parse(words: Sequence[str]) -> RunOptions:

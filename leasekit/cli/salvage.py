@@ -13,11 +13,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Any, Final
 
+from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
 from leasekit.backends.urls import existing, locate
 from leasekit.cli.integrity import is_corruption
 from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser, say
 from leasekit.files.permissions import copy_permissions
+from leasekit.queue.sql import ROW_VERSION
 from leases import FULL_FSYNC
 
 DESCRIPTION: Final = """\
@@ -40,7 +42,7 @@ SCHEMA: Final = "SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB '
 ROW_VERSIONS: Final = {
     "lease": ("resource", "({0}.epoch, {0}.result IS NOT NULL)"),
     "sink": ("resource", "({0}.fence, {0}.epoch, {0}.seq)"),
-    "leases_job": ("name", "({0}.epoch, {0}.state <> 'open')"),
+    QUEUE_TABLE: ("name", ROW_VERSION),
 }
 GARBLED_SCHEMA_ERRORS: Final = "Could not decode", "syntax error", "unrecognized token"
 INVALID_TEXT: Final = object()
@@ -58,7 +60,7 @@ def salvage(argv: Sequence[str]) -> int:
     command.add_argument("file", metavar="FILE", help="the new database; must not exist")
     options = command.parse_args(argv, SalvageOptions())
     with arguments():
-        if locate(options.db).machine:
+        if locate(options.db).is_server:
             raise CommandError(ExitStatus.FAILED, "only a SQLite database can be salvaged")
     database, file = existing(options.db).address, os.path.abspath(options.file)
     if os.path.realpath(file) in database_files(database):
@@ -126,7 +128,7 @@ def _create_objects(
 def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: str) -> int:
     """Copy the valid, readable rows of a table, and return the number of rows in the copy."""
     names = [name for (name,) in target.execute("SELECT name FROM pragma_table_info(?)", (table,))]
-    if table == "leases_job":
+    if table == QUEUE_TABLE:
         names = names[1:]  # renumber: after a lost write, two jobs can have the same number
     columns, placeholders = ", ".join(map(_quote, names)), ", ".join("?" * len(names))
     insert = f"INSERT OR ABORT INTO {_quote(table)} ({columns}) VALUES ({placeholders})"

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -13,15 +12,15 @@ from leasekit.cli.execution import (
     REFUSALS,
     SYNTAX_HELP,
     CommandOptions,
-    carry_out,
     command_parser,
     read_command,
+    run_command,
 )
 from leasekit.cli.options import CommandError, ExitStatus, Interrupted, arguments, say
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
-from leasekit.queue.attempt import Attempt, Failure, FatalFailure, Notice, Over, Unable
-from leasekit.queue.names import NAME
+from leasekit.queue.names import NAME_PLACEHOLDER
+from leasekit.queue.outcomes import Failure
 from leasekit.queue.worker import Worker
 
 USAGE: Final = """\
@@ -77,28 +76,18 @@ def work(words: Sequence[str]) -> int:
             ttl=options.ttl,
             limit=options.limit,
             db=options.db,
-            tell=partial(_report, options),
+            reporter=_StderrReporter(options),
             sleep=signals.sleep,
         )
 
-    def run(attempt: Attempt) -> None:
-        """Run COMMAND for one job, and end the worker if it was asked to end meanwhile."""
-        try:
-            judged = _judge(attempt, signals, options.command[0])
-            carry_out(options, judged, attempt.confirm, signals, reads=False)
-        finally:
-            if number := signals.asked():
-                raise Interrupted(number)
-
-    try:
-        with signals:
-            signals.defer()  # for good, so that none cuts short what a worker has to record
-            exists = worker.ask(worker.database.exists)
-            given_up = worker.work(run)
-    except Unable as unable:
-        raise CommandError(*unable.args) from None
+    with signals:
+        signals.defer()  # for the whole run, so that no signal interrupts a transaction
+        exists = worker.retry.call(worker.backend.exists)
+        given_up = worker.run(
+            partial(_execute, options, signals), after_attempt=partial(_stop_if_requested, signals)
+        )
     if not exists:
-        options.note(f"no jobs have been added to {worker.database.address!r}")
+        options.note(f"no jobs have been added to {worker.backend.address!r}")
     return ExitStatus.GIVEN_UP if given_up else 0
 
 
@@ -123,31 +112,43 @@ def _parse(words: Sequence[str]) -> WorkOptions:
     return options
 
 
-def _report(options: WorkOptions, over: Over) -> None:
-    if isinstance(over, Notice):
-        options.note(over.told)
-    elif over.told:
-        say(over.told)
+class _StderrReporter:
+    """Prints a worker's messages without tracebacks. --quiet suppresses the notices."""
+
+    def __init__(self, options: WorkOptions) -> None:
+        self._options = options
+
+    def notice(self, message: str) -> None:
+        self._options.note(message)
+
+    def warning(self, message: str, error: BaseException | None = None) -> None:
+        say(message)
 
 
-@contextmanager
-def _judge(attempt: Attempt, signals: Signals, program: str) -> Iterator[Held]:
-    """Hold a job, and tell a failure of COMMAND from an end that is no fault of the job."""
-    with attempt.hold() as held:
-        try:
-            yield held
-        except Interrupted as interrupted:
-            if signals.asked():
-                raise
-            # Only COMMAND received SIGINT, and it could do so again after every restart.
-            raise FatalFailure("killed by SIGINT") from interrupted
-        except CommandError as ended:
-            if number := signals.asked():
-                raise Interrupted(number) from None
-            cannot_start = (
-                ended.status in (ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE) and ended.text
-            )
-            depends_on_job = program == NAME or isinstance(ended, InvalidArguments)
-            if cannot_start and not depends_on_job:
-                raise Unable(ended.status, ended.text) from None  # it would be so for every job
-            raise Failure(ended.text or f"exit status {ended.status}") from None
+def _execute(options: WorkOptions, signals: Signals, held: Held) -> Failure | None:
+    """Run COMMAND for one job. Return the job's own failure; raise what must stop the worker."""
+    try:
+        run_command(options, held, signals, reads=False)
+    except Interrupted as interrupted:
+        _stop_if_requested(signals)
+        # Only COMMAND received SIGINT, and it could do so again after every restart.
+        return Failure("killed by SIGINT", interrupted, stops_worker=True)
+    except CommandError as error:
+        _stop_if_requested(signals)
+        cannot_start = (
+            error.status in (ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE) and error.text
+        )
+        depends_on_job = options.command[0] == NAME_PLACEHOLDER or isinstance(
+            error, InvalidArguments
+        )
+        if cannot_start and not depends_on_job:
+            raise  # every other job would fail in the same way
+        return Failure(error.text or f"exit status {error.status}")
+    except Exception as error:
+        return Failure.from_exception(error)
+    return None
+
+
+def _stop_if_requested(signals: Signals) -> None:
+    if number := signals.asked():
+        raise Interrupted(number) from None

@@ -8,19 +8,22 @@ import shutil
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
 from leasekit.backends.base import FILE_SCHEME
+from leasekit.backends.retry import RetryPolicy
 from leasekit.backends.urls import VARIABLE, locate
 from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
+from leasekit.files.durability import syncing
 from leasekit.files.permissions import copy_permissions
-from leasekit.files.publish import StagedFile, syncing
+from leasekit.files.publish import StagedFile
 from leasekit.files.swap import EMPTY, content, replace
-from leasekit.lease.block import Held, check_times, wait_seconds
+from leasekit.lease.block import Held
+from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.lease.hold import Holding
-from leasekit.lease.keeper import Cancellation, LeaseKeeper, worker_id
-from leases import Lease
+from leasekit.lease.keeper import LeaseKeeper
 
 
 def edit(
@@ -87,10 +90,10 @@ def edit(
         raise NotImplementedError("edit requires a POSIX system")
     ttl, limit = check_times(ttl, limit)
     wait = wait_seconds(wait)
-    database: Any = locate(db) if db is not None or os.environ.get(VARIABLE) else None
-    output = StagedEdit(file, database)
+    backend = locate(db) if db is not None or os.environ.get(VARIABLE) else None
+    output = StagedEdit(file, backend)
     name = output.resource.removeprefix(FILE_SCHEME)
-    return Editing(database, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
+    return Editing(backend, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
 
 
 class HeldCopy(Held):
@@ -111,20 +114,20 @@ class HeldCopy(Held):
 class StagedEdit(StagedFile):
     """A file of which one holder changes a copy."""
 
-    called, kind = "file", "edit"
+    argument_name = "file"
+    staging_kind = "edit"
     warn: Callable[[str], object] = logging.getLogger("leasekit").warning
     is_copied = False  # whether all that is written is in another copy, too
     _sign: IO[bytes] | None = None  # that the copy is in use
     _told: Path | None = None
 
-    def begin(self, take: Callable[[str], LeaseKeeper]) -> Path:
+    def stage(self, keeper: LeaseKeeper | None, *, check_work: Callable[[], None]) -> None:
         """Copy the file, and shut out whoever may replace it by a lease that is over."""
         self._told = None
-        path = super().begin(take)
-        self._sign = copies.hide(self.place)
-        self.input = copies.start(path, self.file)
+        super().stage(keeper, check_work=check_work)
+        self._sign = copies.hide(self.staging_dir)
+        self.input = copies.start(self.path, self.file)
         self._begun = content(self.input)
-        return path
 
     def replace(self) -> None:
         """Put the copy in the file's place, if others have not changed it; else raise Changed."""
@@ -145,7 +148,7 @@ class StagedEdit(StagedFile):
         new = shutil.copyfile(self.path, f"{self.path}.new")
         with syncing(new):
             copy_permissions(new, self.file)
-        with syncing(self._folder):
+        with syncing(self._directory):
             refused = replace(new, self.file, begun)
         if refused:
             changed = Changed(self.file, self.path, self.input, refused)
@@ -161,17 +164,19 @@ class StagedEdit(StagedFile):
                 "unavailable; a simultaneous write by a process without the lease could be lost"
             )
 
-    def check(self) -> None:
+    def raise_if_fenced(self) -> None:
         """Do nothing: nobody takes the place away."""
 
-    def end(self) -> None:
+    def clean_up(self) -> None:
         """Give the file back, and leave nothing but what was written and not published."""
         if self._sign:
             if self.is_copied:
                 self.path.unlink(missing_ok=True)
             copies.leave(self._sign)
-            self.place = ""  # for `left_over` to clear away
-        super().end()
+            self.staging_dir = ""  # for `left_over` to clear away
+        super().clean_up()
+        if self.keeper:
+            self.keeper.release()  # early, because comparing the remaining copies can be slow
         self.name_left()
 
     def name_left(self) -> None:
@@ -182,7 +187,7 @@ class StagedEdit(StagedFile):
             self.warn(f"unpublished changes are kept in {', '.join(left[: copies.MOST])}")
 
 
-class Unhurried(Cancellation):
+class EditCancellation(Cancellation):
     """The alarm of an edit, whose work may count although its lease was lost."""
 
     def cancel(self, reason: Exception) -> None:
@@ -191,31 +196,20 @@ class Unhurried(Cancellation):
             super().cancel(reason)
 
 
-class Free(LeaseKeeper):
-    """Stands for a lease where no database is named: nobody is held back."""
-
-    def start(self) -> None:
-        """Do nothing."""
-
-    confirm = release = start
-
-
 class Editing(Holding):
     """The context manager that `edit` returns. Entering it yields a `HeldCopy`."""
 
-    alarm = Unhurried
+    alarm = EditCancellation
     output: StagedEdit
 
     def __enter__(self) -> HeldCopy:
-        held = HeldCopy(*super().__enter__())
+        return self.enter(self.entry_policy(), self.wait)
+
+    def enter(self, retry: RetryPolicy, wait_seconds: float) -> HeldCopy:
+        """Acquire the leases, if there is a database, and copy the file."""
+        held = HeldCopy(*super().enter(retry, wait_seconds))
         held.input = self.output.input
         return held
-
-    def _open(self) -> Callable[[str], LeaseKeeper]:
-        if self._database:
-            return super()._open()
-        nowhere: Any = None
-        return lambda name: Free(nowhere, Lease(name, worker_id(), 0, 0), 0, self._alarm)
 
     def confirm(self) -> None:
         """Verify that the edit may continue. A takeover by another worker is not an error.
@@ -227,8 +221,8 @@ class Editing(Holding):
         try:
             super().confirm()
         except Exception as reason:
-            self._alarm.cancel(reason)
-        self._block.check()
+            self._cancellation.cancel(reason)
+        self._cancellation.raise_if_cancelled()
 
     def finish(self) -> None:
         """Publish the edited copy. Leaving the block calls this; `edit` lists the exceptions."""

@@ -13,104 +13,111 @@ import os
 import re
 import shutil
 import stat
-import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from leasekit.backends.base import FILE_SCHEME, Backend
+from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import database_files
+from leasekit.files.durability import syncing
+from leasekit.files.paths import check_directory, resolve_target
 from leasekit.files.permissions import copy_permissions
 from leasekit.lease.keeper import LeaseKeeper
-from leases import LeaseLost, check_name, is_mounted
+from leases import LeaseLost, check_name
 
-LONGEST: Final = 230  # bytes of a file's name: beside it stands one of at most 255
-GONE: Final = "-"  # ends the name of a place that was taken away, and no other's
-TOKEN: Final = re.compile(f"[a-z0-9_]+{GONE}?")  # ends the name of each place
-# Reserved characters, a trailing dot or space (which Windows drops), and device names.
-INVALID_ON_WINDOWS: Final = (
-    r'(?i)[\x00-\x1f<>:"|?*]|[. ]$|^(CON|CONIN\$|CONOUT\$|PRN|AUX|NUL|(COM|LPT)[1-9¹²³]) *(\.|$)'
-)
+# A staging directory is named .FILE.KIND-TOKEN, with a suffix while it is being removed.
+REMOVED_SUFFIX: Final = "-"
+TOKEN_PATTERN: Final = re.compile(f"[a-z0-9_]+{REMOVED_SUFFIX}?")
 # Windows refuses to replace an open file. On POSIX, a PermissionError is not transient.
 RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
 RENAME_RETRY_SECONDS: Final = 0.1
 
 
 class StagedFile:
-    """A file that one holder is about to replace.
+    """An output file that one holder stages, publishes and cleans up, in that order.
 
-    A link to it stays a link, and another hard link keeps the old content. Where a file system
-    takes A.md for a.md, as macOS does, only one of the two names is to be used.
+    A symbolic link to the file stays a link, and other hard links keep the old content. On a
+    case-insensitive file system, all workers must spell the name alike.
+
+    Attributes:
+        file: Real path of the target.
+        resource: Name of the target's lease, which does not depend on how the path was written.
+        keeper: That lease, or None for an edit without a database.
+        staging_dir: The private directory in which the work writes.
+        published: Whether the target has been replaced.
     """
 
-    called, kind = "output", "leases"  # by its user, and in the name of its place
-    kept: LeaseKeeper | None = None  # the file's own lease
-    retry_guards: tuple[Callable[[], None], ...] = ()  # each raises if the work must not publish
-    _preserved_place = ""  # a staging directory with the only copy of finished work
+    argument_name = "output"  # in error messages
+    staging_kind = "leases"
 
     def __init__(
-        self, output: str | os.PathLike[str], database: Backend | None, *, token: str = ""
+        self, output: str | os.PathLike[str], backend: Backend | None, *, token: str = ""
     ) -> None:
-        self.file, self._name = _resolve(output, self.called), os.path.basename(output)
-        self._folder = os.path.dirname(self.file)
-        self.place, self._token = "", token
-        self._others, self.published = list[str](), False
-        # One name, however the path was written.
-        path = Path(self.file).as_posix().removeprefix("/")
-        self.resource = f"{FILE_SCHEME}{database.machine if database else ''}/{path}"
-        check_name(self.called, self.resource)
-        if database and self.file in database_files(database.address):
-            raise ValueError(f"{self.called} must not be the database itself: {self.file!r}")
-
-    def begin(self, take: Callable[[str], LeaseKeeper]) -> Path:
-        """Become the newest holder, and return the path to write to; `take` leases the file."""
-        self._take = take
-        try:
-            for step in STEPS:
-                step(self)
-        except FileNotFoundError:
-            self.check()
-            raise
-        return self.path
+        self.file = resolve_target(output, self.argument_name)
+        host = backend.local_host if backend else ""
+        self.resource = f"{FILE_SCHEME}{host}/{Path(self.file).as_posix().removeprefix('/')}"
+        check_name(self.argument_name, self.resource)
+        if backend and self.file in database_files(backend.address):
+            raise ValueError(f"{self.argument_name} must not be the database itself: {self.file!r}")
+        self.keeper: LeaseKeeper | None = None
+        self.staging_dir = ""
+        self.published = False
+        self._name = os.path.basename(output)
+        self._directory = os.path.dirname(self.file)
+        self._token = token  # chosen in advance by the queue, which stores the staging path
+        self._check_work: Callable[[], None] = lambda: None
+        self._earlier_dirs: list[str] = []
+        self._preserved_dir = ""  # a staging directory with the only copy of finished work
 
     @property
     def path(self) -> Path:
-        """Where the new content is written: under the name by which the file was given."""
-        return Path(self.place, self._name)
+        """The path that the work writes to. It has the file name that the caller gave."""
+        return Path(self.staging_dir, self._name)
 
-    def claim(self) -> None:
-        """Lease the file."""
-        self.kept = self._take(self.resource)
-        self.kept.start()
+    def stage(self, keeper: LeaseKeeper | None, *, check_work: Callable[[], None]) -> None:
+        """Create the staging directory, and fence off all earlier holders of the file.
 
-    def make(self) -> None:
-        """Make a place that was never anybody else's."""
-        self.place = staging_path(self.file, self._token or new_token(), self.kind)
-        self._token, self.published = "", False
-        os.mkdir(self.place, 0o700)
-        copy_permissions(
-            self.place, self.file
-        )  # tried now, so that what can't be kept shows before the work
+        `check_work` must raise an exception if the work may no longer publish.
+        """
+        self.keeper = keeper
+        self._check_work = check_work
+        try:
+            for step in STAGING_STEPS:
+                step(self)
+        except FileNotFoundError:
+            self.raise_if_fenced()
+            raise
 
-    def look(self) -> None:
-        """List the places of others, whose lease is over."""
-        if self.kept and self.kept.lease.epoch:  # without one, they may be at work
-            self._others = [place for place in list_staging_dirs(self.file) if place != self.place]
+    def create_staging_dir(self) -> None:
+        """Create a directory whose name has never been used."""
+        self.staging_dir = staging_path(self.file, self._token or new_token(), self.staging_kind)
+        self._token = ""
+        self.published = False
+        os.mkdir(self.staging_dir, 0o700)
+        # If the ownership cannot be preserved, fail now rather than after the work.
+        copy_permissions(self.staging_dir, self.file)
 
-    def confirm(self) -> None:
-        """Make sure that nobody newer has come, whose place could be in the list."""
-        if self.kept:
-            self.kept.confirm()
+    def list_earlier_dirs(self) -> None:
+        """List the staging directories of other holders."""
+        if self.keeper:  # without a lease, their owners may still be entitled to publish
+            directories = list_staging_dirs(self.file)
+            self._earlier_dirs = [path for path in directories if path != self.staging_dir]
 
-    def clear(self) -> None:
-        """Take their places away, each in one step, and then what is in them."""
-        for place in self._others:
-            take_away(place)
+    def confirm_lease(self) -> None:
+        """Verify that no listed directory can belong to a newer holder."""
+        if self.keeper:
+            retry_briefly(self.keeper.confirm, self.keeper.busy_timeout_seconds)
+
+    def remove_earlier_dirs(self) -> None:
+        """Remove the listed directories."""
+        for directory in self._earlier_dirs:
+            remove_staging_dir(directory)
 
     def publish(self) -> None:
-        """Replace the file, once and for good on return; raise LeaseLost if the place is gone."""
+        """Replace the target durably, at most once. Raise LeaseLost if fenced off."""
         if self.published:
             return
         try:
@@ -118,19 +125,20 @@ class StagedFile:
                 raise ValueError(f"the output is not a regular file: {str(self.path)!r}")
             self.replace()
         except FileNotFoundError:
-            self.check()
-            told = "nothing was written to held.output"
-            raise FileNotFoundError(errno.ENOENT, told, str(self.path)) from None
+            self.raise_if_fenced()
+            message = "nothing was written to held.output"
+            raise FileNotFoundError(errno.ENOENT, message, str(self.path)) from None
         self.published = True
-        # Now, since nobody comes to clean up behind a run that is done and dies before its end.
-        shutil.rmtree(self.place, ignore_errors=True)
+        # Do not leave this to `clean_up`: once the work is done, no later holder would remove the
+        # directory after a crash.
+        shutil.rmtree(self.staging_dir, ignore_errors=True)
 
     def replace(self) -> None:
         """Replace the file with the output; on failure, keep the output and name it."""
         try:
             with syncing(self.path):
                 copy_permissions(self.path, self.file)
-            with syncing(self._folder):
+            with syncing(self._directory):
                 self._rename()
         except OSError as error:
             if not os.path.exists(self.path):  # fenced off, or only the directory sync failed
@@ -151,8 +159,9 @@ class StagedFile:
                     raise
                 time.sleep(RENAME_RETRY_SECONDS)
                 try:
-                    for guard in (*self.retry_guards, self.confirm):
-                        guard()
+                    self._check_work()
+                    if self.keeper:
+                        self.keeper.confirm()
                 except LeaseLost:
                     raise
                 except Exception as reason:  # the time limit or a database error: keep the work
@@ -169,127 +178,69 @@ class StagedFile:
                 shutil.copyfile(self.path, saved)
         except OSError:
             shutil.rmtree(saved.parent, ignore_errors=True)
-            self.check()
-            self._preserved_place = self.place
+            self.raise_if_fenced()
+            self._preserved_dir = self.staging_dir
             return f"output kept at {str(self.path)!r} only until the next attempt"
         return f"output kept at {str(saved)!r}"
 
-    def check(self) -> None:
-        """Raise LeaseLost if somebody newer has taken the place away before it was of use."""
-        if self.kept and not self.published and not os.path.isdir(self.place):
-            _check_folder(self._folder)
-            raise self.kept.loss()
+    def is_fenced(self) -> bool:
+        """Return whether the staging directory was removed before the file was published."""
+        if self.published or os.path.isdir(self.staging_dir):
+            return False
+        check_directory(self._directory)  # a missing parent is an error, not a takeover
+        return True
 
-    def end(self) -> None:
-        """Leave nothing beside the file, and give it back."""
-        try:
-            if self.place != self._preserved_place:
-                shutil.rmtree(self.place, ignore_errors=True)
-        finally:
-            if self.kept:
-                self.kept.release()
+    def raise_if_fenced(self) -> None:
+        """Raise LeaseLost if a newer holder or `cancel` has removed the staging directory."""
+        if self.keeper and self.is_fenced():
+            raise self.keeper.describe_loss()
+
+    def clean_up(self) -> None:
+        """Remove the staging directory."""
+        if self.staging_dir != self._preserved_dir:
+            shutil.rmtree(self.staging_dir, ignore_errors=True)
 
 
-# The order is the fence; tests/files/test_publish_interleavings.py searches all that three holders can do to each
-# other. Confirming the lease after the others were listed proves that nobody newer is among them.
-# And who comes later finds the place, since it was made before.
-STEPS: Final = (
-    StagedFile.claim,
-    StagedFile.make,
-    StagedFile.look,
-    StagedFile.confirm,
-    StagedFile.clear,
+# These steps follow the claim of the file's lease, and their order is the fence. Confirming the
+# lease after the listing proves that every listed directory is older. Any newer holder claims after
+# that confirmation, so it finds this holder's directory, which was created before.
+# tests/files/test_publish_interleavings.py checks every interleaving of three holders.
+STAGING_STEPS: Final = (
+    StagedFile.create_staging_dir,
+    StagedFile.list_earlier_dirs,
+    StagedFile.confirm_lease,
+    StagedFile.remove_earlier_dirs,
 )
 
 
 def new_token() -> str:
-    """Return what tells one place from all others, and comes after all that were made before."""
+    """Return a unique token. Tokens sort by their creation time, to about a millisecond."""
     return f"{time.time_ns() >> 20:011x}{os.urandom(2).hex()}"
 
 
-def staging_path(file: str, token: str, kind: str = StagedFile.kind) -> str:
-    """Return the path of a place beside a file."""
-    folder, base = os.path.split(file)
-    return os.path.join(folder, f".{base}.{kind}-{token}")
+def staging_path(file: str, token: str, kind: str = StagedFile.staging_kind) -> str:
+    """Return the path of a staging directory for `file`."""
+    directory, name = os.path.split(file)
+    return os.path.join(directory, f".{name}.{kind}-{token}")
 
 
-def list_staging_dirs(file: str, kind: str = StagedFile.kind) -> list[str]:
-    """Return the places that are beside a file."""
-    folder, prefix = os.path.split(staging_path(file, "", kind))
-    with os.scandir(folder) as entries:
+def list_staging_dirs(file: str, kind: str = StagedFile.staging_kind) -> list[str]:
+    """Return the existing staging directories of `file`."""
+    directory, prefix = os.path.split(staging_path(file, "", kind))
+    with os.scandir(directory) as entries:
         return [
             entry.path
             for entry in entries
-            if entry.name.startswith(prefix) and TOKEN.fullmatch(entry.name, len(prefix))
-            if entry.is_dir(follow_symlinks=False)
+            if entry.name.startswith(prefix)
+            and TOKEN_PATTERN.fullmatch(entry.name, len(prefix))
+            and entry.is_dir(follow_symlinks=False)
         ]
 
 
-def take_away(place: str) -> None:
-    """Take a place away in one step, so that whoever writes there can't publish any more."""
-    gone = place.removesuffix(GONE) + GONE  # beside it: a colleague's can be moved there
+def remove_staging_dir(directory: str) -> None:
+    """Rename a staging directory, which atomically fences off its owner, and then delete it."""
+    # Another user's directory can be renamed only within its parent.
+    renamed = directory.removesuffix(REMOVED_SUFFIX) + REMOVED_SUFFIX
     with suppress(FileNotFoundError):
-        os.rename(place, gone)
-    shutil.rmtree(gone, ignore_errors=True)
-
-
-def check_windows_path(path: str) -> None:
-    """On Windows, raise ValueError if a component of `path` is not a valid file name."""
-    if os.name == "nt":
-        for part in re.split(r"[\\/]", os.path.splitdrive(path)[1]):
-            if part not in (".", "..") and re.search(INVALID_ON_WINDOWS, part):
-                raise ValueError(f"{part!r} is not a valid file name on Windows: {path!r}")
-
-
-def _resolve(output: str | os.PathLike[str], called: str) -> str:
-    """Return the real path of a file that is to be written; raise an error if it can't be one."""
-    path = os.fspath(output)
-    if not isinstance(path, str):
-        raise TypeError(f"{called} must be a str or a path of str, not {type(path).__name__}")
-    if not os.path.basename(path):
-        raise ValueError(f"{called} must name a file: {path!r}")
-    check_windows_path(path)
-    with suppress(FileNotFoundError):
-        # Asked by the path as it was given: what /dev/stdout leads to may have no other.
-        if not stat.S_ISREG(os.stat(path).st_mode):
-            raise ValueError(f"{called} must be a regular file: {path!r}")
-    real = os.path.realpath(path)
-    _check_folder(os.path.dirname(real))
-    if len(os.fsencode(os.path.basename(real))) > LONGEST:
-        raise ValueError(f"{called} must have a name of at most {LONGEST} bytes: {path!r}")
-    if is_mounted(real):
-        told = "is a mount point and cannot be replaced; mount its directory instead"
-        raise ValueError(f"{called} {told}: {path!r}")
-    return real
-
-
-def _check_folder(folder: str) -> None:
-    if not os.path.isdir(folder):
-        raise FileNotFoundError(errno.ENOENT, "no such directory", folder)
-
-
-@contextmanager
-def syncing(path: str | Path) -> Iterator[None]:
-    """Sync a file or folder after the block, which may make it unreadable."""
-    if os.name == "nt" and os.path.isdir(path):  # there it can't be opened
-        yield
-        return
-    file = os.open(path, os.O_RDWR if os.name == "nt" else os.O_RDONLY)
-    try:
-        yield
-        os.fsync(file)
-        _flush_drive_cache(file)
-    finally:
-        os.close(file)
-
-
-def _flush_drive_cache(descriptor: int) -> None:
-    """On macOS, where fsync stops at the drive's cache, flush it if the file system can."""
-    if sys.platform == "darwin":
-        from fcntl import F_FULLFSYNC, fcntl
-
-        try:
-            fcntl(descriptor, F_FULLFSYNC)
-        except OSError as error:
-            if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL):
-                raise
+        os.rename(directory, renamed)
+    shutil.rmtree(renamed, ignore_errors=True)

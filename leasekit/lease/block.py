@@ -1,24 +1,21 @@
-"""The state of work that runs under a lease: output file, time limit and loss notification."""
+"""What a `hold` block and a queue attempt share: the output file, the time limit and `Held`."""
 
 from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
 from contextlib import ExitStack
-from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leasekit.backends.base import Backend
-from leasekit.lease.keeper import Cancellation, LeaseKeeper, start_with_signals_blocked
-from leases import to_seconds
+from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.threads import start_with_signals_blocked
 
-if TYPE_CHECKING:  # these take as long to import as all others, and only files need them
+if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from pathlib import Path
 
     from leasekit.files.publish import StagedFile
-
-SHORTEST: Final = 0.1  # seconds: a lease that ends sooner ends between two renewals
 
 
 class Held(NamedTuple):
@@ -40,47 +37,44 @@ class Held(NamedTuple):
     name: str
     epoch: int
     lost: threading.Event
-    output: Path | Any  # None if no file was named; with that type, each use would have to ask
+    output: Path | Any  # `Path | None` would make type checkers demand a test at each use
 
 
-class Block:
-    """The work under a lease that was taken: `hold`'s block, or an attempt at a job."""
+class LeasedBlock:
+    """One run of the user's code. The keepers are None for an `edit` without a database."""
 
     def __init__(
-        self, kept: LeaseKeeper, alarm: Cancellation, output: StagedFile | None, limit: float | None
+        self,
+        name: str,
+        keeper: LeaseKeeper | None,
+        cancellation: Cancellation,
+        limit_seconds: float | None,
     ) -> None:
-        self.kept, self.output = kept, output
-        self._alarm, self._limit = alarm, limit
-        self._name, self._epoch, *_ = kept.lease[::2]  # a pause may raise the lease's epoch
+        self.output: StagedFile | None = None
+        self._name = name
+        self._keeper = keeper
+        self._cancellation = cancellation
+        self._limit_seconds = limit_seconds
 
-    def begin(self, leaving: ExitStack, take: Callable[[str], LeaseKeeper]) -> Held:
-        """Make a place for the file, which `take` leases; `leaving` ends all that is begun."""
-        path = None
-        if self.output:
-            self.output.retry_guards = self.check, self.kept.confirm
-            leaving.callback(self.output.end)
-            path = self.output.begin(take)
-        if self._limit is not None:
-            timer = threading.Timer(min(self._limit, threading.TIMEOUT_MAX), self._expire)
+    def stage_output(
+        self, output: StagedFile, file_keeper: LeaseKeeper | None, cleanup: ExitStack
+    ) -> None:
+        """Create the staging directory of a leased output file. `cleanup` removes it."""
+        self.output = output
+        cleanup.callback(output.clean_up)
+        output.stage(file_keeper, check_work=self._check_may_publish)
+
+    def start(self, cleanup: ExitStack) -> Held:
+        """Start the time limit, and return what the user's code receives."""
+        if self._limit_seconds is not None:
+            # The timer has its own thread, so that it fires even while a renewal is blocked.
+            timer = threading.Timer(min(self._limit_seconds, threading.TIMEOUT_MAX), self._expire)
             timer.daemon = True
-            leaving.callback(timer.cancel)
+            cleanup.callback(timer.cancel)
             start_with_signals_blocked(timer)
-        return Held(self._name, self._epoch, self._alarm.lost, path)
-
-    def confirm(self) -> None:
-        """Make sure of the name and the file now; raise LeaseLost if somebody else has come."""
-        self.kept.confirm()
-        if self.output:
-            self.output.check()
-
-    def check(self) -> None:
-        """Raise what has ended the block early, if anything has."""
-        if self._alarm.reason:
-            raise self._alarm.reason
-
-    def record(self) -> bool:
-        """Record the work as done for ever; False if the lease has run out by now."""
-        return self.kept.record(self._epoch)
+        epoch = self._keeper.initial_epoch if self._keeper else 0
+        path = self.output.path if self.output else None
+        return Held(self._name, epoch, self._cancellation.lost, path)
 
     def warn_if_discarded(self, error: BaseException, *, once: bool = False) -> None:
         """Log the work that is lost to an exception for which Python prints no traceback."""
@@ -98,31 +92,18 @@ class Block:
             "%r ended with %r, so %s", self._name, error, consequence
         )
 
+    def _check_may_publish(self) -> None:
+        self._cancellation.raise_if_cancelled()
+        if self._keeper:
+            self._keeper.confirm()
+
     def _expire(self) -> None:
-        self._alarm.cancel(TimeoutError(f"{self._name!r} has taken longer than {self._limit:g} s"))
+        message = f"{self._name!r} has taken longer than {self._limit_seconds:g} s"
+        self._cancellation.cancel(TimeoutError(message))
 
 
-def wait_seconds(wait: float | timedelta) -> float:
-    """Return `wait` in seconds. Unlike other durations, it may be infinite."""
-    return float("inf") if wait == float("inf") else to_seconds("wait", wait)
+def open_output(path: str | os.PathLike[str], backend: Backend, *, token: str = "") -> StagedFile:
+    """Validate the path of an output file, and return the object that publishes it."""
+    from leasekit.files.publish import StagedFile  # slow to import
 
-
-def check_times(
-    ttl: float | timedelta, limit: float | timedelta | None
-) -> tuple[float, float | None]:
-    """Return a block's `ttl` and `limit` in seconds. Raise TypeError or ValueError if invalid."""
-    ttl = to_seconds("ttl", ttl)
-    limit = None if limit is None else to_seconds("limit", limit)
-    if limit == 0:
-        raise ValueError("limit must be more than 0 seconds")
-    if not SHORTEST <= ttl <= threading.TIMEOUT_MAX:
-        longest = f"{threading.TIMEOUT_MAX:.0f}"
-        raise ValueError(f"ttl must be from {SHORTEST} to {longest} seconds, not {ttl:g}")
-    return ttl, limit
-
-
-def open_output(path: str | os.PathLike[str], database: Backend, *, token: str = "") -> StagedFile:
-    """Return the file at a path, which a block is to replace; raise an error if that can't be."""
-    from leasekit.files.publish import StagedFile
-
-    return StagedFile(path, database, token=token)
+    return StagedFile(path, backend, token=token)

@@ -10,23 +10,25 @@ from contextlib import ExitStack
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, TypeVar
 
-from leasekit.backends.base import FILE_SCHEME, HAS_QUEUE, Backend, Session
+from leasekit.backends.base import FILE_SCHEME, Backend, Session
+from leasekit.backends.lock_holder import explain_error
+from leasekit.backends.retry import POLL_SECONDS, RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
-from leasekit.errors import Closed, Done, Taken
-from leasekit.lease.block import Block, Held, check_times, open_output, wait_seconds
-from leasekit.lease.keeper import Cancellation, LeaseKeeper, patience, take, wait_for
+from leasekit.errors import Closed, Taken
+from leasekit.lease.block import Held, LeasedBlock, open_output
+from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.durations import check_times, wait_seconds
+from leasekit.lease.keeper import LeaseKeeper, acquire, busy_timeout_seconds
+from leasekit.lease.renewal import RenewalScheduler
+from leasekit.queue import sql
 from leases import check_name
 
-if TYPE_CHECKING:  # this takes as long to import as all others, and only files need it
+if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.files.publish import StagedFile
 
-__all__ = ["Done", "Held", "Holding", "Taken", "hold"]
-
-CLOSED: Final = """
-SELECT state FROM leases_job WHERE name = {name} AND state IN ('given up', 'cancelled')
-"""
+_Result = TypeVar("_Result")
 
 
 def hold(
@@ -110,9 +112,9 @@ def hold(
         )
     ttl, limit = check_times(ttl, limit)
     wait = wait_seconds(wait)
-    database = locate(db)
-    file = None if output is None else open_output(output, database)
-    return Holding(database, name, file, once=once, ttl=ttl, wait=wait, limit=limit)
+    backend = locate(db)
+    file = None if output is None else open_output(output, backend)
+    return Holding(backend, name, file, once=once, ttl=ttl, wait=wait, limit=limit)
 
 
 class Holding:
@@ -131,12 +133,12 @@ class Holding:
         alarm: The class that notifies the block of a lost lease.
     """
 
-    patience = 0.0  # or as long as `ttl`, if that is longer
+    patience = 0.0
     alarm = Cancellation
 
     def __init__(
         self,
-        database: Backend,
+        database: Backend | None,
         name: str,
         output: StagedFile | None,
         *,
@@ -145,42 +147,96 @@ class Holding:
         wait: float,
         limit: float | None,
     ) -> None:
-        self._database, self._name, self.output = database, name, output
-        self._once, self._ttl, self.wait, self._limit = once, round(ttl * 1000), wait, limit
-        self._entered = threading.Lock()
+        self.output = output
+        self.wait = wait
         self.tell: Callable[[Exception], None] | None = None
-        self.sleep: Callable[[float], object] = time.sleep
+        self.sleep: Sleep = time.sleep
+        self._backend = database  # None only for an `edit` without a database
+        self._name = name
+        self._once = once
+        self._ttl_ms = round(ttl * 1000)
+        self._busy_timeout_seconds = busy_timeout_seconds(self._ttl_ms)
+        self._limit_seconds = limit
+        self._in_use = threading.Lock()
 
     def __enter__(self) -> Held:
-        if not self._entered.acquire(blocking=False):
+        return self.enter(self.entry_policy(), self.wait)
+
+    def entry_policy(self) -> RetryPolicy:
+        """Return the policy for database errors on entering. Its timeout starts now."""
+        timeout = self.wait
+        if self._backend and self._backend.is_server:
+            # Even without `wait`, a restarting server gets as much time as a lock does.
+            timeout = max(timeout, self._busy_timeout_seconds)
+        if not self.wait:
+            return RetryPolicy(timeout, busy_only=True, sleep=self.sleep)
+        return RetryPolicy(timeout, sleep=self.sleep, on_retry=self._report_wait)
+
+    def enter(self, retry: RetryPolicy, wait_seconds: float) -> Held:
+        """Acquire the leases and start the block, waiting `wait_seconds` for other holders."""
+        if not self._in_use.acquire(blocking=False):
             raise RuntimeError(
                 f"the context manager for {self._name!r} is already in use; create a new one"
             )
-        self._leaving = ExitStack()
-        try:  # not a `with`: an interrupt between its end and ours would leave all behind
-            self._leaving.callback(self._entered.release)
-            self._process, self._finished, self._is_told = os.getpid(), False, False
-            self._alarm = self.alarm()
-            taking = self._open()
-            self._block = Block(taking(self._name), self._alarm, self.output, self._limit)
-            self._leaving.callback(self._block.kept.release)
-            self._block.kept.start()
-            if self._once:
-                _check_open(self._session, self._name)
-            return self._block.begin(self._leaving, taking)
-        except BaseException:
-            self._leaving.close()
+        self._cleanup = ExitStack()
+        try:  # not `with` and pop_all(): an interrupt after pop_all() would skip the cleanup
+            self._cleanup.callback(self._in_use.release)
+            self._pid = os.getpid()
+            self._is_finished = False
+            self._has_reported_wait = False
+            self._cancellation = self.alarm()
+            self._keeper, file_keeper = self._acquire_leases(retry, wait_seconds)
+            self._block = LeasedBlock(
+                self._name, self._keeper, self._cancellation, self._limit_seconds
+            )
+            if self.output:
+                self._block.stage_output(self.output, file_keeper, self._cleanup)
+            return self._block.start(self._cleanup)
+        except BaseException as error:
+            with self._cleanup:
+                if isinstance(error, Exception) and is_transient(error):
+                    error.args = (explain_error(error),)
             raise
 
-    def _open(self) -> Callable[[str], LeaseKeeper]:
-        """Open the database, and return what takes the name or the file there."""
-        until = time.monotonic() + self.wait
-        waiting = partial(wait_for, until=until, tell=self._tell, sleep=self.sleep)
-        self._session = session = waiting(lambda: self._database.session(patience(self._ttl)))
-        # Who closes a database last empties its log, by several syncs. So this stays open.
-        self._leaving.callback(session.close)
-        taking = partial(take, session, alarm=self._alarm, ttl=self._ttl, until=until)
-        return lambda resource: waiting(lambda: taking(resource, tell=self._tell, sleep=self.sleep))
+    def _acquire_leases(
+        self, retry: RetryPolicy, wait_seconds: float
+    ) -> tuple[LeaseKeeper | None, LeaseKeeper | None]:
+        """Acquire the name and then the output file, and start renewing each."""
+        if self._backend is None:
+            return None, None
+        deadline = time.monotonic() + wait_seconds
+        session = retry.call(partial(self._backend.session, self._busy_timeout_seconds))
+        # The session stays open, because closing SQLite's last connection costs several syncs.
+        self._cleanup.callback(session.close)
+        scheduler = RenewalScheduler(self._backend, self._ttl_ms)
+        self._cleanup.callback(scheduler.close)
+
+        keeper = self._wait_for_lease(session, self._name, retry, deadline)
+        scheduler.add(keeper)
+        if self._once:
+            retry_briefly(partial(_check_job_is_open, session, self._name))
+        if not self.output:
+            return keeper, None
+        file_keeper = self._wait_for_lease(session, self.output.resource, retry, deadline)
+        scheduler.add(file_keeper)
+        return keeper, file_keeper
+
+    def _wait_for_lease(
+        self, session: Session, resource: str, retry: RetryPolicy, deadline: float
+    ) -> LeaseKeeper:
+        """Poll until `resource` is free. Raise Taken at the monotonic time `deadline`."""
+        try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
+        while True:
+            try:
+                keeper = retry.call(try_acquire)
+            except Taken as taken:
+                if time.monotonic() >= deadline:
+                    raise
+                self._report_wait(taken)
+            else:
+                self._cleanup.callback(keeper.release)
+                return keeper
+            self.sleep(POLL_SECONDS)
 
     def __exit__(
         self,
@@ -188,18 +244,19 @@ class Holding:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        if os.getpid() != self._process:  # the block goes on in the parent, and so does its lease
+        if os.getpid() != self._pid:  # a forked child must leave its parent's lease alone
             if error is None:
                 raise RuntimeError(
                     f"{self._name!r} is held by the parent process; "
                     "a forked child cannot complete the block"
                 )
             return
-        with self._leaving:
+        with self._cleanup:
             if error is None:
                 self.finish()
             elif isinstance(error, FileNotFoundError) and self.output:
-                self.output.check()  # the work may have met its loss before we did
+                # A newer holder may have removed the staging directory.
+                retry_briefly(self.output.raise_if_fenced, self._busy_timeout_seconds)
             else:
                 self._block.warn_if_discarded(error, once=self._once)
 
@@ -209,12 +266,10 @@ class Holding:
         Raises:
             LeaseLost: Another worker took over, or the lease was revoked.
         """
-        self._block.confirm()
-
-    def _tell(self, reason: Exception) -> None:
-        if self.tell and not self._is_told:
-            self._is_told = True
-            self.tell(reason)
+        if self._keeper:
+            retry_briefly(self._keeper.confirm, self._busy_timeout_seconds)
+        if self.output:
+            retry_briefly(self.output.raise_if_fenced, self._busy_timeout_seconds)
 
     def finish(self) -> None:
         """Publish the output and, with `once`, record completion.
@@ -222,22 +277,52 @@ class Holding:
         Leaving the block calls this method, and `hold` lists its exceptions. After a database error
         it can be called again, and skips the steps that have already succeeded.
         """
-        if self._finished:
+        keeper = self._keeper
+        if keeper is None:
+            raise ValueError("hold requires a database")
+        if self._is_finished:
             return
-        kept, self._is_told = self._block.kept, False
-        self._block.check()
-        insist = partial(kept.insist, seconds=self.patience, tell=self._tell, sleep=self.sleep)
-        insist(kept.confirm)
-        # Recorded as done only once its file is on disk: a death in between repeats the work.
+        self._has_reported_wait = False
+        self._cancellation.raise_if_cancelled()
+        self._retry_on_leaving(keeper.confirm)
+        # Publish before recording completion, so that a crash in between repeats the work.
         if self.output:
-            self.output.publish()
-        while self._once and not insist(self._block.record):
-            insist(kept.confirm)  # the lease ran out as the disk was slow; go on if nobody came
-        self._finished = True
+            self._retry_on_leaving(self.output.publish)
+        while self._once and not self._retry_on_leaving(keeper.complete):
+            self._retry_on_leaving(keeper.confirm)  # the lease expired, for example in a slow sync
+        self._is_finished = True
+
+    def _retry_on_leaving(self, step: Callable[[], _Result]) -> _Result:
+        """Run one step of `finish`, and wait for `ttl` or `patience` if the database fails."""
+        cancellation = self._cancellation
+
+        def run_step() -> _Result:
+            try:
+                result = step()
+            except Exception as error:
+                cancellation.is_database_unavailable = is_transient(error)
+                raise
+            cancellation.is_database_unavailable = False
+            return result
+
+        def on_retry(error: Exception) -> None:
+            if cancellation.reason and not self.patience:  # only `patience` outlasts renewal
+                raise error
+            self._report_wait(error)
+
+        timeout = max(self.patience, self._ttl_ms / 1000)
+        return RetryPolicy(timeout, sleep=self.sleep, on_retry=on_retry).call(run_step)
+
+    def _report_wait(self, reason: Exception) -> None:
+        if self.tell and not self._has_reported_wait:
+            self._has_reported_wait = True
+            self.tell(reason)
 
 
-def _check_open(session: Session, name: str) -> None:
-    """Raise Closed if the queue says that nobody is to take a name; it need not know it."""
-    if session.read((HAS_QUEUE, {})).results[0]:
-        for (state,) in session.read((CLOSED, {"name": name})).results[0]:
+def _check_job_is_open(session: Session, name: str) -> None:
+    """Raise Closed if `name` is a queue job that was cancelled or given up."""
+    (has_queue,) = session.read((sql.HAS_QUEUE, {})).results
+    if has_queue:
+        (rows,) = session.read((sql.GET_CLOSED_STATE, {"name": name})).results
+        for (state,) in rows:
             raise Closed(name, state)

@@ -1,331 +1,193 @@
-"""Acquire a lease, renew it in the background, and release it."""
+"""Acquire, confirm, complete and release one lease. `renewal` decides when to renew it."""
 
 from __future__ import annotations
 
 import os
-import signal
 import threading
 import time
-from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from datetime import datetime, timezone
-from functools import cache, partial
-from types import BuiltinFunctionType
-from typing import Final, TypeVar
+from typing import Final
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session, clock, is_transient
-from leasekit.backends.lock_holder import explain_error
-from leasekit.backends.suspension import prevent_suspension
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session, clock
+from leasekit.backends.retry import POLL_SECONDS, retry_briefly
 from leasekit.errors import Cancelled, Done, Taken
-from leases import Lease, LeaseLost, LeaseRow, SinkRow, heartbeat, take_over
+from leasekit.lease.cancellation import Cancellation
+from leases import Lease, LeaseLost, LeaseRow, Leases, SinkRow, take_over
 
-POLL_SECONDS: Final = 0.25  # seconds between two looks at a lease that somebody else holds
-MAX_OUTAGE_SECONDS: Final = (
-    3600.0  # seconds, at most, that a command waits for a database that does not answer
-)
-CANCEL_OWNER: Final = "leases cancel"  # owns a name that was taken from its holder, who can be told
-RESULT: Final = "done"  # what is recorded of work that has written nothing into the sink itself
-every_signal: Final = cache(signal.valid_signals)  # to list them takes as long as to start a thread
-
-_Answer = TypeVar("_Answer")
-
-
-class Cancellation:
-    """Tell a block that its work is to end: `lost` is set, and the first `reason` is kept.
-
-    Its leases are renewed no more, so that others can have them even if the block hangs.
-    """
-
-    def __init__(self) -> None:
-        self.lost = threading.Event()
-        self.reason: Exception | None = None
-        self.halts = list[Callable[[], None]]()
-        self.is_unanswered = False  # whether the database was busy or away when last asked
-
-    def cancel(self, reason: Exception) -> None:
-        """Give a reason."""
-        self.reason = self.reason or reason
-        self.lost.set()
-        for halt in self.halts:
-            halt()
-
-
-class Watch:
-    """Begin to renew leases once they have lasted: most jobs of a worker end before.
-
-    It is one thread for all of them, and each that it begins to renew gets its own.
-    """
-
-    def __init__(self, ttl: float) -> None:
-        self._age, self._ended = ttl / 6, threading.Event()  # a third would be soon enough
-        self._young = dict[LeaseKeeper, float]()
-        self._thread: threading.Thread | None = None
-
-    def add(self, kept: LeaseKeeper) -> None:
-        """Watch a lease."""
-        self._young[kept] = time.monotonic()
-        if self._thread is None:
-            self._thread = threading.Thread(target=self._look, daemon=True)
-            start_with_signals_blocked(self._thread)
-
-    def forget(self, kept: LeaseKeeper) -> None:
-        """Leave a lease alone."""
-        self._young.pop(kept, None)
-
-    def close(self) -> None:
-        """End the thread."""
-        self._ended.set()
-        if self._thread:
-            self._thread.join()
-
-    def _look(self) -> None:
-        while not self._ended.wait(self._age / 2):
-            old = time.monotonic() - self._age
-            for kept, since in [*self._young.items()]:
-                if since <= old and self._young.pop(kept, 0.0):  # it may be over meanwhile
-                    kept.renew()
+CANCEL_OWNER: Final = "leases cancel"  # lets a holder distinguish a cancellation from a takeover
+DEFAULT_RESULT: Final = "done"  # recorded for work that wrote no value to the sink
 
 
 class LeaseKeeper:
-    """A lease that is renewed in the background from `start` until it is released, or until `halt`.
+    """A lease that this process holds. The working thread and the renewal thread both use it.
 
-    A pause without a rival is no loss: a lease that ran out is claimed again, and if the new epoch
-    is exactly one higher, nobody was in between. Otherwise the alarm rings with LeaseLost, or with
-    the store's own error, if that has lasted for another `ttl`.
+    An expired lease is not necessarily lost. The keeper claims it again, and if the new epoch is
+    exactly one higher, no other worker held it in between.
+
+    Attributes:
+        lease: The current lease. Its epoch rises each time it is claimed again. The stored deadline
+            can be later than this one, because renewals do not update it.
+        initial_epoch: The epoch that the work sees as `held.epoch`.
+        cancellation: Stops the work if the lease is lost.
+        busy_timeout_seconds: How long one call waits for the database.
     """
 
     def __init__(
-        self,
-        session: Session,
-        lease: Lease,
-        ttl: int,
-        alarm: Cancellation,
-        watch: Watch | None = None,
+        self, session: Session, lease: Lease, ttl_ms: int, cancellation: Cancellation
     ) -> None:
-        self.lease, self._watch = lease, watch  # the newest; None if it is renewed at once
-        self._session, self._ttl, self._alarm = session, ttl, alarm
-        self._asking, self._halted = threading.Lock(), False
-        self._beat_ended: threading.Event | None = None
-        self._thread: threading.Thread | None = None
-        alarm.halts.append(self.halt)
+        self.lease = lease
+        self.initial_epoch = lease.epoch
+        self.cancellation = cancellation
+        self.busy_timeout_seconds = busy_timeout_seconds(ttl_ms)
+        self._session = session
+        self._ttl_ms = ttl_ms
+        self._is_stopped = False
+        self._is_released = False
+        self._reclaim_lock = threading.Lock()  # held by a thread that may change the epoch
 
-    def start(self) -> None:
-        """Begin to renew it, once it is sure to be released: a Ctrl-C may come at any moment."""
-        if self._watch:
-            self._watch.add(self)
-        else:
-            self.renew()
-
-    def renew(self) -> None:
-        """Begin to renew it now, unless it is over."""
-        with self._asking:
-            if not self._halted:
-                self._thread = threading.Thread(target=self._keep, daemon=True)
-                start_with_signals_blocked(self._thread)
+    def needs_renewal(self) -> bool:
+        """Return False once the work has ended or has been cancelled."""
+        return not self._is_stopped and self.cancellation.reason is None
 
     def confirm(self) -> None:
-        """Make sure of the lease now; raise LeaseLost if somebody else has come.
+        """Verify the lease, and claim it again if it has expired. Raise LeaseLost if it is lost."""
+        with self._reclaim_lock, self._usable_session() as session:
+            self._confirm(session.leases)
 
-        To read is enough, as the renewals go on: whoever is not on record yet has not begun.
+    def renew_or_reclaim(self, table: Leases) -> Lease | None:
+        """Extend the lease through the renewal thread's `table`. Raise LeaseLost if it is lost.
+
+        Return None if renewal is no longer needed, or if another thread is confirming the lease.
         """
-        with prevent_suspension(), self._asking, self._open() as session:
-            table = session.leases
-            resource, owner, epoch, _ = self.lease
-            while row := table.get(resource):
-                if (row.owner, row.epoch, row.result) != (owner, epoch, None):
-                    break
-                if row.deadline > (now := clock()):
-                    self.lease = Lease(*row[:4])
-                    return
-                # Only now: a claim that came too late would end the lease of a rival in a pause of
-                # its own. And no seal: what the work writes elsewhere bears the epoch it began in.
-                lease = table.claim(resource, owner, now=now, ttl=self._ttl)
-                if lease and lease.epoch == epoch + 1:
-                    self.lease = lease
-                    return
-                if lease:
-                    table.release(lease, now=now)
-                # If not, look again: a renewal that had to wait for the database may have come.
-        raise self.loss()
+        if not self._reclaim_lock.acquire(blocking=False):  # waiting would delay other leases
+            return None
+        try:
+            if not self.needs_renewal():
+                return None
+            if renewed := table.renew(self.lease, now=clock(), ttl=self._ttl_ms):
+                return renewed
+            row = table.get(self.lease.resource)
+            if row and is_same_grant(row, self.lease) and row.result is not None:
+                self._is_stopped = True  # the work has completed its own lease
+                return None
+            self._confirm(table)
+            return self.lease
+        finally:
+            self._reclaim_lock.release()
 
-    def loss(self) -> LeaseLost:
-        """Return the error that says which epoch was lost, and which is the newest."""
-        with self._open() as session:
-            return loss_of(self.lease, session.leases.get(self.lease.resource))
+    def _confirm(self, table: Leases) -> None:
+        lease = self.lease
+        while True:
+            # Read first. A blind claim could end the expired lease of a paused successor.
+            row = table.get(lease.resource)
+            if row is None or not is_same_grant(row, lease) or row.result is not None:
+                raise loss_error(lease, row)
+            now = clock()
+            if row.deadline > now:
+                self.lease = lease._replace(deadline=row.deadline)
+                return
+            # Do not seal the sink, because the work still writes with its initial epoch.
+            claimed = table.claim(lease.resource, lease.owner, now=now, ttl=self._ttl_ms)
+            if claimed and claimed.epoch == lease.epoch + 1:
+                self.lease = claimed
+                return
+            if claimed:  # another worker held the lease between the read and the claim
+                table.release(claimed, now=now)
+            # Read again: a delayed renewal of our own can also make the claim fail.
 
-    def record(self, begun: int) -> bool:
-        """Write the result into the sink and record it; False if the lease has run out by now."""
-        with self._open() as session:
-            resource, _, epoch, _ = self.lease
-            result = result_of(session.sink.get(resource), begun)
-            if session.sink.write(resource, epoch, result) == "stale":
-                raise self.loss()
+    def describe_loss(self) -> LeaseLost:
+        """Read the latest epoch, and return the exception that reports the lease as lost."""
+        with self._usable_session() as session:
+            return loss_error(self.lease, session.leases.get(self.lease.resource))
+
+    def complete(self) -> bool:
+        """Write the result to the sink and record completion. Return False if the lease expired."""
+        with self._usable_session() as session:
+            resource = self.lease.resource
+            result = result_of(session.sink.get(resource), self.initial_epoch)
+            if session.sink.write(resource, self.lease.epoch, result) == "stale":
+                raise self.describe_loss()
             return session.leases.complete(self.lease, result, now=clock())
 
-    def _open(self) -> AbstractContextManager[Session]:
-        """Return a session for the calling thread."""
-        if self._session.is_usable():
-            return nullcontext(self._session)
-        # Whoever ends the work waits for what goes on in the background.
-        most = 1.0 if threading.current_thread() is self._thread else BUSY_TIMEOUT_SECONDS
-        return closing(self._session.database.session(min(most, patience(self._ttl))))
+    def abandon(self, reason: Exception) -> None:
+        """Stop renewing a lease that cannot be kept, and cancel the work."""
+        self._is_stopped = True
+        self.cancellation.cancel(reason)
 
-    def _keep(self) -> None:
-        opens = partial(self._session.database.leases, min(1.0, patience(self._ttl)))
-        try:
-            while not self._halted:
-                with heartbeat(opens, self.lease, ttl=self._ttl, clock=clock) as beat:
-                    self._beat_ended = beat.lost
-                    if not self._halted:
-                        beat.lost.wait()
-                if not self._halted:
-                    self.insist(self.confirm)
-        except Exception as reason:
-            self._alarm.cancel(reason)
-
-    def insist(
-        self,
-        call: Callable[[], _Answer],
-        *,
-        seconds: float = 0,
-        tell: Callable[[Exception], object] = lambda _: None,
-        sleep: Callable[[float], object] = time.sleep,
-    ) -> _Answer:
-        """Make a call, and again where the store is busy or away, for another `ttl` or longer.
-
-        After a pause the network may wake later than we do; and work may end as the store is busy.
-        """
-        give_up = time.monotonic() + max(seconds, self._ttl / 1000)
-        while True:
-            try:
-                answer = call()
-            except Exception as error:
-                self._alarm.is_unanswered = is_transient(error)
-                is_over = self._halted and not seconds  # who has time goes on without renewals
-                if not is_transient(error) or is_over or time.monotonic() > give_up:
-                    raise
-                tell(error)
-            else:
-                self._alarm.is_unanswered = False
-                return answer
-            sleep(self._ttl / 20_000)
-
-    def halt(self) -> None:
-        """Renew no more, so that the lease ends at its deadline."""
-        self._halted = True
-        if self._beat_ended:
-            self._beat_ended.set()
-
-    def stop(self) -> Lease:
-        """Renew no more, wait until no renewal is under way, and return the newest lease."""
-        self.halt()
-        if self._watch:
-            self._watch.forget(self)
-        with self._asking:
-            thread = self._thread
-        if thread:
-            with suppress(RuntimeError):  # it was never started
-                thread.join()
-        return self.lease
+    def stop_renewal(self) -> Lease:
+        """Stop renewing, and return the lease once the renewal thread cannot claim it again."""
+        self._is_stopped = True
+        with self._reclaim_lock:
+            return self.lease
 
     def release(self) -> None:
-        """Give the lease back; where the database fails, it ends at its deadline."""
-        self.stop()
-        if not self._alarm.is_unanswered:  # or whoever ends the work would wait once more
-            with suppress(Exception), self._open() as session:
-                session.leases.release(self.lease, now=clock())
+        """Release the lease. If the database fails, the lease expires instead."""
+        self.stop_renewal()
+        if self._is_released or self.cancellation.is_database_unavailable:
+            return
+        self._is_released = True
+        with suppress(Exception):
+            retry_briefly(self._release, self.busy_timeout_seconds)
+
+    def _release(self) -> None:
+        with self._usable_session() as session:
+            session.leases.release(self.lease, now=clock())
+
+    def _usable_session(self) -> AbstractContextManager[Session]:
+        """Return the keeper's session, or a temporary one if the caller cannot use it."""
+        if self._session.is_usable():
+            return nullcontext(self._session)
+        return closing(self._session.backend.session(self.busy_timeout_seconds))
 
 
-def result_of(row: SinkRow | None, begun: int) -> str:
-    """Return the value that the work has written into the sink itself, since it `begun`."""
-    return RESULT if row is None or row.value is None or row.epoch < begun else row.value
-
-
-def loss_of(lease: Lease, row: LeaseRow | None) -> LeaseLost:
-    """Return the error for a lease whose row is somebody else's by now."""
-    kind = Cancelled if row and row.owner == CANCEL_OWNER else LeaseLost
-    return kind(lease.resource, lease.epoch, row.epoch if row else 0)
-
-
-def take(
-    session: Session,
-    resource: str,
-    alarm: Cancellation,
-    *,
-    ttl: int,
-    until: float,
-    tell: Callable[[Exception], None],
-    sleep: Callable[[float], object] = time.sleep,
-    watch: Watch | None = None,
+def acquire(
+    session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
 ) -> LeaseKeeper:
-    """Take a resource over, for `ttl` milliseconds at a time once it is started.
-
-    Raise Taken if somebody else still holds it when time.monotonic() has come to `until`, and Done
-    once it has a result. `tell` is given the reason of each wait.
-    """
-    leases, sink = session.leases, session.sink
-    while not (lease := take_over(leases, sink, resource, worker_id(), now=clock(), ttl=ttl)):
-        row = leases.get(resource)
-        if row and row.result is not None:
-            raise Done(resource, row.result)
-        if row:
-            taken = Taken(resource, row.owner, _moment(row.deadline))
-            if time.monotonic() >= until:
-                raise taken
-            tell(taken)
-        sleep(POLL_SECONDS)
-    return LeaseKeeper(session, lease, ttl, alarm, watch)
+    """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed."""
+    table, sink = session.leases, session.sink
+    while not (lease := take_over(table, sink, resource, worker_id(), now=clock(), ttl=ttl_ms)):
+        if row := table.get(resource):  # unless it was deleted just after the refusal
+            if row.result is not None:
+                raise Done(resource, row.result)
+            raise Taken(resource, row.owner, _to_datetime(row.deadline))
+        time.sleep(POLL_SECONDS)
+    return LeaseKeeper(session, lease, ttl_ms, cancellation)
 
 
-def wait_for(
-    call: Callable[[], _Answer],
-    *,
-    until: float,
-    tell: Callable[[Exception], None],
-    sleep: Callable[[float], object],
-) -> _Answer:
-    """Return what a call returns, once the database answers; after `until`, raise its error."""
-    while True:
-        try:
-            return call()
-        except Exception as error:
-            if not is_transient(error):
-                raise
-            if time.monotonic() >= until:
-                error.args = (explain_error(error),)
-                raise
-            tell(error)
-        sleep(POLL_SECONDS)
+def is_same_grant(row: LeaseRow, lease: Lease) -> bool:
+    """Return whether no claim has replaced `lease` in its row. The lease may have expired."""
+    return row.epoch == lease.epoch and row.owner == lease.owner
 
 
-def start_with_signals_blocked(thread: threading.Thread) -> None:
-    """Start a thread that gets no signals, so that they reach whoever waits for them."""
-    # gevent and eventlet replace threads with greenlets, which all share one signal mask.
-    is_greenlet = not isinstance(threading.get_ident, BuiltinFunctionType)
-    if os.name != "posix" or is_greenlet:
-        thread.start()
-        return
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, every_signal())
-    try:
-        thread.start()
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+def result_of(row: SinkRow | None, initial_epoch: int) -> str:
+    """Return the value that the work wrote to the sink, or DEFAULT_RESULT if it wrote none."""
+    if row is None or row.value is None or row.epoch < initial_epoch:
+        return DEFAULT_RESULT
+    return row.value
 
 
-def patience(ttl: int) -> float:
-    """Return how many seconds a call may wait for a busy database, so that its lease lives on."""
-    return min(BUSY_TIMEOUT_SECONDS, ttl / 2000)
+def loss_error(lease: Lease, row: LeaseRow | None) -> LeaseLost:
+    """Return the exception for a lease that `row` has replaced."""
+    error_type = Cancelled if row and row.owner == CANCEL_OWNER else LeaseLost
+    return error_type(lease.resource, lease.epoch, row.epoch if row else 0)
+
+
+def busy_timeout_seconds(ttl_ms: int) -> float:
+    """Return a lock timeout that leaves a claimed lease at least half of its duration."""
+    ttl_seconds = ttl_ms / 1000
+    return min(BUSY_TIMEOUT_SECONDS, ttl_seconds / 2)
 
 
 def worker_id() -> str:
-    """Return the name that others see: the machine's, and the id of this process."""
-    # The module `socket` would take longer to import than all of this package.
-    machine = os.uname().nodename if os.name == "posix" else os.environ.get("COMPUTERNAME", "")
-    return f"{machine}:{os.getpid()}"
+    """Return this process's owner name, `HOST:PID`."""
+    # Importing `socket` for gethostname() would take longer than importing this whole package.
+    host = os.uname().nodename if os.name == "posix" else os.environ.get("COMPUTERNAME", "")
+    return f"{host}:{os.getpid()}"
 
 
-def _moment(deadline: int) -> datetime:
+def _to_datetime(deadline_ms: int) -> datetime:
     try:
-        return datetime.fromtimestamp(deadline / 1000, timezone.utc).astimezone()
-    except (OverflowError, ValueError, OSError):  # the deadline was counted in other ticks
+        return datetime.fromtimestamp(deadline_ms / 1000, timezone.utc).astimezone()
+    except (OverflowError, ValueError, OSError):  # a low-level caller used other ticks
         return datetime.max.replace(tzinfo=timezone.utc)

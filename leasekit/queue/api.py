@@ -5,36 +5,23 @@ from __future__ import annotations
 import os
 from contextlib import closing
 from datetime import timedelta
+from functools import partial
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, HAS_QUEUE, Query, clock
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Query, Row, clock
+from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import existing, locate
 from leasekit.errors import Done
 from leasekit.lease.keeper import CANCEL_OWNER
-from leasekit.queue import transitions
+from leasekit.queue import sql, transitions
 from leasekit.queue.names import check_job_name
 from leasekit.queue.store import JobStore
 from leases import LARGEST, check_name, to_seconds
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
-CLOCK: Final = 10**12  # a deadline below is no time of our clock's, but another's tick
+MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
 _OMITTED: Final[Any] = object()  # not None: a mistaken `retry(name=None)` must not retry every job
-
-HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
-COUNT_DONE: Final = "SELECT count(*) FROM leases_job WHERE state = 'done'"
-ROWS: Final = """
-SELECT name, state, attempts, due, job.owner, reason, lease.owner, deadline, result IS NOT NULL
-FROM leases_job AS job LEFT JOIN lease ON resource = name
-"""
-NOT_DONE: Final = ROWS + "WHERE state IN ('open', 'given up', 'cancelled') ORDER BY due, number"
-ALL: Final = ROWS + "ORDER BY due, number"
-ONE: Final = ROWS + "WHERE name = {name}"
-# Who holds what, in the queue or not, with the columns of ROWS.
-HOLDERS: Final = """
-SELECT resource, 'held', 0, 0, NULL, NULL, owner, deadline, result IS NOT NULL FROM lease
-"""
-ALL_HOLDERS: Final = HOLDERS + "WHERE deadline > {now} AND result IS NULL ORDER BY resource"
-ONE_HOLDER: Final = HOLDERS + "WHERE resource = {name} AND (deadline > {now} OR result IS NOT NULL)"
 
 
 class Job(NamedTuple):
@@ -104,11 +91,11 @@ def add(*names: str, db: str | os.PathLike[str] | None = None) -> int:
         ValueError: A name is invalid. No job is added.
         Unfit: PostgreSQL cannot store a name. No job is added.
     """
-    database = locate(db)
+    backend = locate(db)
     for name in names:
         check_job_name(name)
-    with closing(JobStore(database.session(BUSY_TIMEOUT_SECONDS))) as jobs:
-        return jobs.add(names)
+    with _open_store(backend) as store:
+        return retry_briefly(partial(store.add, names))
 
 
 def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
@@ -135,22 +122,32 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)
-    with closing(JobStore(existing(db).session(BUSY_TIMEOUT_SECONDS))) as jobs:
-        database = jobs.session.database
-        if job := jobs.change(name, transitions.cancel):
-            if job.state == "done":
-                raise Done(name, job.lease.result or "")  # its lease may have been removed
-        elif not (lease := jobs.free(name) or jobs.free(database.machine + os.path.realpath(name))):
-            raise ValueError(f"{name!r} is not in the queue and is not held")
-        elif lease.result is not None:
-            raise Done(name, lease.result)
-        elif lease.owner != CANCEL_OWNER:
-            raise ValueError(f"{name!r} is not in the queue and is not held")
-    place = job and job.place
-    if place and (not database.machine or os.path.isdir(os.path.dirname(place))):
-        from leasekit.files.publish import take_away  # only files need it
+    backend = existing(db)
+    with _open_store(backend) as store:
+        job = retry_briefly(partial(store.update, name, transitions.cancel))
+        if job is None:
+            retry_briefly(partial(_revoke_lease, store, name))
+            return
+    if job.state == "done":
+        raise Done(name, job.lease.result or "")  # its lease row may have been deleted
+    if not job.staging_dir:
+        return
+    is_on_other_machine = backend.is_server and not os.path.isdir(os.path.dirname(job.staging_dir))
+    if not is_on_other_machine:
+        from leasekit.files.publish import remove_staging_dir  # slow to import
 
-        take_away(place)
+        remove_staging_dir(job.staging_dir)
+
+
+def _revoke_lease(store: JobStore, name: str) -> None:
+    """Revoke the lease of a `hold` called `name`, or else of an `edit` of the file at that path."""
+    lease = store.revoke_lease(name)
+    if lease is None:
+        lease = store.revoke_lease(store.session.backend.local_host + os.path.realpath(name))
+    if lease and lease.result is not None:
+        raise Done(name, lease.result)
+    if lease is None or lease.owner != CANCEL_OWNER:
+        raise ValueError(f"{name!r} is not in the queue and is not held")
 
 
 def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None = None) -> list[str]:
@@ -175,15 +172,16 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
     """
     if name is not _OMITTED:
         names = (*names, name)
-    with closing(JobStore(existing(db).session(BUSY_TIMEOUT_SECONDS))) as jobs:
-        opened = [*names] or jobs.given_up()
-        for name in opened:
+    with _open_store(existing(db)) as store:
+        requeued = list(names) or retry_briefly(store.list_given_up)
+        for name in requeued:
             check_name("name", name)
-            if not (job := jobs.change(name, transitions.retry)):
+            job = retry_briefly(partial(store.update, name, transitions.retry))
+            if job is None:
                 raise ValueError(f"{name!r} is not in the queue")
             if job.state == "done":
                 raise Done(name, job.lease.result or "")
-    return opened
+    return requeued
 
 
 def forget(
@@ -215,18 +213,29 @@ def forget(
         before = to_seconds("before", before)
     if not names and before is None:
         raise ValueError("forget() requires at least one name, or before=")
-    with closing(JobStore(existing(db).session(BUSY_TIMEOUT_SECONDS))) as jobs:
+    with _open_store(existing(db)) as store:
         for name in names:
             check_name("name", name)
-            if not jobs.forget([name]):
+            if not retry_briefly(partial(store.forget, [name])):
                 raise ValueError(f"cannot forget {name!r}: it is unknown or unfinished")
-        forgotten = len(names)
-        if before is not None:
-            last = clock() - round(before * 1000) if before else LARGEST  # some end yet to come
-            for page in jobs.old(CLOCK, last):
-                jobs.forget(page)
-                forgotten += len(page)
-    return forgotten
+        if before is None:
+            return len(names)
+        return len(names) + _forget_completed(store, before)
+
+
+def _forget_completed(store: JobStore, age_seconds: float) -> int:
+    """Forget old names a page at a time, so that no transaction blocks the workers for long."""
+    # The deadline of a name that was just completed is still in the future.
+    latest_ms = clock() - round(age_seconds * 1000) if age_seconds else LARGEST
+    count = 0
+    last_name = ""
+    while page := retry_briefly(
+        partial(store.list_completed, MIN_UNIX_TIME_MS, latest_ms, after=last_name)
+    ):
+        retry_briefly(partial(store.forget, page))
+        count += len(page)
+        last_name = page[-1]
+    return count
 
 
 def status(*names: str, done: bool = False, db: str | os.PathLike[str] | None = None) -> Status:
@@ -245,32 +254,39 @@ def status(*names: str, done: bool = False, db: str | os.PathLike[str] | None = 
     Raises:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
-    database = existing(db)
-    has_queue, has_leases = database.read((HAS_QUEUE, {}), (HAS_LEASES, {})).results
-    asked: list[Query] = []
+    backend = existing(db)
+    return retry_briefly(partial(_read_status, backend, names, list_done=done or bool(names)))
+
+
+def _read_status(backend: Backend, names: tuple[str, ...], *, list_done: bool) -> Status:
+    has_queue, has_leases = backend.read((sql.HAS_QUEUE, {}), (sql.HAS_LEASES, {})).results
+    queries: list[Query] = []
     if has_queue:
-        asked += [(ONE, {"name": name}) for name in names] or [(ALL if done else NOT_DONE, {})]
+        all_jobs = sql.STATUS_OF_ALL_JOBS if list_done else sql.STATUS_OF_JOBS_NOT_DONE
+        queries += [(sql.STATUS_OF_JOB, {"name": name}) for name in names] or [(all_jobs, {})]
     if has_leases:
-        asked += [(ONE_HOLDER, {"name": name}) for name in names] or [(ALL_HOLDERS, {})]
-    if has_queue and not names and not done:
-        asked.append((COUNT_DONE, {}))
-    now, found = database.read(*asked)
+        all_leases = sql.STATUS_OF_HELD_LEASES
+        queries += [(sql.STATUS_OF_LEASE, {"name": name}) for name in names] or [(all_leases, {})]
+
     counts = dict.fromkeys(STATES, 0)
-    if has_queue and not names and not done:
-        ((counts["done"],),) = found.pop()
-    seen = dict[str, Job]()
-    for row in (row for rows in found for row in rows):
-        job = _job(now, row)
-        if job.name in seen or job.name.startswith(FILE_SCHEME):  # a file is held beside a name
-            continue
-        seen[job.name] = job
-        counts[job.state] += 1
-    listed = [job for job in seen.values() if done or names or job.state != "done"]
-    return Status(counts, listed)
+    if has_queue and not list_done:
+        now, results = backend.read(*queries, (sql.COUNT_DONE, {}))
+        counts["done"] = results.pop()[0][0]
+    else:
+        now, results = backend.read(*queries)
+
+    jobs: dict[str, Job] = {}
+    for row in chain.from_iterable(results):
+        job = _describe_job(row, now)
+        # A running job is also among the leases, and so is its output file.
+        if job.name not in jobs and not job.name.startswith(FILE_SCHEME):
+            jobs[job.name] = job
+            counts[job.state] += 1
+    return Status(counts, [job for job in jobs.values() if list_done or job.state != "done"])
 
 
-def _job(now: int, row: tuple[Any, ...]) -> Job:
-    """Return what a job's rows mean at a moment."""
+def _describe_job(row: Row, now: int) -> Job:
+    """Derive the state that users see from the stored state and the lease."""
     name, state, attempts, due, worker, reason, owner, deadline, is_done = row
     until = None
     if is_done:
@@ -286,3 +302,7 @@ def _job(now: int, row: tuple[Any, ...]) -> Job:
         worker, until = owner, deadline
     seconds = None if until is None else (until - now) / 1000
     return Job(name, state, worker, attempts, seconds, reason)
+
+
+def _open_store(backend: Backend) -> closing[JobStore]:
+    return closing(retry_briefly(lambda: JobStore(backend.session(BUSY_TIMEOUT_SECONDS))))

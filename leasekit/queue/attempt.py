@@ -1,346 +1,247 @@
-"""One attempt at a job. Its lease and attempt count are committed before the work starts."""
+"""One attempt at a job. Its lease and attempt count are committed before it starts."""
 
 from __future__ import annotations
 
 import errno
 import os
-import sqlite3
-import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from typing import Final, NamedTuple, TypeVar
+from contextlib import ExitStack, suppress
+from enum import Enum, auto
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock, is_transient
-from leasekit.backends.lock_holder import explain_error
-from leasekit.backends.passwords import redact
-from leasekit.errors import Cancelled, Taken
-from leasekit.lease.block import Block, Held, open_output
-from leasekit.lease.keeper import (
-    MAX_OUTAGE_SECONDS,
-    POLL_SECONDS,
-    Cancellation,
-    LeaseKeeper,
-    Watch,
-    loss_of,
-    take,
-)
+from leasekit.backends.base import clock
+from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient, retry_briefly
+from leasekit.errors import Taken
+from leasekit.lease.block import Held, LeasedBlock, open_output
+from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
+from leasekit.lease.renewal import RenewalScheduler
 from leasekit.queue import transitions
-from leasekit.queue.names import NAME, output_path, prepare_output_path, quoted
-from leasekit.queue.store import JobStore
-from leasekit.queue.transitions import Job
-from leases import Lease, LeaseLost, LeasesError
+from leasekit.queue.names import quoted
+from leasekit.queue.outcomes import AttemptOutcome, Failure, OutcomeKind
+from leasekit.queue.store import Claim, JobStore
+from leasekit.queue.transitions import JobRecord, Transition
+from leases import LeaseLost
 
-_Answer = TypeVar("_Answer")
+if TYPE_CHECKING:  # slow to import
+    from leasekit.queue.output_pattern import OutputPattern
 
-# What the system says of a name that can't be a file's beside the others.
-UNFIT: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
-MAX_REASON_LENGTH: Final = 4000  # characters
-LATER: Final = 1000  # milliseconds until a job is offered again that can't begin yet
-
-
-class Over(Exception):
-    """An attempt came to nothing, and the queue knows.
-
-    `given_up` is the job's name if nobody is to try it again.
-    """
-
-    def __init__(self, told: str = "", *, given_up: str = "") -> None:
-        super().__init__(told)
-        self.told, self.given_up = told, given_up
+# The job's name cannot be the path of a file, on any worker.
+INVALID_PATH_ERRNOS: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
+REQUEUE_DELAY_MS: Final = 1000  # for a job that cannot start yet
 
 
-class Lost(Over):
-    """Others have come, perhaps, or somebody has cancelled it: that is no failure of its work."""
+class WorkerSettings(NamedTuple):
+    """The validated options of a worker."""
+
+    output_pattern: OutputPattern | None
+    max_attempts: int
+    ttl_ms: int
+    limit_seconds: float | None
+    call_timeout_seconds: float
 
 
-class Unbegun(Over):
-    """Nothing is wrong with the job, but it can't begin here: a folder is full, or closed to us."""
+class AttemptState(Enum):
+    """What the worker still has to record for an attempt, even if it is interrupted."""
 
-
-class Notice(Over):
-    """An event to log that is not a failure of this worker, such as a takeover."""
-
-
-class Failure(Exception):
-    """An attempt has failed, for a reason that is told as it is."""
-
-
-class FatalFailure(Failure):
-    """A failure after which the worker stops by raising its `__cause__`."""
-
-
-class Unable(BaseException):
-    """No attempt can succeed here: the worker is to end, and this one does not count."""
-
-
-class Asking:
-    """Make a worker's calls, and again while the database is busy or away.
-
-    That ends after an hour without an answer, or as `sleep` raises an interrupt.
-    """
-
-    def __init__(
-        self, sleep: Callable[[float], object], tell: Callable[[Over], None], ttl: float
-    ) -> None:
-        self._sleep, self._tell = sleep, tell
-        self._since = 0.0  # when it first gave no answer; 0 while it answers
-        self._is_told = False
-        self._lasted, self._until = 0.0, 0.0  # how long it was away last; until when that counts
-        self._spare = ttl / 10 + 2  # seconds in which others renew as it is back
-
-    def __call__(self, call: Callable[[], _Answer]) -> _Answer:
-        """Return what a call returns."""
-        while True:
-            try:
-                answer = call()
-            except Exception as error:
-                if not is_transient(error):
-                    raise
-                self._wait(error)
-            else:
-                if self._since:
-                    now = time.monotonic()
-                    self._lasted, self._until = now - self._since, now + self._spare
-                    self._since, self._is_told = 0.0, False
-                return answer
-
-    def away(self) -> int:
-        """Return for how many milliseconds nobody can have renewed a lease."""
-        now = time.monotonic()
-        lasted = self._lasted if now < self._until else 0.0
-        return round(1000 * (now - self._since if self._since else lasted))
-
-    def _wait(self, error: Exception) -> None:
-        now = time.monotonic()
-        self._since = self._since or now
-        if now - self._since > MAX_OUTAGE_SECONDS:
-            raise error
-        if now - self._since > BUSY_TIMEOUT_SECONDS and not self._is_told:
-            self._is_told = True
-            self._tell(Over(f"{explain_error(error)}; waiting"))
-        self._sleep(POLL_SECONDS)
-
-
-class Settings(NamedTuple):
-    """What a worker goes by: the same for each job. `pattern` is a path with {name} in it."""
-
-    pattern: str | None
-    attempts: int
-    ttl: float
-    limit: float | None
-    ask: Asking
-    watch: Watch
-
-    def place(self, name: str) -> str | None:
-        """Return where a job's file will be written, by its name alone: others wait meanwhile."""
-        if self.pattern is None:
-            return None
-        from leasekit.files.publish import new_token, staging_path  # only files need them
-
-        return staging_path(output_path(self.pattern, name), new_token())
+    RUNNING = auto()  # the job must be requeued
+    SUCCEEDED = auto()  # the completion must be recorded
+    ENDED = auto()  # nothing
 
 
 class Attempt:
-    """One attempt at one job. If it `is_done`, that is recorded as the next one begins."""
+    """Call `start`, run the handler with `held`, and call `finish`, or `abort` on an interrupt."""
 
-    is_done = False
+    held: Held
 
-    def __init__(self, given: Settings, jobs: JobStore, lease: Lease, job: Job) -> None:
-        self._given, self._jobs, self.job = given, jobs, job  # as it was begun
-        self._alarm, self.name, self._ttl = Cancellation(), lease.resource, round(given.ttl * 1000)
-        self._kept = LeaseKeeper(jobs.session, lease, self._ttl, self._alarm, given.watch)
+    def __init__(
+        self,
+        claim: Claim,
+        settings: WorkerSettings,
+        store: JobStore,
+        scheduler: RenewalScheduler,
+        retry: RetryPolicy,
+    ) -> None:
+        self.name = claim.job.name
+        self.state = AttemptState.RUNNING
+        self._claim = claim
+        self._settings = settings
+        self._store = store
+        self._scheduler = scheduler
+        self._retry = retry
+        self._cancellation = Cancellation()
+        self._keeper = LeaseKeeper(store.session, claim.lease, settings.ttl_ms, self._cancellation)
+        self._block = LeasedBlock(
+            self.name, self._keeper, self._cancellation, settings.limit_seconds
+        )
+        self._cleanup = ExitStack()
+        self._cleanup.callback(self._keeper.stop_renewal)
 
-    @contextmanager
-    def hold(self) -> Iterator[Held]:
-        """Hold the job while a block works.
+    def start(self) -> AttemptOutcome | None:
+        """Start renewal and set up the output. Return an outcome if the handler must not run."""
+        self._scheduler.add(self._keeper)
+        try:
+            if not self._is_directory_of_jobs():
+                self._set_up_output()
+                self.held = self._block.start(self._cleanup)
+                return None
+        except Exception as error:
+            self.state = AttemptState.ENDED
+            with self._cleanup:
+                return self._record_setup_error(error)
+        self.state = AttemptState.ENDED
+        reason = "it is a directory that contains other jobs"
+        skipped = AttemptOutcome(OutcomeKind.SKIPPED, f"{quoted(self.name)} was skipped: {reason}")
+        return self._record(partial(transitions.skip, reason=reason), skipped)
 
-        Raise Over, also in place of the block's own exception.
-        """
-        with ExitStack() as leaving:
-            leaving.callback(self._kept.stop)
-            self._jobs.begun = None
-            self._kept.start()
+    def finish(self, failure: Failure | None) -> AttemptOutcome:
+        """Publish the output if the handler succeeded. Otherwise, record the failure."""
+        if failure is None:
             try:
-                held = self._begin(leaving)
-            except (Taken, LeaseLost):  # its file
-                self.settle(lambda job, now: transitions.give_back(job, due=now + LATER))
-                raise Over from None
-            except (OSError, ValueError) as error:
-                raise self._refuse(error) from error
-            except Exception as error:
-                if not is_transient(error):
-                    raise
-                self.give_back()
-                raise Over from None
-            except BaseException:
-                self._leave()
-                raise
-            try:
-                yield held
                 self._publish()
-                self.is_done = True
             except Exception as error:
-                raise self._fail(error) from error
-            except BaseException as error:
-                self._block.warn_if_discarded(error)
-                self._leave()
-                raise
+                failure = Failure.from_exception(error)
+        self.state = AttemptState.ENDED if failure else AttemptState.SUCCEEDED
+        with self._cleanup:
+            if failure:
+                return self._record_failure(failure)
+            return AttemptOutcome(OutcomeKind.SUCCEEDED)
 
-    def _begin(self, leaving: ExitStack) -> Held:
-        output = None
-        place = self.job.place or ""
-        if place and (pattern := self._given.pattern):
-            self._skip_if_directory(pattern)
-            path = prepare_output_path(pattern, self.name)
-            token = place.rpartition("-")[2]
-            output = open_output(path, self._jobs.session.database, token=token)
-        self._block = Block(self._kept, self._alarm, output, self._given.limit)
-        held = self._block.begin(leaving, self._take_file)
-        # `cancel` takes the place away that is on record; whoever was faster shows at the end.
-        if output and output.place != os.path.realpath(place):  # behind a link
-            self._change(lambda job, _: job._replace(place=output.place))
-        return held
+    def abort(self, cause: BaseException | None = None) -> None:
+        """Clean up because the worker is stopping, and requeue the job if it is still running."""
+        with self._cleanup:
+            if self.state is AttemptState.RUNNING:
+                self.state = AttemptState.ENDED
+                if cause:
+                    self._block.warn_if_discarded(cause)
+                lease = self._keeper.stop_renewal()
+                requeue = partial(self._store.update_attempt, lease, transitions.requeue)
+                with suppress(*DATABASE_ERRORS):  # the lease expires instead
+                    retry_briefly(requeue, self._settings.call_timeout_seconds)
 
-    def _skip_if_directory(self, pattern: str) -> None:
-        """Cancel the job if its output file would take the place of other jobs' directory.
+    def final_claim(self) -> Claim:
+        """Return the claim with its latest lease, whose epoch is higher after a long pause."""
+        return self._claim._replace(lease=self._keeper.stop_renewal())
+
+    def _is_directory_of_jobs(self) -> bool:
+        """Return whether the output file would take the place of other jobs' directory.
 
         `find` lists each directory before its contents.
         """
-        is_directory = pattern.endswith(NAME) and os.path.isdir(self.name)
-        if is_directory and self._jobs.has_jobs_under(self.name):
-            reason = "it is a directory that contains other jobs"
-            self.settle(lambda job, _: transitions.skip(job, reason))
-            raise Over(f"{quoted(self.name)} was skipped: {reason}")
-
-    def _take_file(self, resource: str) -> LeaseKeeper:
-        """Lease the file, for which nobody waits, unless others have come while this one slept.
-
-        Nobody would take its place away any more, were it killed once the job is done.
-        """
-        kept = take(
-            self._jobs.session,
-            resource,
-            self._alarm,
-            ttl=self._ttl,
-            until=0,
-            tell=lambda _: None,
-            watch=self._given.watch,
+        pattern = self._settings.output_pattern
+        return (
+            pattern is not None
+            and pattern.ends_with_name
+            and os.path.isdir(self.name)
+            and self._store.has_jobs_under(self.name)
         )
-        if self._kept.lease.deadline <= clock():
-            try:
-                self._kept.confirm()
-            except BaseException:
-                kept.release()
-                raise
-        return kept
+
+    def _set_up_output(self) -> None:
+        """Lease the output file, if there is one, and create its staging directory."""
+        pattern = self._settings.output_pattern
+        stored_dir = self._claim.job.staging_dir
+        if pattern is None or stored_dir is None:
+            return
+        session = self._store.session
+        _, _, token = stored_dir.rpartition("-")
+        output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
+
+        file_keeper = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
+        self._cleanup.callback(file_keeper.release)
+        if self._keeper.lease.deadline <= clock():
+            # Another worker may have completed the job during a pause. If this one then crashed, no
+            # later holder would remove its staging directory.
+            self._keeper.confirm()
+        self._scheduler.add(file_keeper)
+        self._block.stage_output(output, file_keeper, self._cleanup)
+
+        # `cancel` removes the stored directory, which is the wrong one if the file is a symlink.
+        if output.staging_dir != os.path.realpath(stored_dir):
+            lease = self._keeper.lease
+            job = self._update(lambda job, now: job._replace(staging_dir=output.staging_dir))
+            if job is None or not job.is_held_by(lease):
+                raise loss_error(lease, job.lease if job else None)
 
     def _publish(self) -> None:
-        self._block.check()
-        if self._block.output:
-            self._given.ask(self._kept.confirm)
-            if self._kept.lease.epoch != self.job.begun:
-                # The lease expired during the attempt, so the job may have been forgotten.
-                job = self._given.ask(lambda: self._jobs.find(self.name))
-                if job is None or not job.can_be_finished_by(self._kept.lease):
-                    raise self._kept.loss()
-            self._given.ask(self._block.output.publish)
+        self._cancellation.raise_if_cancelled()
+        if self._block.output is None:
+            return  # recording the completion verifies the lease
+        self._retry.call(self._keeper.confirm)
+        if self._keeper.lease.epoch != self._keeper.initial_epoch:
+            # The lease expired during the attempt, so the job may have been forgotten.
+            job = self._retry.call(partial(self._store.find, self.name))
+            if job is None or not job.can_be_completed_by(self._keeper.lease):
+                raise loss_error(self._keeper.lease, job.lease if job else None)
+        self._retry.call(self._block.output.publish)
 
-    def confirm(self) -> None:
-        """Raise LeaseLost if somebody else has come."""
-        self._block.confirm()
+    def _record_setup_error(self, error: Exception) -> AttemptOutcome:
+        """Record an attempt whose handler never ran. Raise `error` if it is unexpected."""
+        requeue_later = partial(transitions.requeue, delay_ms=REQUEUE_DELAY_MS)
+        if isinstance(error, (Taken, LeaseLost)):
+            return self._record(requeue_later, AttemptOutcome(OutcomeKind.REQUEUED))
+        if is_transient(error):
+            return self._record(transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED))
+        if isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
+            self._end(requeue_later)
+            reason = Failure.from_exception(error).storable_reason()
+            message = f"cannot set up the output of {quoted(self.name)}: {reason}"
+            return AttemptOutcome(OutcomeKind.SETUP_FAILED, message, error)
+        if isinstance(error, (OSError, ValueError)):
+            reason = Failure(str(error)).storable_reason()
+            outcome = given_up_outcome(self.name, reason, error)
+            return self._record(partial(transitions.reject, reason=reason), outcome)
+        raise error
 
-    def has_completed(self, job: Job | None) -> bool:
-        """Return whether `job` records the success of this attempt, and not of another."""
-        if job is None or job.state != "done":
-            return False
-        return (job.begun, job.lease.owner) == (self.job.begun, self.job.worker)
+    def _record_failure(self, failure: Failure) -> AttemptOutcome:
+        """Count a failed attempt, unless an outage or the loss of the output file caused it."""
+        name = quoted(self.name)
+        cause = self._cancellation.reason
+        if cause and is_transient(cause):
+            self._end(transitions.requeue)
+            message = f"{name} was stopped by a database outage and will be retried: {cause}"
+            return AttemptOutcome(OutcomeKind.REQUEUED, message)
+        if self._block.output and self._block.output.is_fenced():
+            message = f"lost the lease on the output file of {name}; job requeued"
+            return self._record(transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED, message))
 
-    def stop(self) -> Lease:
-        """Renew the job's lease no more, and return it, to be settled."""
-        return self._kept.stop()
+        reason = failure.storable_reason()
+        max_attempts = self._settings.max_attempts
+        job = self._end(partial(transitions.fail, reason=reason, max_attempts=max_attempts))
+        if job is None or not job.is_held_by(self._keeper.lease):
+            return lost_outcome(self.name, job)
+        if job.state != "open":
+            return given_up_outcome(self.name, reason, failure.error)
+        message = (
+            f"{name} failed (attempt {job.attempts} of {max_attempts}): {reason}; "
+            f"retrying in {transitions.backoff_ms(job.attempts) / 1000:g} s"
+        )
+        return AttemptOutcome(OutcomeKind.FAILED, message, failure.error)
 
-    def settle(self, rule: Callable[[Job, int], Job]) -> Job:
-        """Settle the attempt by a rule; raise Over if others have come meanwhile."""
-        self.stop()
-        return self._change(rule)
+    def _record(self, transition: Transition, outcome: AttemptOutcome) -> AttemptOutcome:
+        """Apply a final transition. Return `outcome`, or LOST if the attempt was superseded."""
+        job = self._end(transition)
+        if job is None or not job.is_held_by(self._keeper.lease):
+            return lost_outcome(self.name, job)
+        return outcome
 
-    def _change(self, rule: Callable[[Job, int], Job]) -> Job:
-        lease = self._kept.lease
-        job = self._given.ask(lambda: self._jobs.change(self.name, rule, lease))
-        if job is None or not job.is_held_by(lease):
-            raise lost(lease, job)
-        return job
+    def _end(self, transition: Transition) -> JobRecord | None:
+        """Stop renewal, which could claim a released lease again, and apply a final transition."""
+        self._keeper.stop_renewal()
+        return self._update(transition)
 
-    def give_back(self, *, after: int = 0) -> None:
-        """Count the attempt no more, and let others have the job, now or later."""
-        with suppress(Over):
-            self.settle(
-                lambda job, now: transitions.give_back(job, due=now + after if after else 0)
-            )
-
-    def _leave(self) -> None:
-        """Give it back once, as whoever interrupts does not wait."""
-        with suppress(sqlite3.Error, LeasesError):
-            self._jobs.change(self.name, transitions.give_back, self.stop())
-
-    def _fail(self, error: Exception) -> Over:
-        """Settle an attempt that has failed, or has lost its file or its database."""
-        ended = self._alarm.reason
-        if ended and is_transient(ended):  # for so long that others may have come
-            self.give_back()
-            return Lost(
-                f"{quoted(self.name)} was stopped by a database outage and will be retried: {ended}"
-            )
-        try:
-            if self._block.output:
-                self._block.output.check()
-        except LeaseLost:
-            try:
-                self.settle(transitions.give_back)
-            except Over as over:  # the job was lost, too
-                return over
-            return Lost(f"lost the lease on the output file of {quoted(self.name)}; job requeued")
-        return self._count(error, self._given.attempts)
-
-    def _refuse(self, error: OSError | ValueError) -> Over:
-        """Settle what could not begin, for ever if no time or place can mend it."""
-        if isinstance(error, OSError) and error.errno not in UNFIT:
-            self.give_back(after=LATER)
-            return Unbegun(f"cannot set up the output of {quoted(self.name)}: {_reason(error)}")
-        return self._count(Failure(str(error)), 0)
-
-    def _count(self, error: Exception, most: int) -> Over:
-        """Settle a failure, and return what is to be told."""
-        reason = _reason(error)
-        try:
-            job = self.settle(lambda job, now: transitions.fail(job, reason, now=now, most=most))
-        except Over as over:
-            return over
-        if job.state == "open":
-            again = f"retrying in {transitions.delay(job.attempts) / 1000:g} s"
-            told = (
-                f"{quoted(self.name)} failed (attempt {job.attempts} of {most}): {reason}; {again}"
-            )
-            return Over(told)
-        return Over(f"{quoted(self.name)} was given up: {reason}", given_up=self.name)
+    def _update(self, transition: Transition) -> JobRecord | None:
+        return self._retry.call(partial(self._store.update_attempt, self._keeper.lease, transition))
 
 
-def lost(lease: Lease, job: Job | None) -> Lost:
-    """Return what is to be told of a job that others have, or nobody."""
-    if isinstance(loss_of(lease, job and job.lease), Cancelled):
-        return Lost(f"{quoted(lease.resource)} was cancelled")
-    return Lost(f"lost the lease on {quoted(lease.resource)}")
+def lost_outcome(name: str, job: JobRecord | None) -> AttemptOutcome:
+    """Return the outcome of a superseded attempt, given the job as it is stored now."""
+    if job and job.lease.owner == CANCEL_OWNER:
+        return AttemptOutcome(OutcomeKind.LOST, f"{quoted(name)} was cancelled")
+    return AttemptOutcome(OutcomeKind.LOST, f"lost the lease on {quoted(name)}")
 
 
-def _reason(error: Exception) -> str:
-    """Return one line that says why an attempt came to nothing, and that can be stored."""
-    if isinstance(error, (Failure, TimeoutError)):
-        text = str(error)
-    else:
-        from traceback import format_exception_only  # knows how to tell any error
-
-        text = " ".join("".join(format_exception_only(error)).split())
-    text = redact(text[: 2 * MAX_REASON_LENGTH])  # first, or truncation could split a URL
-    if len(text) > MAX_REASON_LENGTH:
-        text = f"{text[:MAX_REASON_LENGTH]}... (truncated)"
-    return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()
+def given_up_outcome(
+    name: str, reason: str | None, error: BaseException | None = None
+) -> AttemptOutcome:
+    """Return the outcome for a job that will not run again."""
+    return AttemptOutcome(OutcomeKind.GIVEN_UP, f"{quoted(name)} was given up: {reason}", error)

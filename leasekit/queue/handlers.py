@@ -1,17 +1,18 @@
-"""Decide what a Python handler's return value or exception means for its job."""
+"""Run a Python handler, and decide what its return value or exception means for its job."""
 
 from __future__ import annotations
 
 import inspect
 import signal
 import sys
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from traceback import walk_tb
 from types import FrameType
 from typing import Final
 
-from leasekit.queue.attempt import Failure, FatalFailure, Unable
+from leasekit.lease.block import Held
+from leasekit.queue.outcomes import Failure
 
 # With these statuses, a handler is probably stopping its worker on purpose. If the worker
 # continued, every remaining job would fail in the same way.
@@ -31,16 +32,30 @@ def check_handler(function: object) -> None:
         raise TypeError("function must not be a generator function: its body would never run")
 
 
+def run_handler(function: Callable[[Held], object], held: Held) -> Failure | None:
+    """Call a handler, and return None if it succeeded."""
+    try:
+        result = function(held)
+    except BaseException as error:
+        if failure := failure_from(error):
+            return failure
+        raise
+    check_result(result)
+    return None
+
+
 def check_result(result: object) -> None:
-    """Raise Unable if a handler returned a call that has not started."""
+    """Raise TypeError if a handler returned a call that has not started."""
     if result is None:
         return
     if _discard_unstarted_coroutine(result):
-        raise Unable(f"the handler returned a coroutine that never ran; {COROUTINE_ADVICE}")
+        raise TypeError(f"the handler returned a coroutine that never ran; {COROUTINE_ADVICE}")
     if isinstance(result, (AbstractContextManager, AbstractAsyncContextManager)):
         result = inspect.getattr_static(result, "gen", None)  # set by @contextmanager
     if inspect.isasyncgen(result) or _is_unstarted_generator(result):
-        raise Unable("the handler returned a generator that never ran; consume it in the handler")
+        raise TypeError(
+            "the handler returned a generator that never ran; consume it in the handler"
+        )
 
 
 def _discard_unstarted_coroutine(result: object) -> bool:
@@ -68,16 +83,18 @@ def _is_unstarted_generator(result: object) -> bool:
     )
 
 
-def raise_if_job_exited(error: BaseException) -> None:
-    """Raise Failure if the handler itself raised an exception that `except Exception` misses."""
-    if isinstance(error, Exception) or _is_shutdown(error):
-        return
+def failure_from(error: BaseException) -> Failure | None:
+    """Describe an exception from a handler. Return None if it is a request to stop the worker."""
+    if isinstance(error, Exception):
+        return Failure.from_exception(error)
+    if _is_shutdown(error):
+        return None
     reason = f"the handler raised {error!r}"
     if not isinstance(error, SystemExit):
-        raise FatalFailure(reason) from error
+        return Failure(reason, error, stops_worker=True)
     if error.code in STOP_STATUSES:
-        raise FatalFailure(f"{reason}; it must return to complete its job") from error
-    raise Failure(reason) from error
+        return Failure(f"{reason}; it must return to complete its job", error, stops_worker=True)
+    return Failure(reason, error)
 
 
 def _is_shutdown(error: BaseException | None) -> bool:

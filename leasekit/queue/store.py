@@ -1,296 +1,260 @@
-"""The queue's table and transactions. `leasekit.queue.transitions` defines the state transitions.
-
-A job's lease records which worker runs it, and the lease's result records its completion. The
-`leases_job` table stores the rest: which names are jobs, when each is due, and its attempt count.
-"""
+"""The queue's transactions: read a job, apply a pure transition, and save the result."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
-from leasekit.backends.base import HAS_QUEUE, Query, Session, Transaction, Value, clock
+from leasekit.backends.base import QUEUE_TABLE, Parameters, Query, Row, Session, Transaction, clock
 from leasekit.errors import TransactionConflict
-from leasekit.queue import transitions
-from leasekit.queue.transitions import Job
+from leasekit.queue import sql, transitions
+from leasekit.queue.transitions import JobRecord, Transition
 from leases import Lease, LeaseRow, SinkRow
 
-TRIES: Final = 50  # others are that often faster only if something is wrong
-_Answer = TypeVar("_Answer")
-Row = tuple[Any, ...]
-Rows = list[Row]
+MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 
-CREATE: Final = """
-CREATE TABLE IF NOT EXISTS leases_job (
-    number {serial} PRIMARY KEY,
-    name {text} NOT NULL UNIQUE,
-    state {text} NOT NULL CHECK (state IN ('open', 'done', 'given up', 'cancelled')),
-    due {integer} NOT NULL,
-    attempts {integer} NOT NULL DEFAULT 0 CHECK (attempts >= 0),
-    epoch {integer} NOT NULL DEFAULT 0,
-    owner {text},
-    place {text},
-    reason {text}
-)
-"""
-# Of a million jobs that are done, a worker that looks for the next one reads none.
-INDEX: Final = "CREATE INDEX IF NOT EXISTS leases_job_due ON leases_job (state, due, number)"
-ADD: Final = """
-INSERT INTO leases_job (name, state, due) SELECT {each}, 'open', 0 {added} WHERE TRUE
-ON CONFLICT (name) DO NOTHING
-"""
-OWN: Final = "name, state, due, attempts, epoch, owner, place, reason"
-# All that is known of a name, by itself or of the job that is picked.
-FIND: Final = (
-    f"SELECT {OWN} FROM leases_job WHERE name = {{name}} {{locked}}",
-    "SELECT resource, owner, epoch, deadline, result FROM lease WHERE resource = {name}",
-    "SELECT resource, fence, epoch, seq, value FROM sink WHERE resource = {name}",
-)
-# By a subquery, so that no planner thinks of joining all jobs to all leases. While the database was
-# away nobody could renew one, and all have as much more time.
-FREE: Final = """
-FROM leases_job {indexed} WHERE state = 'open' AND due <= {now} AND coalesce(
-    (SELECT deadline <= {now} - {away} OR result IS NOT NULL FROM lease WHERE resource = name),
-    TRUE)
-"""
-# The new ones in their order, then the others. One that has just ended may look free, too.
-PICK: Final = f"""
-SELECT job.*, lease.resource, lease.owner, lease.epoch, deadline, result,
-       sink.resource, fence, sink.epoch, seq, value
-FROM (SELECT {OWN} {FREE} AND name <> {{ended}} ORDER BY due, number LIMIT 1 {{skipping}}) AS job
-LEFT JOIN lease ON lease.resource = name LEFT JOIN sink ON sink.resource = name
-"""
-IS_ANY: Final = f"SELECT 1 {FREE} LIMIT 1"
-IS_OPEN: Final = """
-SELECT 1 FROM leases_job LEFT JOIN lease ON resource = name
-WHERE state = 'open' AND result IS NULL LIMIT 1
-"""
-# To name a column is to write its index anew.
-CHANGE: Final = """
-UPDATE leases_job SET attempts = {attempts}, epoch = {begun}, owner = {worker}, place = {place},
-reason = {reason} WHERE name = {name} AND state = {was} AND epoch = {before}
-AND attempts = {had}
-"""
-MOVE: Final = CHANGE.replace("SET", "SET state = {state}, due = {due},")
-GIVEN_UP: Final = "SELECT name FROM leases_job WHERE state = 'given up' ORDER BY number"
-ANY_BETWEEN: Final = "SELECT 1 FROM leases_job WHERE name > {low} AND name < {high} LIMIT 1"
-OLD: Final = """
-SELECT resource FROM lease WHERE resource > {after} AND result IS NOT NULL
-AND deadline BETWEEN {first} AND {last} ORDER BY resource LIMIT 10000
-"""
-# Epoch and fence stay, so that no epoch comes twice, and nobody owns the lease any more.
-FORGET: Final = (
-    """
-UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource {one}
-AND EXISTS (SELECT 1 FROM lease WHERE lease.resource = sink.resource AND result IS NOT NULL)
-""",
-    """
-DELETE FROM leases_job WHERE name {one} AND (state <> 'open' OR EXISTS (
-    SELECT 1 FROM lease WHERE resource = name AND result IS NOT NULL))
-""",
-    """
-UPDATE lease SET owner = '', deadline = 0, result = NULL
-WHERE resource {one} AND result IS NOT NULL
-""",
-)
+_Result = TypeVar("_Result")
+
+
+class Claim(NamedTuple):
+    """The right to make one attempt at a job."""
+
+    job: JobRecord  # as the claim stored it
+    lease: Lease  # with a deadline by this machine's clock
+    previous_worker: str | None  # set if the job was taken over from an unfinished attempt
+
+
+class Completion(NamedTuple):
+    """The result of trying to record a successful attempt."""
+
+    job: JobRecord | None  # as it is stored now
+    is_recorded: bool  # False if the attempt was superseded
+    was_given_up: bool  # while the attempt was stalled
+
+
+class QueueStep(NamedTuple):
+    """The result of `JobStore.complete_and_claim`."""
+
+    completion: Completion | None
+    claim: Claim | None = None
+    given_up: JobRecord | None = None  # the next job, if it had no attempts left
 
 
 class JobStore:
-    """The queue, for one thread. Each call is one transaction.
+    """One thread's access to the queue. The store creates the table and owns the session.
 
-    What a worker says of an attempt counts only as long as nobody has come after it.
+    Methods repeat a transaction after a conflict with another worker. They leave outages to the
+    caller's retry policy.
+
+    Attributes:
+        pending_claim: The latest claim, from just before its commit until the caller takes it over
+            by clearing this attribute. It survives a lost reply or an interrupt.
     """
 
-    def __init__(self, session: Session, away: Callable[[], int] = lambda: 0) -> None:
-        self.session, self.close, self._away = session, session.close, away
-        self.begun: Lease | None = None  # until somebody works on it
-        # What the latest call of `next` found, for the worker's log.
-        self.previous_worker: str | None = None  # had an unsettled attempt at the claimed job
-        self.was_given_up = False  # the job to be recorded as done
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.pending_claim: Claim | None = None
         try:
-            if not session.read((HAS_QUEUE, {})).results[0]:
-                with session.transaction() as turn:
-                    turn.tell(CREATE)
-                    turn.tell(INDEX)
+            if not self._select(sql.HAS_QUEUE):
+                with session.transaction() as transaction:
+                    transaction.create(sql.CREATE_TABLE)
+                    transaction.create(sql.CREATE_INDEX)
         except BaseException:
             session.close()
             raise
 
-    def _decide(self, questions: list[Query], decide: Callable[[Transaction], _Answer]) -> _Answer:
-        """Ask and decide in one transaction; anew, if others have changed what was found."""
-        for _ in range(TRIES):
-            with suppress(TransactionConflict), self.session.transaction(*questions) as turn:
-                return decide(turn)
-        raise TransactionConflict
+    def close(self) -> None:
+        """Close the session."""
+        self.session.close()
+
+    def complete_and_claim(
+        self, succeeded: Claim | None, claim_job: Transition, *, grace_ms: int = 0
+    ) -> QueueStep:
+        """Record a successful attempt, if any, and apply `claim_job` to the next free job.
+
+        Both happen in one transaction, so that a job costs one commit. The call can be repeated
+        after any error. Leases that expired less than `grace_ms` ago still count as held.
+        """
+        if claim := self.pending_claim:
+            job = self.find(claim.job.name)
+            if job and job.is_held_by(claim.lease):  # it was committed, but the reply was lost
+                return QueueStep(self.complete(succeeded) if succeeded else None, claim)
+
+        started_ms = clock()  # so that a slow call makes the lease seem to end sooner, never later
+        name = succeeded.job.name if succeeded else ""
+        lock_next: Query = (sql.LOCK_NEXT_JOB, {"excluded_name": name, "grace_ms": grace_ms})
+
+        def apply(transaction: Transaction, finished_job: JobRecord | None) -> QueueStep:
+            self.pending_claim = None
+            completion = _complete(transaction, finished_job, succeeded) if succeeded else None
+            next_rows = transaction.results[0]
+            if not next_rows:
+                return QueueStep(completion)
+            old = _parse_job(next_rows[0])
+            new = _save(transaction, old, claim_job(old, transaction.now))
+            if not new.is_open():
+                return QueueStep(completion, given_up=new if new.state == "given up" else None)
+            local_deadline = started_ms + new.lease.deadline - transaction.now
+            lease = Lease(new.name, new.lease.owner, new.epoch, local_deadline)
+            self.pending_claim = Claim(new, lease, previous_worker=old.worker)
+            return QueueStep(completion, self.pending_claim)
+
+        def reread_and_apply(transaction: Transaction) -> QueueStep:
+            _, *job_results = transaction.results
+            return apply(transaction, _join_job(*job_results))
+
+        if succeeded is None:
+            return self._transact([lock_next], lambda transaction: apply(transaction, None))
+        if succeeded.job.is_held_by(succeeded.lease):
+            # Assume that the job's rows are as the claim left them. If not, the update conflicts.
+            with suppress(TransactionConflict), self.session.transaction(lock_next) as transaction:
+                return apply(transaction, succeeded.job)
+        return self._transact([lock_next, *job_queries(name)], reread_and_apply)
+
+    def complete(self, succeeded: Claim) -> Completion:
+        """Record a successful attempt without claiming another job. The call is idempotent."""
+
+        def apply(transaction: Transaction) -> Completion:
+            return _complete(transaction, _join_job(*transaction.results), succeeded)
+
+        return self._transact(job_queries(succeeded.job.name), apply)
+
+    def update(self, name: str, transition: Transition) -> JobRecord | None:
+        """Apply a transition. Return the stored job, or None if `name` is not a job."""
+
+        def apply(transaction: Transaction) -> JobRecord | None:
+            job = _join_job(*transaction.results)
+            return _save(transaction, job, transition(job, transaction.now)) if job else None
+
+        return self._transact(job_queries(name), apply)
+
+    def update_attempt(self, lease: Lease, transition: Transition) -> JobRecord | None:
+        """Like `update`, but change nothing unless the attempt that holds `lease` is running."""
+
+        def if_running(job: JobRecord, now: int) -> JobRecord:
+            return transition(job, now) if job.is_running_under(lease) else job
+
+        return self.update(lease.resource, if_running)
+
+    def find(self, name: str) -> JobRecord | None:
+        """Return a job, after waiting for any transaction that is changing it."""
+        return self.update(name, lambda job, now: job)
+
+    def revoke_lease(self, name: str) -> LeaseRow | None:
+        """Fence off the holder of a name that is not a job. Return the stored lease row, if any."""
+
+        def apply(transaction: Transaction) -> LeaseRow | None:
+            _, lease_rows, sink_rows = transaction.results
+            if not lease_rows:
+                return None
+            lease = LeaseRow(name, *lease_rows[0])
+            # An expired lease is revoked too, because its holder may only be paused.
+            if lease.result is not None or lease.deadline == 0:
+                return lease
+            sink = SinkRow(name, *sink_rows[0]) if sink_rows else SinkRow(name, 0, 0, 0, None)
+            new_lease, new_sink = transitions.revoke(lease, sink)
+            transaction.update_sink(sink, new_sink)
+            transaction.update_lease(lease, new_lease)
+            return new_lease
+
+        return self._transact(job_queries(name), apply)
 
     def add(self, names: Iterable[str]) -> int:
-        """Add names, and return how many are new."""
-        return self.session.change(names, ADD)[0]
+        """Add jobs, and return how many are new."""
+        (count,) = self.session.execute_for_names(QUEUE_TABLE, names, sql.ADD)
+        return count
 
     def forget(self, names: Iterable[str]) -> bool:
-        """Make names new whose work is over; tell whether there were any."""
-        return any(self.session.change(names, *FORGET))
+        """Remove the records of the finished names, and return whether there were any."""
+        return any(self.session.execute_for_names(QUEUE_TABLE, names, *sql.FORGET))
 
-    def old(self, first: int, last: int) -> Iterator[list[str]]:
-        """Return the names of what is done, whose lease would have ended between two times."""
-        names = [""]
-        while names:
-            values: dict[str, Value] = {"after": names[-1], "first": first, "last": last}
-            names = [name for (name,) in self.session.read((OLD, values)).results[0]]
-            if names:
-                yield names
+    def has_claimable_job(self, *, grace_ms: int = 0) -> bool:
+        """Return whether a job is due and not held. This takes no write lock."""
+        return bool(self._select(sql.HAS_CLAIMABLE_JOB, grace_ms=grace_ms))
 
-    def is_any(self) -> bool:
-        """Tell whether a job seems to be free."""
-        return bool(self.session.read((IS_ANY, {"away": self._away()})).results[0])
-
-    def is_open(self) -> bool:
-        """Tell whether any job is left that is neither done nor given up nor cancelled."""
-        return bool(self.session.read((IS_OPEN, {})).results[0])
+    def has_open_job(self) -> bool:
+        """Return whether any job is waiting or running."""
+        return bool(self._select(sql.HAS_OPEN_JOB))
 
     def has_jobs_under(self, directory: str) -> bool:
         """Return whether any job's name is a path inside `directory`."""
         prefix = directory.rstrip("/")
-        bounds: dict[str, Value] = {"low": f"{prefix}/", "high": f"{prefix}0"}  # "0" follows "/"
-        return bool(self.session.read((ANY_BETWEEN, bounds)).results[0])
+        # "0" is the character after "/".
+        return bool(self._select(sql.HAS_NAME_BETWEEN, low=f"{prefix}/", high=f"{prefix}0"))
 
-    def next(
-        self,
-        ended: Lease | None,
-        known: Job | None,
-        worker: str,
-        *,
-        most: int,
-        ttl: int,
-        place: Callable[[str], str | None] = lambda _: None,
-    ) -> tuple[Job | None, Job | None]:
-        """Record one job as done, unless it is lost, and begin another, in one transaction.
+    def list_given_up(self) -> list[str]:
+        """Return the names of the jobs that were given up."""
+        return [name for (name,) in self._select(sql.LIST_GIVEN_UP)]
 
-        What is `known` of the first, as it was begun, is looked up only if somebody has changed it.
-        `place` says where the file of a job will be written. Return both as they are then; `begun`
-        is the lease of the second, if it is to be worked on.
-        """
-        before = clock()  # so that a slow call makes the lease seem to end sooner, never later
-        if self.begun and (job := self.find(self.begun.resource)) and job.is_held_by(self.begun):
-            return ended and self.find(ended.resource), job  # the answer was lost
-        name = ended.resource if ended else ""
-        pick: Query = (PICK, {"ended": name, "away": self._away()})
-
-        def decide(turn: Transaction, old: Job | None) -> tuple[Job | None, Job | None]:
-            """Have both on record."""
-            self.begun = new = None
-            self.was_given_up = old is not None and old.state == "given up"
-            done = old and _settle(turn, old, transitions.finish, ended)
-            for row in turn.results[0]:
-                old = _made(row[:8], row[8:13], row[13:])
-                self.previous_worker = old.worker
-                written = place(old.name)
-                new = transitions.begin(
-                    old, worker, now=turn.now, most=most, ttl=ttl, place=written
-                )
-                _save(turn, old, new)
-                self.begun = Lease(old.name, worker, new.begun, before + ttl)
-                if new.is_over():
-                    self.begun = None
-            return done, new
-
-        if not ended:
-            return self._decide([pick], lambda turn: decide(turn, None))
-        if known and known.is_held_by(ended):
-            with suppress(TransactionConflict), self.session.transaction(pick) as turn:
-                return decide(turn, known)
-        return self._decide(
-            [pick, *_find(name)], lambda turn: decide(turn, _job(name, *turn.results[1:]))
+    def list_completed(self, earliest_ms: int, latest_ms: int, *, after: str) -> list[str]:
+        """Return the next page of completed names whose lease deadline is in a range."""
+        rows = self._select(
+            sql.LIST_COMPLETED_PAGE, earliest=earliest_ms, latest=latest_ms, after=after
         )
+        return [name for (name,) in rows]
 
-    def give_back(self) -> None:
-        """Count an attempt no more that was begun, and that nobody has taken on."""
-        if self.begun:
-            self.change(self.begun.resource, transitions.give_back, self.begun)
-            self.begun = None
+    def _select(self, template: str, **parameters: str | int) -> list[Row]:
+        (rows,) = self.session.read((template, parameters)).results
+        return rows
 
-    def change(
-        self, name: str, rule: Callable[[Job, int], Job], lease: Lease | None = None
-    ) -> Job | None:
-        """Change a job by a rule, if `lease` still holds it or is None; return it as it is then."""
-
-        def decide(turn: Transaction) -> Job | None:
-            """Have it on record."""
-            old = _job(name, *turn.results)
-            return old and _settle(turn, old, rule, lease)
-
-        return self._decide(_find(name), decide)
-
-    def find(self, name: str) -> Job | None:
-        """Return what is on record of a job, once nobody is changing it."""
-        return self.change(name, lambda job, _: job)
-
-    def free(self, name: str) -> LeaseRow | None:
-        """Take a name that is no job from its holder; return what is on record of it then."""
-
-        def decide(turn: Transaction) -> LeaseRow | None:
-            """Have it on record."""
-            _, leases, sinks = turn.results
-            for row in leases:
-                old = _made((name, *[None] * 7), row, sinks[0] if sinks else (None,))
-                if old.lease.result is None and old.lease.deadline:  # who sleeps may wake
-                    new = transitions.take_away(old)
-                    _save(turn, old, new)
-                    return new.lease
-                return old.lease
-            return None
-
-        return self._decide(_find(name), decide)
-
-    def given_up(self) -> list[str]:
-        """Return the names that were given up."""
-        return [name for (name,) in self.session.read((GIVEN_UP, {})).results[0]]
+    def _transact(self, queries: list[Query], apply: Callable[[Transaction], _Result]) -> _Result:
+        """Run `queries` and `apply` in one transaction, and start again after a conflict."""
+        for _ in range(MAX_CONFLICTS):
+            with suppress(TransactionConflict), self.session.transaction(*queries) as transaction:
+                return apply(transaction)
+        raise TransactionConflict
 
 
-def _find(name: str) -> list[Query]:
-    return [(statement, {"name": name}) for statement in FIND]
+def job_queries(name: str) -> list[Query]:
+    """Return the queries that lock a job's row, and read its lease and its sink row."""
+    return [(template, {"name": name}) for template in (sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK)]
 
 
-def _job(name: str, jobs: Rows, leases: Rows, sinks: Rows) -> Job | None:
-    """Make a job of what FIND has found."""
-    return (
-        _made(jobs[0], *(rows[0] if rows else (None,) for rows in (leases, sinks)))
-        if jobs
-        else None
-    )
+def _join_job(job_rows: list[Row], lease_rows: list[Row], sink_rows: list[Row]) -> JobRecord | None:
+    """Combine the results of `job_queries` as a LEFT JOIN would."""
+    if not job_rows:
+        return None
+    nulls = (None, None, None, None)
+    lease = lease_rows[0] if lease_rows else nulls
+    sink = sink_rows[0] if sink_rows else nulls
+    return _parse_job((*job_rows[0], *lease, *sink))
 
 
-def _made(job: Row, lease: Row, sink: Row) -> Job:
-    name = job[0]
-    return Job._make(
-        (
-            *job,
-            LeaseRow(name, "", 0, 0, None) if lease[0] is None else LeaseRow._make(lease),
-            SinkRow(name, 0, 0, 0, None) if sink[0] is None else SinkRow._make(sink),
-        )
-    )
+def _parse_job(row: Row) -> JobRecord:
+    """Parse the columns of `sql.LOCK_NEXT_JOB`. Those of a missing lease or sink row are NULL."""
+    name, state, due, attempts, epoch, worker, staging_dir, reason, *joined = row
+    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value = joined
+    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
+    sink = SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value)
+    return JobRecord(name, state, due, attempts, epoch, worker, staging_dir, reason, lease, sink)
 
 
-def _settle(
-    turn: Transaction, old: Job, rule: Callable[[Job, int], Job], lease: Lease | None
-) -> Job:
-    """Change a job by a rule. If the lease on it is over, or was settled before, leave it."""
-    if lease and rule is transitions.finish:
-        if not old.can_be_finished_by(lease):
-            return old
-    elif lease and (old.worker is None or old.is_over() or not old.is_held_by(lease)):
-        return old
-    new = rule(old, turn.now)
-    _save(turn, old, new)
-    return new
+def _complete(transaction: Transaction, job: JobRecord | None, succeeded: Claim) -> Completion:
+    if job is None:  # it was forgotten
+        return Completion(None, is_recorded=False, was_given_up=False)
+    was_given_up = job.state == "given up"
+    if job.can_be_completed_by(succeeded.lease):
+        job = _save(transaction, job, transitions.complete(job, transaction.now))
+    # Judge by the stored job, because an earlier call may have committed and lost its reply.
+    is_same_attempt = job.epoch == succeeded.job.epoch and job.lease.owner == succeeded.lease.owner
+    return Completion(job, job.state == "done" and is_same_attempt, was_given_up)
 
 
-def _save(turn: Transaction, old: Job, new: Job) -> None:
-    if new[:8] != old[:8]:
-        before = {"was": old.state, "before": old.begun, "had": old.attempts}
-        turn.tell(MOVE if new[1:3] != old[1:3] else CHANGE, before | new._asdict())
+def _save(transaction: Transaction, old: JobRecord, new: JobRecord) -> JobRecord:
+    """Write the rows that differ, provided that they still match `old`. Return `new`."""
+    if new == old:
+        return new
+    changes_index = new.state != old.state or new.due != old.due
+    expected: Parameters = {
+        "old_state": old.state,
+        "old_epoch": old.epoch,
+        "old_attempts": old.attempts,
+    }
+    statement = sql.UPDATE_JOB if changes_index else sql.UPDATE_ATTEMPT
+    transaction.update_row(statement, {**new._asdict(), **expected})
     if new.sink != old.sink:
-        turn.fence(old.sink, new.sink)
+        transaction.update_sink(old.sink, new.sink)
     if new.lease != old.lease:
-        turn.lease(old.lease, new.lease)
+        transaction.update_lease(old.lease, new.lease)
+    return new

@@ -6,163 +6,184 @@ functions, and saves the result in one transaction. All times are in millisecond
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from leasekit.lease.keeper import CANCEL_OWNER, result_of
+from leasekit.lease.keeper import CANCEL_OWNER, is_same_grant, result_of
 from leases import Lease, LeaseRow, SinkRow
 
-LONGEST: Final = 3_600_000  # between two attempts
+FIRST_BACKOFF_MS: Final = 1000
+BACKOFF_FACTOR: Final = 4
+MAX_BACKOFF_MS: Final = 3_600_000
+MAX_BACKOFF_EXPONENT: Final = 8  # already exceeds the maximum; avoids computing a huge power
 
 
-class Job(NamedTuple):
-    """A row of the queue, and what lease table and sink say of its name.
-
-    `begun` is the epoch of the newest attempt. Its `worker` is there until that has been settled,
-    and `place` is the folder in which it writes its file.
-    """
+class JobRecord(NamedTuple):
+    """A job's rows in the queue table, the lease table and the sink."""
 
     name: str
     state: str  # "open", "done", "given up" or "cancelled"
-    due: int  # when it may be tried; 0 until it has been: what is new needs no right clock
-    attempts: int
-    begun: int
-    worker: str | None
-    place: str | None
-    reason: str | None
-    lease: LeaseRow  # with the epoch 0 where there is none
-    sink: SinkRow  # with the fence 0, likewise
+    due: int  # earliest time of the next attempt; 0 for a new job, so that no clock can delay it
+    attempts: int  # including a running one
+    epoch: int  # the initial epoch of the latest attempt, or 0
+    worker: str | None  # runs the latest attempt; None once its outcome is recorded
+    staging_dir: str | None  # where that attempt writes its output file
+    reason: str | None  # the latest failure
+    lease: LeaseRow  # has epoch 0 if there is no row
+    sink: SinkRow  # has fence 0 if there is no row
 
     def is_held_by(self, lease: Lease) -> bool:
-        """Tell whether nobody has come since; the lease may have run out."""
-        return self.lease[:3] == lease[:3]
+        """Return whether `lease` is the job's latest lease. It may have expired."""
+        return is_same_grant(self.lease, lease)
 
-    def can_be_finished_by(self, lease: Lease) -> bool:
+    def is_running_under(self, lease: Lease) -> bool:
+        """Return whether the attempt that holds `lease` is current and has no recorded outcome."""
+        return self.worker is not None and self.is_open() and self.is_held_by(lease)
+
+    def can_be_completed_by(self, lease: Lease) -> bool:
         """Return whether to record the success of the attempt that holds `lease`.
 
         This includes a stalled attempt whose job was given up in the meantime. It may have
         published its file before it stalled, and only "done" agrees with that.
         """
-        was_started = self.begun > 0  # not so if the job was forgotten and added again
+        was_started = self.epoch > 0  # not so if the job was forgotten and added again
         return was_started and self.is_held_by(lease) and not self.is_done()
 
     def is_done(self) -> bool:
-        """Tell whether its work is done; `hold` records that without the queue."""
+        """Return whether the job is completed. `hold` records that in the lease table only."""
         return self.state == "done" or self.lease.result is not None
 
-    def is_over(self) -> bool:
-        """Tell whether nobody is to work on it any more."""
-        return self.state != "open" or self.is_done()
+    def is_open(self) -> bool:
+        """Return whether the job is waiting or running."""
+        return self.state == "open" and not self.is_done()
 
 
-def begin(job: Job, worker: str, *, now: int, most: int, ttl: int, place: str | None = None) -> Job:
-    """Count an attempt and lease the job, unless it is over: done, or tried `most` times."""
+Transition = Callable[[JobRecord, int], JobRecord]  # takes the job and the current time
+
+
+def claim(
+    job: JobRecord,
+    now: int,
+    *,
+    worker: str,
+    max_attempts: int,
+    ttl_ms: int,
+    staging_dir: str | None = None,
+) -> JobRecord:
+    """Count an attempt, lease the job and seal the sink, unless it is done or out of attempts."""
     if job.is_done():
-        return _close(job, "done", job.attempts)
-    # An attempt that was never settled ended in one of two ways. Its worker died: then the lease
-    # has run out. Or it was shut out by `reconcile`, which leaves its name and no deadline.
-    shut_out = job.worker is not None and (job.lease.owner, job.lease.deadline) == (job.worker, 0)
-    attempts = job.attempts - shut_out
-    if attempts >= most:
+        return _set_state(job, "done")
+    if _was_ended_by_reconcile(job):
+        job = _uncount_attempt(job)
+    if job.attempts >= max_attempts:
         # The worker may only be stalled, so `cancel` still needs to find its staging directory.
-        return _give_up(job, attempts, "its worker died", now)._replace(place=job.place)
-    epoch, wait = 1 + max(job.lease.epoch, job.sink.fence), delay(attempts + 1)
-    # Its lease keeps it from others; if it kills its workers, they wait for longer than that.
+        return _give_up(job, now, "its worker died")._replace(staging_dir=job.staging_dir)
+    epoch = _next_epoch(job.lease, job.sink)
+    attempts = job.attempts + 1
+    # Store the backoff now, in case the job kills its worker. The lease itself covers a short one.
+    delay_ms = backoff_ms(attempts)
     return job._replace(
-        due=now + wait if wait > ttl else job.due,
-        attempts=attempts + 1,
-        begun=epoch,
+        due=now + delay_ms if delay_ms > ttl_ms else job.due,
+        attempts=attempts,
+        epoch=epoch,
         worker=worker,
-        place=place,
-        lease=LeaseRow(job.name, worker, epoch, now + ttl, None),
+        staging_dir=staging_dir,
+        lease=LeaseRow(job.name, worker, epoch, deadline=now + ttl_ms, result=None),
         sink=job.sink._replace(fence=epoch),
     )
 
 
-def finish(job: Job, now: int) -> Job:
-    """Record the work as done for ever, with the value that it has written itself, if it has.
-
-    A lease that has run out without a rival is claimed once more for it, in an epoch of its own.
-    """
-    ran_out = job.lease.deadline <= now
-    epoch = job.lease.epoch + ran_out
-    result = result_of(job.sink, job.begun)
-    written = job.sink.epoch == epoch  # by the work
-    return _close(job, "done", job.attempts)._replace(
-        lease=job.lease._replace(
-            epoch=epoch, deadline=now + 1 if ran_out else job.lease.deadline, result=result
-        ),
-        sink=job.sink if written else SinkRow(job.name, epoch, epoch, 0, result),
-    )
+def complete(job: JobRecord, now: int) -> JobRecord:
+    """Record the job as done, with the value that its handler wrote to the sink, if any."""
+    lease, sink = job.lease, job.sink
+    if lease.deadline <= now:  # only a held lease can be completed, so claim it again
+        lease = lease._replace(epoch=lease.epoch + 1, deadline=now + 1)
+    result = result_of(sink, job.epoch)
+    if sink.epoch != lease.epoch:
+        sink = SinkRow(job.name, fence=lease.epoch, epoch=lease.epoch, seq=0, value=result)
+    return _set_state(job, "done")._replace(lease=lease._replace(result=result), sink=sink)
 
 
-def fail(job: Job, reason: str, *, now: int, most: int) -> Job:
-    """Say why an attempt failed: others may try later, or nobody after `most` of them.
-
-    With 0, it could not even begin, here or anywhere, and was none.
-    """
-    if job.attempts >= most:
-        return _free(_give_up(job, job.attempts - (most == 0), reason, now))
-    return _free(job)._replace(due=now + delay(job.attempts), reason=reason)
+def fail(job: JobRecord, now: int, *, reason: str, max_attempts: int) -> JobRecord:
+    """Record a failed attempt. Schedule a retry, or give the job up if it has no attempts left."""
+    if job.attempts >= max_attempts:
+        return _give_up(_release(job), now, reason)
+    return _release(job)._replace(due=now + backoff_ms(job.attempts), reason=reason)
 
 
-def give_back(job: Job, _: int = 0, *, due: int = 0) -> Job:
-    """Count an attempt no more that was ended by its worker, and let others have the job."""
-    return _free(job)._replace(due=due, attempts=job.attempts - 1)
+def reject(job: JobRecord, now: int, *, reason: str) -> JobRecord:
+    """Give up a claimed job that no worker could start, without counting the attempt."""
+    return _give_up(requeue(job, now), now, reason)
 
 
-def cancel(job: Job, _: int = 0) -> Job:
-    """Shut out whoever works on it, and let nobody begin until `retry`.
-
-    Its place stays on record, so that to cancel again tries again to take it away.
-    """
-    if job.is_done():  # its worker was faster, and that is for ever
-        return _close(job, "done", job.attempts)
-    job = job._replace(
-        state="cancelled", attempts=job.attempts - (job.worker is not None), worker=None
-    )
-    return take_away(job) if job.lease.epoch else job
+def requeue(job: JobRecord, now: int, *, delay_ms: int = 0) -> JobRecord:
+    """Release a claimed job without counting the attempt."""
+    return _uncount_attempt(_release(job))._replace(due=now + delay_ms if delay_ms else 0)
 
 
-def skip(job: Job, reason: str) -> Job:
+def skip(job: JobRecord, now: int, *, reason: str) -> JobRecord:
     """Cancel a claimed job that cannot have an output file, without counting the attempt."""
-    return give_back(job)._replace(state="cancelled", reason=reason)
+    return requeue(job, now)._replace(state="cancelled", reason=reason)
 
 
-def take_away(job: Job) -> Job:
-    """Take a name from whoever has it, and leave it free."""
-    epoch = 1 + max(job.lease.epoch, job.sink.fence)
-    return job._replace(
-        lease=LeaseRow(job.name, CANCEL_OWNER, epoch, 0, None), sink=job.sink._replace(fence=epoch)
-    )
+def cancel(job: JobRecord, now: int) -> JobRecord:
+    """Fence off the job's worker, and prevent further attempts until `retry`.
 
-
-def retry(job: Job, now: int) -> Job:
-    """Let a job be tried at once, as if it never had been.
-
-    While somebody works on it, theirs is the first attempt, and the next comes as soon as it ends.
+    The staging directory stays in the record, so that cancelling again retries its removal.
     """
     if job.is_done():
-        return _close(job, "done", job.attempts)
+        return _set_state(job, "done")
+    if job.worker is not None:
+        job = _uncount_attempt(job)
+    if job.lease.epoch > 0:
+        lease, sink = revoke(job.lease, job.sink)
+        job = job._replace(lease=lease, sink=sink)
+    return job._replace(state="cancelled", worker=None)
+
+
+def retry(job: JobRecord, now: int) -> JobRecord:
+    """Make the job due now and reset its attempt count. A running attempt counts as the first."""
+    if job.is_done():
+        return _set_state(job, "done")
     if job.state == "open" and job.worker is not None and job.lease.deadline > now:
         return job._replace(attempts=1, due=0)
-    return _close(job, "open", 0)._replace(due=0)
+    return _set_state(job, "open")._replace(attempts=0, due=0)
 
 
-def delay(attempts: int) -> int:
-    """Return for how long the next attempt waits after that many: 1 s, 4 s, 16 s and so on."""
-    return min(250 << 2 * min(attempts, 9), LONGEST)
+def revoke(lease: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:
+    """Return the rows that fence off the current holder and leave the name free."""
+    epoch = _next_epoch(lease, sink)
+    revoked = LeaseRow(lease.resource, CANCEL_OWNER, epoch, deadline=0, result=None)
+    return revoked, sink._replace(fence=epoch)
 
 
-def _give_up(job: Job, attempts: int, reason: str, now: int) -> Job:
-    """Let nobody try any more until `retry`."""
-    return _close(job, "given up", attempts)._replace(due=now, reason=reason)
+def backoff_ms(attempts: int) -> int:
+    """Return the delay after that many failed attempts: 1 s, 4 s, 16 s and so on."""
+    exponent = min(attempts - 1, MAX_BACKOFF_EXPONENT)
+    return min(int(FIRST_BACKOFF_MS * BACKOFF_FACTOR**exponent), MAX_BACKOFF_MS)
 
 
-def _close(job: Job, state: str, attempts: int) -> Job:
-    """Settle the newest attempt."""
-    return job._replace(state=state, attempts=attempts, worker=None, place=None, reason=None)
+def _was_ended_by_reconcile(job: JobRecord) -> bool:
+    """Distinguish `reconcile`, which zeroes the deadline, from a crash, which lets it pass."""
+    return job.worker == job.lease.owner and job.lease.deadline == 0
 
 
-def _free(job: Job) -> Job:
-    """Settle the newest attempt, and let others have the name."""
-    return job._replace(worker=None, place=None, lease=job.lease._replace(deadline=0))
+def _next_epoch(lease: LeaseRow, sink: SinkRow) -> int:
+    return max(lease.epoch, sink.fence) + 1
+
+
+def _uncount_attempt(job: JobRecord) -> JobRecord:
+    return job._replace(attempts=job.attempts - 1)
+
+
+def _give_up(job: JobRecord, now: int, reason: str) -> JobRecord:
+    return _set_state(job, "given up")._replace(due=now, reason=reason)
+
+
+def _set_state(job: JobRecord, state: str) -> JobRecord:
+    """Set the state, and clear the details of the latest attempt."""
+    return job._replace(state=state, worker=None, staging_dir=None, reason=None)
+
+
+def _release(job: JobRecord) -> JobRecord:
+    return job._replace(worker=None, staging_dir=None, lease=job.lease._replace(deadline=0))

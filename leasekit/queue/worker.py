@@ -1,40 +1,44 @@
-"""The queue worker, which runs jobs until all are done, given up or cancelled."""
+"""The queue worker, which runs jobs until all are done, given up or cancelled.
+
+`Worker.run` is the main loop. Python handlers, commands and coroutines differ only in the executor,
+which runs the user's code for one attempt.
+"""
 
 from __future__ import annotations
 
-import errno
 import os
-import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from datetime import timedelta
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
+from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS, RetryPolicy, Sleep
 from leasekit.backends.urls import locate
-from leasekit.lease.block import Held, check_times
-from leasekit.lease.keeper import POLL_SECONDS, Watch, patience, worker_id
+from leasekit.lease.block import Held
+from leasekit.lease.durations import check_times
+from leasekit.lease.keeper import busy_timeout_seconds, worker_id
+from leasekit.lease.renewal import RenewalScheduler
 from leasekit.queue import transitions
 from leasekit.queue.attempt import (
-    Asking,
     Attempt,
-    FatalFailure,
-    Lost,
-    Notice,
-    Over,
-    Settings,
-    Unable,
-    Unbegun,
-    lost,
+    AttemptState,
+    WorkerSettings,
+    given_up_outcome,
+    lost_outcome,
 )
-from leasekit.queue.names import NAME, quoted
-from leasekit.queue.store import JobStore
-from leasekit.queue.transitions import Job
-from leases import Lease, LeasesError
+from leasekit.queue.names import quoted
+from leasekit.queue.outage import OutagePolicy
+from leasekit.queue.outcomes import AttemptOutcome, Failure, OutcomeKind
+from leasekit.queue.store import Claim, Completion, JobStore, QueueStep
+from leasekit.queue.transitions import JobRecord
 
-HEED: Final = 1.0  # seconds that a call may wait, so that a worker who is to end does
-ENOUGH: Final = 3  # jobs, one after the other, that can't begin: no other would
+CALL_TIMEOUT_SECONDS: Final = 1.0  # short, so that a blocked worker still reacts to signals
+MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
+
+# Returns None on success. If it raises an exception, the job is requeued and the worker stops.
+Executor = Callable[[Held], Failure | None]
 
 
 def work(
@@ -102,32 +106,47 @@ def work(
         SystemExit: `function` called `sys.exit()` with no status, or with 0, 130 or 143. After any
             other status, the worker continues.
     """
-    from leasekit.queue import handlers  # slow to import, and the command has no use for it
+    from leasekit.queue import handlers  # slow to import, and `leases work` does not need it
 
     handlers.check_handler(function)
+    worker = Worker(
+        output=output, attempts=attempts, ttl=ttl, limit=limit, db=db, reporter=LogReporter()
+    )
+    return worker.run(partial(handlers.run_handler, function))
 
-    def carry_out(attempt: Attempt) -> None:
-        """Hold a job while the function works."""
-        with attempt.hold() as held:
-            try:
-                result = function(held)
-            except BaseException as error:
-                handlers.raise_if_job_exited(error)
-                raise
-            handlers.check_result(result)
 
-    worker = Worker(output=output, attempts=attempts, ttl=ttl, limit=limit, db=db, tell=log)
-    try:
-        return worker.work(carry_out)
-    except Unable as error:
-        raise TypeError(*error.args) from None
+class Reporter(Protocol):
+    """Receives a worker's messages."""
+
+    def notice(self, message: str) -> None:
+        """Report an event that is not a failure of this worker, such as a takeover."""
+
+    def warning(self, message: str, error: BaseException | None = None) -> None:
+        """Report a failed attempt or an outage."""
+
+
+class LogReporter:
+    """Logs every message as a warning, which Python prints even if logging is not configured."""
+
+    def warning(self, message: str, error: BaseException | None = None) -> None:
+        """Log a message, with the traceback of `error`."""
+        import logging  # slow to import
+
+        logging.getLogger("leasekit").warning("%s", message, exc_info=error)
+
+    notice = warning
 
 
 class Worker:
-    """What takes jobs, for functions, coroutines and commands alike.
+    """Claims jobs and records their outcomes. All methods must be called from one thread.
 
-    `given_up` are the names that were given up here. An interrupt is raised by `sleep`, which is
-    time.sleep unless another is given; `tell` is given what came to nothing.
+    `work` describes the arguments. `sleep` is used for every wait, and can raise an exception to
+    stop the worker.
+
+    Attributes:
+        backend: The queue's database.
+        retry: Waits for that database during an outage, for up to an hour.
+        given_up: The names of the jobs that this worker gave up.
     """
 
     def __init__(
@@ -138,144 +157,184 @@ class Worker:
         ttl: float | timedelta,
         limit: float | timedelta | None,
         db: str | os.PathLike[str] | None,
-        tell: Callable[[Over], None],
-        sleep: Callable[[float], object] | None = None,
+        reporter: Reporter,
+        sleep: Sleep | None = None,
     ) -> None:
         if type(attempts) is not int:
             raise TypeError(f"attempts must be an int, not {type(attempts).__name__}")
         if attempts < 1:
             raise ValueError(f"attempts must be at least 1, not {attempts}")
-        self.database = locate(db)
-        ttl, limit = check_times(ttl, limit)
-        pattern = None if output is None else _pattern(output)
-        self._sleep, self._tell = sleep or time.sleep, tell
-        self.ask = Asking(self._sleep, tell, ttl)
-        self._settings = Settings(pattern, attempts, ttl, limit, self.ask, Watch(ttl))
-        self._unbegun = 0  # how many since the last that was done
-        self.given_up = list[str]()
-        self._jobs: JobStore | None = None
-        self._me = worker_id()
-        self._ended: Attempt | None = None  # is done, and on record with the next beginning
+        self.backend = locate(db)
+        ttl_seconds, limit_seconds = check_times(ttl, limit)
+        ttl_ms = round(ttl_seconds * 1000)
+        pattern = None
+        if output is not None:
+            from leasekit.queue.output_pattern import OutputPattern  # slow to import
 
-    def work(self, carry_out: Callable[[Attempt], None]) -> list[str]:
-        """Let each job be carried out, and return the names that were given up."""
+            pattern = OutputPattern(output)
+        self._settings = WorkerSettings(
+            output_pattern=pattern,
+            max_attempts=attempts,
+            ttl_ms=ttl_ms,
+            limit_seconds=limit_seconds,
+            call_timeout_seconds=min(CALL_TIMEOUT_SECONDS, busy_timeout_seconds(ttl_ms)),
+        )
+        self._reporter = reporter
+        self._sleep = sleep or time.sleep
+        self.retry = OutagePolicy(ttl_seconds, self._sleep, reporter.warning)
+        self.given_up: list[str] = []
+        self._id = worker_id()
+        self._scheduler = RenewalScheduler(self.backend, ttl_ms)
+        self._store: JobStore | None = None
+        self._attempts: list[Attempt] = []  # those whose outcome is not recorded yet
+        self._setup_failures = 0
+
+    def run(self, execute: Executor, after_attempt: Callable[[], None] = lambda: None) -> list[str]:
+        """Run jobs one at a time, and return `given_up`. `after_attempt` can raise to stop."""
         with closing(self):
-            while attempt := self._next():
-                self._ended = attempt
+            while attempt := self._wait_for_job():
                 try:
-                    carry_out(attempt)
-                except Over as over:
-                    self.settle(over)
+                    if self.start(attempt):
+                        self.finish(attempt, execute(attempt.held))
+                except BaseException as error:
+                    attempt.abort(error)
+                    raise
+                after_attempt()
         return self.given_up
 
-    def _next(self) -> Attempt | None:
-        """Return the next attempt, once there is one; None when nothing is left for anybody."""
-        while not (attempt := self.step(self._ended)):
-            self._ended = None
-            if self.is_over():
+    def _wait_for_job(self) -> Attempt | None:
+        while not (attempt := self.claim_next()):
+            if self.is_queue_drained():
                 return None
-            self._sleep(POLL_SECONDS)  # others have all that are left, or they are not due yet
+            self._sleep(POLL_SECONDS)  # the remaining jobs are running elsewhere or not due yet
         return attempt
 
-    def step(self, ended: Attempt | None) -> Attempt | None:
-        """Record one attempt, if it has succeeded, and begin another, if a job is free."""
-        jobs = self._open()
-        lease = ended.stop() if ended and ended.is_done else None
-        if lease:
-            self._unbegun = 0
-        known = ended.job if ended else None
-        # Who only looks takes no lock.
-        while lease or jobs.begun or self.ask(jobs.is_any):
-            done, job = self.ask(partial(self._take, jobs, lease, known))
-            if lease and ended:
-                if not ended.has_completed(done):
-                    self.settle(lost(lease, done))
-                elif jobs.was_given_up:
-                    self._tell(
-                        Notice(
-                            f"{quoted(ended.name)} completed after it was given up, and is now done"
-                        )
-                    )
-            lease = None
-            if job and jobs.begun:
-                if jobs.previous_worker:
-                    previous = f"{jobs.previous_worker}, whose lease has ended"
-                    self._tell(Notice(f"{quoted(job.name)} was taken over from {previous}"))
-                return Attempt(self._settings, jobs, jobs.begun, job)
-            if job and job.state == "given up":
-                told = f"{quoted(job.name)} was given up: {job.reason}"
-                self.settle(Over(told, given_up=job.name))
-        return None
+    def claim_next(self) -> Attempt | None:
+        """Record a successful attempt, if there is one, and claim a job, if one is free."""
+        store = self._open_store()
+        while True:
+            succeeded = self._find_succeeded()
+            if not (succeeded or store.pending_claim or self.retry.call(self._has_claimable_job)):
+                return None
+            step = self.retry.call(partial(self._complete_and_claim, succeeded))
+            if succeeded and step.completion:
+                self._handle_completion(succeeded, step.completion)
+            if job := step.given_up:
+                self._handle_outcome(job.name, given_up_outcome(job.name, job.reason))
+            if step.claim:
+                return self._new_attempt(store, step.claim)
 
-    def _take(
-        self, jobs: JobStore, ended: Lease | None, known: Job | None
-    ) -> tuple[Job | None, Job | None]:
-        most, ttl = self._settings.attempts, round(self._settings.ttl * 1000)
-        return jobs.next(ended, known, self._me, most=most, ttl=ttl, place=self._settings.place)
+    def start(self, attempt: Attempt) -> bool:
+        """Start a claimed attempt, and return whether to run its handler."""
+        outcome = attempt.start()
+        if outcome is None:
+            return True
+        self._attempts.remove(attempt)
+        self._handle_outcome(attempt.name, outcome)
+        return False
 
-    def _open(self) -> JobStore:
-        if not self._jobs:
-            seconds = min(HEED, patience(round(self._settings.ttl * 1000)))
-            self._jobs = self.ask(lambda: JobStore(self.database.session(seconds), self.ask.away))
-        return self._jobs
+    def finish(self, attempt: Attempt, failure: Failure | None) -> None:
+        """End an attempt whose handler has returned. `claim_next` or `close` records a success."""
+        outcome = attempt.finish(failure)
+        if outcome.kind is not OutcomeKind.SUCCEEDED:
+            self._attempts.remove(attempt)
+        self._handle_outcome(attempt.name, outcome)
+        if failure and failure.stops_worker and failure.error:
+            raise failure.error
 
-    def is_over(self) -> bool:
-        """Tell whether nothing is left for anybody."""
-        return not self.ask(self._open().is_open)
+    def is_queue_drained(self) -> bool:
+        """Return whether every job is done, given up or cancelled."""
+        return not self.retry.call(self._open_store().has_open_job)
 
-    def settle(self, over: Over) -> None:
-        """Take note of an attempt that came to nothing; end where none can begin."""
-        self._unbegun = self._unbegun + 1 if isinstance(over, Unbegun) else 0
-        if self._unbegun == ENOUGH and over.__cause__:
-            raise over.__cause__
-        self._tell(over)
-        if over.given_up:
-            self.given_up.append(over.given_up)
-        failure = over.__cause__
-        if isinstance(failure, FatalFailure) and failure.__cause__:
-            raise failure.__cause__
+    def flush(self) -> None:
+        """Record successful attempts and requeue an unstarted claim, because the worker stops.
 
-    def record(self, ended: Attempt) -> None:
-        """Record an attempt that has succeeded, if none comes after it."""
-        if ended.is_done:
-            lease = ended.stop()
-            job = self._open().change(ended.name, transitions.finish, lease)
-            if not ended.has_completed(job):
-                self._tell(lost(lease, job))
+        This does not wait out an outage. The leases then expire, as they would after a crash.
+        """
+        store = self._open_store()
+        retry = RetryPolicy(self._settings.call_timeout_seconds, busy_only=True)
+        with suppress(*DATABASE_ERRORS):
+            while attempt := self._find_succeeded():
+                completion = retry.call(partial(store.complete, attempt.final_claim()))
+                self._handle_completion(attempt, completion)
+            if claim := store.pending_claim:
+                retry.call(partial(store.update_attempt, claim.lease, transitions.requeue))
+                store.pending_claim = None
 
     def close(self) -> None:
-        """Leave nothing begun, nor done and not on record, in the thread that looks for jobs."""
-        self._settings.watch.close()
-        if self._jobs:
-            with closing(self._jobs), suppress(sqlite3.Error, LeasesError):
-                if self._ended:  # whoever has interrupted does not wait
-                    self.record(self._ended)
-                self._jobs.give_back()
+        """Record or requeue every remaining attempt, stop renewal, and close the database."""
+        if self._store:
+            with closing(self._store), closing(self._scheduler):
+                for attempt in self._attempts:
+                    attempt.abort()
+                self.flush()
 
+    def _open_store(self) -> JobStore:
+        if self._store is None:
+            timeout = self._settings.call_timeout_seconds
+            self._store = self.retry.call(lambda: JobStore(self.backend.session(timeout)))
+        return self._store
 
-def _pattern(output: str | os.PathLike[str]) -> str:
-    """Return a path with {name} in it, which names the same files after a change of the folder."""
-    pattern = os.fspath(output)
-    if not isinstance(pattern, str):
-        raise TypeError(f"output must be a str or a path of str, not {type(pattern).__name__}")
-    fixed, name, _ = pattern.partition(NAME)
-    if not name:
-        raise ValueError(
-            f"output must contain {NAME}, so that each job has its own file: {pattern!r}"
+    def _find_succeeded(self) -> Attempt | None:
+        for attempt in self._attempts:
+            if attempt.state is AttemptState.SUCCEEDED:
+                return attempt
+        return None
+
+    # The next two methods run once per retry, because the grace period grows during an outage.
+
+    def _has_claimable_job(self) -> bool:
+        return self._open_store().has_claimable_job(grace_ms=self.retry.lease_grace_ms())
+
+    def _complete_and_claim(self, succeeded: Attempt | None) -> QueueStep:
+        return self._open_store().complete_and_claim(
+            succeeded.final_claim() if succeeded else None,
+            self._claim_transition,
+            grace_ms=self.retry.lease_grace_ms(),
         )
-    if not os.path.isdir(folder := os.path.dirname(fixed) or "."):
-        raise FileNotFoundError(errno.ENOENT, "no such directory", folder)
-    from leasekit.files.publish import check_windows_path  # slow to import
 
-    check_windows_path(pattern)  # otherwise every job would fail permanently
-    return os.path.join(os.getcwd(), pattern)
+    def _claim_transition(self, job: JobRecord, now: int) -> JobRecord:
+        """Claim `job`. This runs inside a transaction, so it must not access the output files."""
+        pattern = self._settings.output_pattern
+        return transitions.claim(
+            job,
+            now,
+            worker=self._id,
+            max_attempts=self._settings.max_attempts,
+            ttl_ms=self._settings.ttl_ms,
+            staging_dir=pattern.new_staging_dir(job.name) if pattern else None,
+        )
 
+    def _new_attempt(self, store: JobStore, claim: Claim) -> Attempt:
+        attempt = Attempt(claim, self._settings, store, self._scheduler, self.retry)
+        self._attempts.append(attempt)
+        store.pending_claim = None  # only now, so that `close` finds the job after any interrupt
+        if claim.previous_worker:
+            self._reporter.notice(
+                f"{quoted(attempt.name)} was taken over from {claim.previous_worker}, "
+                "whose lease has ended"
+            )
+        return attempt
 
-def log(over: Over) -> None:
-    """Log what came to nothing, with a failure's traceback; unconfigured, to standard error."""
-    import logging  # slow to import, and the command has no use for it
+    def _handle_completion(self, attempt: Attempt, completion: Completion) -> None:
+        self._attempts.remove(attempt)
+        if not completion.is_recorded:
+            self._handle_outcome(attempt.name, lost_outcome(attempt.name, completion.job))
+        elif completion.was_given_up:
+            self._reporter.notice(
+                f"{quoted(attempt.name)} completed after it was given up, and is now done"
+            )
 
-    if over.told:
-        says_all = isinstance(over, (Lost, Unbegun)) or isinstance(over.__cause__, TimeoutError)
-        cause = None if says_all else over.__cause__
-        logging.getLogger("leasekit").warning("%s", over.told, exc_info=cause)
+    def _handle_outcome(self, name: str, outcome: AttemptOutcome) -> None:
+        """Report an outcome, and stop the worker if it repeatedly cannot set up an output."""
+        if outcome.kind is OutcomeKind.SETUP_FAILED:
+            self._setup_failures += 1
+            if self._setup_failures == MAX_SETUP_FAILURES and outcome.error:
+                raise outcome.error
+            self._reporter.warning(outcome.message)
+            return
+        self._setup_failures = 0
+        if outcome.message:
+            self._reporter.warning(outcome.message, outcome.error)
+        if outcome.kind is OutcomeKind.GIVEN_UP:
+            self.given_up.append(name)

@@ -10,7 +10,7 @@ from datetime import timedelta
 from unittest import mock
 
 from leasekit import etcd
-from leasekit.backends.base import is_transient
+from leasekit.backends.retry import is_transient
 from leasekit.cli.integrity import NoLeaseTables
 from leasekit.errors import ServerBusy, ServerError, Unfit
 from leases import LeasesError, heartbeat

@@ -17,10 +17,10 @@ from pathlib import Path
 from unittest import mock
 
 from leasekit import hold
+from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.options import CommandError
 from leasekit.files import copies
 from leasekit.files import swap as exchange
-from leasekit.lease.keeper import POLL_SECONDS
 from tests.support.commands import LIMIT, CommandTest
 
 if os.name == "posix":

@@ -22,11 +22,11 @@ echo > begun; while :; do sleep 0.02; done"""
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
 HURRIED: Final = (sys.executable, "-c", CHANGED.format("child.GRACE = 0.2" + LIMIT_AFTER_START))
 LIMIT_AFTER_STOP: Final = f"""
-from leasekit.lease.block import Block
-def expire_after_stop(block, expire=Block._expire):
+from leasekit.lease.block import LeasedBlock
+def expire_after_stop(block, expire=LeasedBlock._expire):
     os.waitid(os.P_ALL, 0, os.WSTOPPED | os.WNOWAIT)
     expire(block)
-Block._expire = expire_after_stop{LIMIT_AFTER_START}"""
+LeasedBlock._expire = expire_after_stop{LIMIT_AFTER_START}"""
 # As a container's first process does, it inherits what others have left: PR_SET_CHILD_SUBREAPER.
 FIRST: Final = "import ctypes, os, subprocess, sys; ctypes.CDLL(None).prctl(36, 1)"
 MACOS: Final = (sys.executable, "-c", CHANGED.format("sys.platform = 'darwin'"))

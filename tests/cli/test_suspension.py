@@ -34,7 +34,7 @@ leases._Database._check_file = late"""
 # No renewal comes in time, as after a pause, and so the lease is claimed again.
 LATE: Final = """
 from leasekit.backends import sqlite as file
-file._Leases.renew = lambda *_, **__: None"""
+file._SessionLeaseTable.renew = lambda *_, **__: None"""
 WAITS: Final = """
 sleep = child.Signals.sleep
 child.Signals.sleep = lambda *given: (open("waits", "w").close(), sleep(*given))"""

@@ -432,7 +432,7 @@ class LeaseTest(CopyTest):
         self.assertEqual(self.file.read_text(), "old")
 
     def test_where_machines_share_a_database_one_path_is_enough_to_end_it(self) -> None:
-        with mock.patch.object(type(locate(self.db)), "machine", "box"):
+        with mock.patch.object(type(locate(self.db)), "local_host", "box"):
             with self.assertRaises(Cancelled), edit(self.file) as held:
                 self.assertEqual(held.name, f"box{self.file}")
                 cancel(str(self.file))
@@ -462,16 +462,17 @@ class LeaseTest(CopyTest):
             clock = Time()  # advances only during sleeps, however long an attempt takes
             with (
                 mock.patch("leasekit.coroutines.time", clock),
+                mock.patch("leasekit.backends.retry.time", clock),
                 mock.patch("asyncio.sleep", side_effect=clock.sleep),
             ):
                 self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))
             self.assertEqual(clock.slept, [0.25])
 
-        with mock.patch("leasekit.coroutines.POLL_SECONDS", 99.0):  # and no longer than that
+        with mock.patch("leasekit.backends.retry.POLL_SECONDS", 99.0):  # and no longer than that
             with edit(self.file):
                 in_vain(Taken)
             busy = sqlite3.OperationalError("database is locked")
-            with mock.patch.object(Editing, "_open", side_effect=busy) as asked:
+            with mock.patch.object(Editing, "_acquire_leases", side_effect=busy) as asked:
                 in_vain(sqlite3.OperationalError)
         self.assertGreater(asked.call_count, 1)
         add("job")

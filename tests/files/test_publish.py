@@ -17,7 +17,8 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Taken, hold, status
-from leasekit.files.publish import LONGEST, StagedFile, new_token, staging_path
+from leasekit.files.paths import MAX_FILE_NAME_BYTES
+from leasekit.files.publish import StagedFile, new_token, staging_path
 from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTest, enter, write
 
@@ -85,7 +86,7 @@ class NameTest(HoldTest):
         self.assertEqual(self.file.read_text(), "new")
 
     def test_machines_that_share_a_table_have_files_of_their_own(self) -> None:
-        database = mock.Mock(machine="box", address="")
+        database = mock.Mock(local_host="box", address="")
         expected = self.file_resource.replace("file://", "file://box")
         self.assertEqual(StagedFile(self.file, database).resource, expected)
 
@@ -235,7 +236,7 @@ class RefusedTest(UserTest):
         self.assertFalse(self.db.exists())
 
     def test_names_that_do_not_fit_are_refused(self) -> None:
-        for name in ("x" * (LONGEST + 1), "é" * 116, "no\udcffutf", "nul\0"):
+        for name in ("x" * (MAX_FILE_NAME_BYTES + 1), "é" * 116, "no\udcffutf", "nul\0"):
             with self.subTest(name):
                 self.assertRaises(ValueError, hold, "job", output=self.folder / name)
         self.assertFalse(self.db.exists())

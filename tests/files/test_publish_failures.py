@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from unittest import mock
 
 from leasekit import add, cancel, coroutines, edit, hold
+from leasekit.files import durability
 from leasekit.files import publish as output
 from leases import LeaseLost
 from tests.support.commands import CommandTest
@@ -66,7 +67,7 @@ class KeptOutputTest(PublishTest):
 
     def test_takeover_while_keeping_the_output_is_a_lost_lease(self) -> None:
         def take_over(source: str, _: str) -> None:
-            output.take_away(os.path.dirname(source))
+            output.remove_staging_dir(os.path.dirname(source))
             raise FileNotFoundError
 
         with self.assertRaises(LeaseLost):
@@ -194,7 +195,7 @@ class FullSyncTest(PublishTest):
             return full_sync(descriptor) if command == 51 else fcntl(descriptor, command, *args)
 
         self.publish(
-            mock.patch.object(output, "sys", platform="darwin"),
+            mock.patch.object(durability, "sys", platform="darwin"),
             mock.patch.multiple("fcntl", create=True, F_FULLFSYNC=51, fcntl=model),
         )
 

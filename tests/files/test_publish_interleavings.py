@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
-from leasekit.files.publish import STEPS, StagedFile
+from leasekit.files.publish import STAGING_STEPS, StagedFile
 from leasekit.lease.keeper import LeaseKeeper
 from leases import Lease, LeaseLost
 
 HOLDERS: Final = 3
 ROBBED: Final = "the place of a newer one is taken"
 STALE: Final = "an older one publishes"
-ORDER: Final = tuple(step.__name__ for step in STEPS)
+ORDER: Final = ("claim", *(step.__name__ for step in STAGING_STEPS))
 
 
 class Holder(NamedTuple):
@@ -82,14 +82,14 @@ def steps(state: State, number: int, order: tuple[str, ...]) -> Iterator[Move]:
     if holder.done + 1 == len(order):  # from now on it works, and everybody older is too late
         for older in range(number):
             after = after.put(older, after.holders[older]._replace(late=True))
-    if name == "make":
+    if name == "create_staging_dir":
         yield Move(name, after.put(number, after.holders[number]._replace(placed=True)))
-    elif name == "confirm":
+    elif name == "confirm_lease":
         held = state.newest and number == len(state.holders) - 1
         yield Move(name, after if held else state.drop(number))
-    elif name == "look":
+    elif name == "list_earlier_dirs":
         yield from look(state, number, after)
-    elif name == "clear":
+    elif name == "remove_earlier_dirs":
         yield from clear(state, number, after)
 
 
@@ -101,7 +101,7 @@ def look(state: State, number: int, after: State) -> Iterator[Move]:
         begun = holder._replace(looking=True, listed=sum(1 << other for other in others))
         yield Move("begin to look", state.put(number, begun))
         return
-    yield Move("look", after)
+    yield Move("list_earlier_dirs", after)
     for other in others:
         if not holder.listed & 1 << other:
             more = holder._replace(listed=holder.listed | 1 << other)
@@ -112,7 +112,7 @@ def clear(state: State, number: int, after: State) -> Iterator[Move]:
     """Take the listed places away, one after the other."""
     holder = state.holders[number]
     if not holder.listed:
-        yield Move("clear", after)
+        yield Move("remove_earlier_dirs", after)
     for other, theirs in enumerate(state.holders):
         if holder.listed & 1 << other:
             left = holder._replace(listed=holder.listed & ~(1 << other))
@@ -146,22 +146,47 @@ class OrderTest(unittest.TestCase):
         self.assertEqual(len(found), 8_909)  # the holders' names don't count
 
     def test_without_confirming_a_newer_place_is_taken(self) -> None:
-        self.assertIn(ROBBED, search(without("confirm"), set()))
+        self.assertIn(ROBBED, search(without("confirm_lease"), set()))
 
     def test_listing_after_confirming_takes_a_newer_place(self) -> None:
-        self.assertIn(ROBBED, search(("claim", "make", "confirm", "look", "clear"), set()))
+        self.assertIn(
+            ROBBED,
+            search(
+                (
+                    "claim",
+                    "create_staging_dir",
+                    "confirm_lease",
+                    "list_earlier_dirs",
+                    "remove_earlier_dirs",
+                ),
+                set(),
+            ),
+        )
 
     def test_without_clearing_an_older_one_publishes(self) -> None:
-        self.assertIn(STALE, search(without("clear"), set()))
+        self.assertIn(STALE, search(without("remove_earlier_dirs"), set()))
 
     def test_a_place_made_after_confirming_escapes(self) -> None:
-        self.assertIn(STALE, search(("claim", "look", "confirm", "make", "clear"), set()))
+        self.assertIn(
+            STALE,
+            search(
+                (
+                    "claim",
+                    "list_earlier_dirs",
+                    "confirm_lease",
+                    "create_staging_dir",
+                    "remove_earlier_dirs",
+                ),
+                set(),
+            ),
+        )
 
 
 class Claim(LeaseKeeper):
     """A lease on the file in a table that knows the newest claim alone."""
 
     newest = 0
+    busy_timeout_seconds = 0
 
     def __init__(self) -> None:
         Claim.newest += 1
@@ -171,9 +196,9 @@ class Claim(LeaseKeeper):
     def confirm(self) -> None:
         """Raise LeaseLost unless this is the newest claim."""
         if self._number != Claim.newest:
-            raise self.loss()
+            raise self.describe_loss()
 
-    def loss(self) -> LeaseLost:
+    def describe_loss(self) -> LeaseLost:
         """Return the error."""
         return LeaseLost("file", self._number, Claim.newest)
 
@@ -197,7 +222,7 @@ class CodeTest(unittest.TestCase):
             if number >= len(outputs):
                 state = next(moves(state, ORDER)).state
                 outputs.append(StagedFile(file, None))
-                outputs[-1].kept = Claim()
+                outputs[-1].keeper = Claim()
             elif dice.random() < 0.1:
                 state = state.drop(number)
                 outputs.pop(number)
@@ -206,7 +231,7 @@ class CodeTest(unittest.TestCase):
                 state = state.drop(number)
                 endings.add(self.publish(outputs.pop(number), file, placed))
             else:
-                take = STEPS[state.holders[number].done]
+                take = STAGING_STEPS[state.holders[number].done - 1]
                 state = whole_step(state, number)
                 if len(state.holders) == len(outputs):
                     take(outputs[number])
@@ -214,7 +239,7 @@ class CodeTest(unittest.TestCase):
                     self.assertRaises(LeaseLost, take, outputs.pop(number))
                     endings.add("lost as it began")
             for holder, output in zip(state.holders, outputs, strict=True):
-                if holder.done > ORDER.index("make"):
+                if holder.done > ORDER.index("create_staging_dir"):
                     self.assertEqual(output.path.parent.is_dir(), holder.placed)
         return endings
 

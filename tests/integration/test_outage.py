@@ -22,8 +22,9 @@ import psycopg
 import serve
 
 from leasekit import hold
-from leasekit.backends.base import Query, is_transient
+from leasekit.backends.base import Query
 from leasekit.backends.postgres import PostgresBackend, ServerLeases
+from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect

@@ -22,8 +22,8 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.backends.base import is_transient
 from leasekit.backends.postgres import PostgresBackend, told
+from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres import fresh
@@ -276,7 +276,7 @@ class ServedTest(Addressed, HoldTest):
             working = asyncio.gather(*map(work, range(20)))
             while len(begun) < 20:
                 await asyncio.wait([working], timeout=0.05)
-            self.wait_for_connections(coroutines.THREADS)  # the heartbeats have not begun
+            self.wait_for_connections(coroutines.HOLD_THREADS)  # the heartbeats have not begun
             free.set()
             await working
 

@@ -19,13 +19,14 @@ import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
 from leasekit.backends import postgres as server
-from leasekit.backends.base import clock, is_transient
+from leasekit.backends.base import clock
 from leasekit.backends.postgres import (
     PostgresBackend,
     PostgresSession,
     PostgresTransaction,
     ServerLeases,
 )
+from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import Connection, connect
@@ -289,7 +290,7 @@ class ServedTest(Queued):
         enter(hold("a"))
         self.stored("UPDATE leases_job SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
         denied = PermissionError(errno.EACCES, "denied")
-        with mock.patch("leasekit.files.publish.take_away", side_effect=denied):
+        with mock.patch("leasekit.files.publish.remove_staging_dir", side_effect=denied):
             cancel("a")
             self.stored(f"UPDATE leases_job SET place = '{self.folder}/x' RETURNING 1")
             self.assertRaises(PermissionError, cancel, "a")
@@ -304,7 +305,7 @@ class ServedTest(Queued):
                 raise errors.pop()
             return connect(server, seconds)
 
-        take, away = JobStore.next, ["a", "b"]
+        take, away = JobStore.complete_and_claim, ["a", "b"]
 
         def take_later(jobs: JobStore, *what: Any, **more: Any) -> Any:
             if away:
@@ -318,7 +319,7 @@ class ServedTest(Queued):
                 "leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1
             ),  # so that no call waits by itself
             mock.patch("leasekit.backends.postgres.connect", connect_later),
-            mock.patch.object(JobStore, "next", take_later),
+            mock.patch.object(JobStore, "complete_and_claim", take_later),
         ):
             self.assertEqual(self.work(test_queue.nothing, attempts=1), [])
         self.assertEqual((away, errors), ([], []))

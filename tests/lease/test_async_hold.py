@@ -12,7 +12,7 @@ import unittest
 from contextlib import closing
 from typing import Final
 
-from leasekit.coroutines import THREADS, Done, Taken, hold
+from leasekit.coroutines import HOLD_THREADS, Done, Taken, hold
 from leases import FencedSink, LeaseLost
 from tests.support.holds import LIMIT, HoldTest, write
 
@@ -77,10 +77,10 @@ class BlockTest(HoldTest):
                 await asyncio.sleep(0)
 
         async def main() -> None:
-            await asyncio.gather(*(work() for _ in range(THREADS + 2)))
+            await asyncio.gather(*(work() for _ in range(HOLD_THREADS + 2)))
 
         asyncio.run(main())
-        self.assertEqual(epochs, [*range(1, THREADS + 3)])
+        self.assertEqual(epochs, [*range(1, HOLD_THREADS + 3)])
         self.assert_given_back("job")
 
     def test_an_exception_publishes_nothing(self) -> None:

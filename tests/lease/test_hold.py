@@ -23,8 +23,8 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Done, Taken, hold
-from leasekit.lease.keeper import Cancellation, LeaseKeeper, Watch, worker_id
-from leases import FencedSink, Lease, LeaseLost, LeaseTable, reconcile
+from leasekit.lease.keeper import worker_id
+from leases import FencedSink, LeaseLost, LeaseTable, reconcile
 from tests.support.core import Time, waiting
 from tests.support.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
 
@@ -316,8 +316,8 @@ class EndTest(HoldTest):
 
         before = set(threading.enumerate())
         for module, then in (
-            ("lease.keeper", KeyboardInterrupt),
-            ("lease.keeper", start),
+            ("lease.renewal", KeyboardInterrupt),
+            ("lease.renewal", start),
             ("lease.block", start),
         ):
             with (
@@ -358,15 +358,6 @@ class EndTest(HoldTest):
             with waiting(Time()) as clock:
                 self.assertRaises(sqlite3.Error, enter, hold("job", ttl=SHORT))
             self.assertTrue(0 < sum(clock.slept) < SHORT, clock.slept)
-
-    def test_a_lease_that_is_over_is_watched_no_more(self) -> None:
-        watch = Watch(60)
-        self.addCleanup(watch.close)
-        kept = LeaseKeeper(mock.Mock(), Lease("a", "A", 1, 9), 60_000, Cancellation(), watch)
-        kept.start()
-        self.assertEqual([*watch._young], [kept])
-        kept.stop()
-        self.assertEqual([*watch._young], [])
 
     def test_one_object_holds_once_at_a_time(self) -> None:
         holding = hold("job", output=self.file)

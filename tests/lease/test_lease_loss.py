@@ -17,7 +17,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import hold
-from leasekit.lease.keeper import Cancellation
+from leasekit.lease.cancellation import Cancellation
 from leases import FencedSink, Lease, LeaseLost, LeaseTable
 from tests.support.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
 

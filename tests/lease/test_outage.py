@@ -9,7 +9,6 @@ import asyncio
 import os
 import sqlite3
 import time
-import unittest
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import TimeoutError as StillRunning
 from contextlib import closing
@@ -17,8 +16,7 @@ from unittest import mock
 
 from leasekit import Taken, coroutines, hold
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
-from leasekit.lease.block import Block
-from leasekit.lease.keeper import Cancellation, LeaseKeeper
+from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue.api import add, cancel
 from leases import LeaseTable
 from tests.support.commands import CommandTest
@@ -89,28 +87,6 @@ class BusyTest(HoldTest):
         asyncio.run(main())
 
 
-class KeptTest(unittest.TestCase):
-    """How long the background waits, for which whoever ends the work has to wait in turn."""
-
-    def test_not_at_all_once_the_work_has_ended(self) -> None:
-        kept = LeaseKeeper(mock.Mock(), mock.Mock(), 10**9, Cancellation())
-        kept.halt()
-        with self.assertRaises(sqlite3.OperationalError):
-            kept.insist(mock.Mock(side_effect=LOCKED), sleep=self.fail)
-        call = mock.Mock(side_effect=[LOCKED, "answer"])  # for whoever has more time than that
-        self.assertEqual(kept.insist(call, seconds=LIMIT, sleep=lambda _: None), "answer")
-
-    def test_a_second_for_each_call(self) -> None:
-        session, alarm = mock.MagicMock(), Cancellation()
-        session.is_usable.return_value = False  # in another thread
-        opens = session.database.session
-        opens.side_effect = sqlite3.DatabaseError("malformed")
-        with mock.patch("leasekit.lease.keeper.heartbeat"):  # ends at once, as after a pause
-            LeaseKeeper(session, mock.Mock(), 60_000, alarm).start()
-            self.assertTrue(alarm.lost.wait(LIMIT))
-        opens.assert_called_once_with(1)
-
-
 class MistakeTest(HoldTest):
     """What no time mends is told at once."""
 
@@ -146,7 +122,7 @@ class TellingTest(HoldTest):
         with (
             mock.patch.object(SQLiteBackend, "session", later),
             mock.patch.object(LeaseKeeper, "confirm", side_effect=[LOCKED, None] * 2),
-            mock.patch.object(Block, "record", side_effect=[False, True]),
+            mock.patch.object(LeaseKeeper, "complete", side_effect=[False, True]),
         ):
             enter(holding)
         self.assertEqual(said, [LOCKED, LOCKED])

@@ -17,7 +17,7 @@ from typing import Any, Final
 from unittest import mock
 
 from leasekit import Held
-from leasekit.coroutines import MOST, hold, work
+from leasekit.coroutines import MAX_CONCURRENT_JOBS, hold, work
 from leasekit.lease.hold import Holding
 from leasekit.queue.api import add, cancel
 from leasekit.queue.worker import Worker
@@ -113,7 +113,7 @@ class TogetherTest(CoroutineTest):
 
     def test_wrong_arguments_take_nothing(self) -> None:
         add("a")
-        wrong = [("together", value) for value in (0, MOST + 1, True, "2")]
+        wrong = [("together", value) for value in (0, MAX_CONCURRENT_JOBS + 1, True, "2")]
         for option, value in [*wrong, ("attempts", 0), ("output", "report.md"), ("ttl", 0)]:
             with self.subTest(option, value=value), self.assertRaises((TypeError, ValueError)):
                 self.run_work(nothing, **{option: value})
@@ -163,7 +163,7 @@ class BusyTest(CoroutineTest):
     def test_cancellation_logs_no_traceback(self) -> None:
         add("a")
         self.other.execute("BEGIN IMMEDIATE")
-        self.assert_cancels_silently(work(nothing, ttl=0.4), Worker, "step")
+        self.assert_cancels_silently(work(nothing, ttl=0.4), Worker, "claim_next")
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
     def test_cancelling_hold_logs_no_traceback(self) -> None:
@@ -173,17 +173,17 @@ class BusyTest(CoroutineTest):
 
         add("a")
         self.other.execute("BEGIN IMMEDIATE")
-        self.assert_cancels_silently(enter(), Holding, "__enter__")
+        self.assert_cancels_silently(enter(), Holding, "enter")
 
     def assert_cancels_silently(self, coroutine: Any, owner: type, method: str) -> None:
         """Cancel `coroutine` while its thread is in `owner.method`, which then raises."""
         entered, cancelled = threading.Event(), threading.Event()
         original = getattr(owner, method)
 
-        def paused(*arguments: object) -> object:
+        def paused(*arguments, **options) -> object:
             entered.set()
             cancelled.wait(LIMIT)
-            return original(*arguments)
+            return original(*arguments, **options)
 
         async def main() -> None:
             task = asyncio.create_task(coroutine)

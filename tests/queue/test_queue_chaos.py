@@ -29,14 +29,16 @@ ADD: Final = "import sys; from leasekit import add; add(*sys.argv[1:])"
 WORKER: Final = f"""
 import faulthandler, os, signal, time
 from leasekit import work
+# Limit the backoff between attempts to 100 ms.
 try:
     from leasekit.queue import transitions
+    transitions.MAX_BACKOFF_MS = 100
 except ImportError:  # an older release
-    from leasekit import jobs as transitions
+    from leasekit import jobs
+    jobs.LONGEST = 100
 
-faulthandler.dump_traceback_later({SLOW - 10}, exit=True)  # one that hangs says where
+faulthandler.dump_traceback_later({SLOW - 10}, exit=True)  # shows where a worker hangs
 
-transitions.LONGEST = 100  # milliseconds, at most, between two attempts
 log = os.open("begun", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
 def job(held):

@@ -13,6 +13,7 @@ import sqlite3
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from typing import Any
 from unittest import mock
 
@@ -21,8 +22,9 @@ from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.backends.urls import locate
 from leasekit.files.publish import StagedFile
-from leasekit.lease.keeper import MAX_OUTAGE_SECONDS, LeaseKeeper
-from leasekit.queue.attempt import Asking, Over
+from leasekit.lease.keeper import LeaseKeeper
+from leasekit.queue import transitions
+from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.store import JobStore
 from tests.support.commands import CommandTest
 from tests.support.core import mounted
@@ -41,11 +43,10 @@ class AskingTest(QueueTest):
     """A call that is made again and again ends."""
 
     def test_after_an_hour_with_its_error(self) -> None:
-        said, slept = list[Over](), list[float]()
-        minutes = itertools.count(1, 60)
-        ask = Asking(slept.append, said.append, 30)
+        said, slept = list[str](), list[float]()
+        ask = OutagePolicy(30, slept.append, said.append).call
         with (
-            mock.patch("leasekit.queue.attempt.time.monotonic", lambda: next(minutes)),
+            mock.patch("time.monotonic", lambda: 60 * len(slept)),
             mock.patch(
                 "leasekit.backends.lock_holder.describe_lock_holder", return_value="A has it locked"
             ),
@@ -53,47 +54,52 @@ class AskingTest(QueueTest):
             with self.assertRaises(sqlite3.OperationalError) as raised:
                 ask(mock.Mock(side_effect=LOCKED))
             self.assertIs(raised.exception, LOCKED)
-            self.assertEqual(len(slept), MAX_OUTAGE_SECONDS // 60 + 1)
-            self.assertEqual([over.told for over in said], [f"{LOCKED}; A has it locked; waiting"])
+            self.assertEqual(len(slept), 60)
+            self.assertEqual(said, [f"{LOCKED}; A has it locked; waiting"])
             self.assertRaises(sqlite3.OperationalError, ask, mock.Mock(side_effect=LOCKED))
-            self.assertEqual(len(slept), MAX_OUTAGE_SECONDS // 60 + 1, "that took another hour")
+            self.assertEqual(len(slept), 60, "that took another hour")
             ask(lambda: None)
             self.assertEqual(ask(mock.Mock(side_effect=[*[LOCKED] * 9, "answer"])), "answer")
             self.assertEqual(len(said), 2)
 
     def test_a_moment_is_waited_for_in_silence(self) -> None:
-        ask = Asking(lambda _: None, self.fail, 30)
+        ask = OutagePolicy(30, lambda _: None, self.fail).call
         self.assertEqual(ask(mock.Mock(side_effect=[LOCKED, FULL, "answer"])), "answer")
 
     def test_at_once_with_what_no_time_mends(self) -> None:
         broken = sqlite3.DatabaseError("malformed")
-        ask = Asking(self.fail, self.fail, 30)
+        ask = OutagePolicy(30, self.fail, self.fail).call
         self.assertRaises(sqlite3.DatabaseError, ask, mock.Mock(side_effect=broken))
 
     def test_what_others_could_not_renew_has_not_run_out(self) -> None:
-        ask, now = Asking(lambda _: None, self.fail, 30), mock.Mock(return_value=1)
+        policy, now = OutagePolicy(30, lambda _: None, self.fail), mock.Mock(return_value=1)
         add("a")
-        with closing(JobStore(locate().session(LIMIT), ask.away)) as jobs:
-            jobs.next(None, None, "A", most=1, ttl=30_000)
-            jobs.begun = None  # somebody works on it
-            with mock.patch("leasekit.queue.attempt.time.monotonic", now):
-                self.assertFalse(jobs.is_any())
+        with closing(JobStore(locate().session(LIMIT))) as jobs:
+            claim = partial(transitions.claim, max_attempts=2, ttl_ms=30_000)
+            jobs.complete_and_claim(None, partial(claim, worker="A"))
+            jobs.pending_claim = None  # somebody works on it
+            with mock.patch("time.monotonic", now):
+                self.assertFalse(jobs.has_claimable_job(grace_ms=policy.lease_grace_ms()))
                 self.clock.sleep(40)
-                self.assertTrue(jobs.is_any())
+                self.assertTrue(jobs.has_claimable_job(grace_ms=policy.lease_grace_ms()))
                 away = [LOCKED]
 
                 def look() -> bool:
                     if away:
                         raise away.pop()
                     now.return_value = 41
-                    return jobs.is_any()
+                    return jobs.has_claimable_job(grace_ms=policy.lease_grace_ms())
 
-                self.assertFalse(ask(look), "it was away for 40 s")
+                self.assertFalse(policy.call(look), "it was away for 40 s")
                 for seconds, is_any in (45, False), (46, True):
                     now.return_value = seconds
-                    self.assertEqual(jobs.is_any(), is_any)
-                    found = jobs.next(None, None, "B", most=2, ttl=30_000)
-                    self.assertEqual(found[1] is not None, is_any)
+                    self.assertEqual(
+                        jobs.has_claimable_job(grace_ms=policy.lease_grace_ms()), is_any
+                    )
+                    found = jobs.complete_and_claim(
+                        None, partial(claim, worker="B"), grace_ms=policy.lease_grace_ms()
+                    )
+                    self.assertEqual(found.claim is not None, is_any)
 
 
 class AwayTest(QueueTest):
@@ -143,12 +149,12 @@ class MomentTest(QueueTest):
 
         for kind, call in (
             (SQLiteBackend, "session"),
-            (JobStore, "is_any"),
-            (JobStore, "next"),
+            (JobStore, "has_claimable_job"),
+            (JobStore, "complete_and_claim"),
             (LeaseKeeper, "confirm"),
             (StagedFile, "publish"),
-            (JobStore, "change"),
-            (JobStore, "is_open"),
+            (JobStore, "update"),
+            (JobStore, "has_open_job"),
         ):
             add(call, f"bad {call}")
             with self.subTest(call), self.busy_at(kind, call):

@@ -94,7 +94,7 @@ class StalledWorkerTest(QueueTest):
         self.assertIn("lost the lease on 'a'", loss)
 
     def test_loss_is_logged_during_shutdown(self):
-        interrupt = mock.patch.object(JobStore, "next", side_effect=KeyboardInterrupt)
+        interrupt = mock.patch.object(JobStore, "complete_and_claim", side_effect=KeyboardInterrupt)
         self.addCleanup(interrupt.stop)
 
         def handler(held):
@@ -113,20 +113,23 @@ class StalledWorkerTest(QueueTest):
             self.work(mock.Mock())
             return str(self.file)
 
-        with mock.patch("leasekit.queue.attempt.prepare_output_path", stall):
+        with mock.patch("leasekit.queue.output_pattern.OutputPattern.prepare_path", stall):
             self.assertIn("lost the lease on 'report'", self.work_on("report"))
 
     def test_lost_commit_reply_is_not_logged_as_a_lost_job(self):
         errors = [OutcomeUnknown("the reply was lost")]
 
-        def lose_reply(jobs, ended, *arguments, original=JobStore.next, **options):
+        def lose_reply(jobs, ended, *arguments, original=JobStore.complete_and_claim, **options):
             result = original(jobs, ended, *arguments, **options)
             if ended and errors:
                 raise errors.pop()
             return result
 
         add("a", "b")
-        with mock.patch.object(JobStore, "next", lose_reply), self.assertNoLogs("leasekit"):
+        with (
+            mock.patch.object(JobStore, "complete_and_claim", lose_reply),
+            self.assertNoLogs("leasekit"),
+        ):
             self.work(mock.Mock())
         self.assertEqual((errors, self.jobs("state")), ([], [("done",)] * 2))
 

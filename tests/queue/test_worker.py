@@ -18,10 +18,11 @@ from unittest import mock
 
 from leasekit import Done, Held, Taken, hold
 from leasekit.backends.sqlite import render_sql
-from leasekit.lease.keeper import LeaseKeeper, take
+from leasekit.lease.keeper import LeaseKeeper, acquire
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
-from leasekit.queue.store import PICK, JobStore
+from leasekit.queue.sql import LOCK_NEXT_JOB
+from leasekit.queue.store import JobStore
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import LIMIT, ROOT, enter, write
 from tests.support.queues import QueueTest
@@ -108,7 +109,9 @@ class WorkTest(QueueTest):
             scanned = "SELECT 1 FROM leases_job WHERE reason = ''"
             found.append(
                 (
-                    self.steps(render_sql(PICK), {"now": 0, "away": 0, "ended": ""}),
+                    self.steps(
+                        render_sql(LOCK_NEXT_JOB), {"now": 0, "grace_ms": 0, "excluded_name": ""}
+                    ),
                     self.steps(scanned),
                 )
             )
@@ -253,7 +256,7 @@ class AttemptsTest(QueueTest):
         before = set(threading.enumerate())
 
         def breaks(*_: object, **__: object) -> None:
-            self.wait_until(lambda: len(set(threading.enumerate()) - before) >= 2)  # renewing
+            self.wait_until(lambda: len(set(threading.enumerate()) - before) == 1)  # renewing
             raise sqlite3.DatabaseError("malformed")
 
         with mock.patch("leasekit.queue.attempt.open_output", breaks):
@@ -263,14 +266,14 @@ class AttemptsTest(QueueTest):
 
     def test_an_interrupt_before_the_work_is_none_either(self) -> None:
         add("a")
-        with mock.patch.object(Attempt, "hold", side_effect=KeyboardInterrupt):
+        with mock.patch.object(Attempt, "start", side_effect=KeyboardInterrupt):
             self.assertRaises(KeyboardInterrupt, self.work, nothing)
         self.assertEqual(self.jobs("attempts, owner"), [(0, None)])
         self.assert_given_back("a")
 
     def test_a_beginning_of_which_nothing_was_heard_is_no_attempt(self) -> None:
         add("a")
-        take, errors = JobStore.next, [OutcomeUnknown("the reply was lost")]
+        take, errors = JobStore.complete_and_claim, [OutcomeUnknown("the reply was lost")]
 
         def unheard(jobs: JobStore, *what: Any, **more: Any) -> Any:
             answer = take(jobs, *what, **more)
@@ -278,7 +281,7 @@ class AttemptsTest(QueueTest):
                 raise errors.pop()
             return answer
 
-        with mock.patch.object(JobStore, "next", unheard):
+        with mock.patch.object(JobStore, "complete_and_claim", unheard):
             self.assertEqual(self.work(nothing, attempts=1), [])
         self.assertEqual((errors, self.jobs()), ([], [("a", "done", 1)]))
 
@@ -320,17 +323,17 @@ class AttemptsTest(QueueTest):
 
     def test_whoever_slept_while_others_did_the_job_makes_no_place_for_its_file(self) -> None:
         add("a")
-        taking, output = [take], self.folder / "{name}.md"
+        taking, output = [acquire], self.folder / "{name}.md"
 
         def late(*what: Any, **more: Any) -> LeaseKeeper:
             if taking:
                 taking.pop()
                 self.clock.sleep(3600)  # our lease has run out
                 self.work(lambda held: write(held, "theirs"), output=output)
-            return take(*what, **more)
+            return acquire(*what, **more)
 
         with (
-            mock.patch("leasekit.queue.attempt.take", late),
+            mock.patch("leasekit.queue.attempt.acquire", late),
             mock.patch("os.mkdir", side_effect=os.mkdir) as mkdir,
         ):
             self.assertEqual(self.work(fail, output=output), [])

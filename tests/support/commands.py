@@ -29,12 +29,12 @@ sys.exit(__main__.main(sys.argv[1:]))"""  # for `python -c`
 # For CHANGED: --limit expires only after COMMAND has created `begun`, however slowly it starts.
 LIMIT_AFTER_START: Final = """
 import os, time
-from leasekit.lease.block import Block
-def expire_after_start(block, expire=Block._expire):
+from leasekit.lease.block import LeasedBlock
+def expire_after_start(block, expire=LeasedBlock._expire):
     while not os.path.exists("begun") or not os.path.getsize("begun"):
         time.sleep(0.01)
     expire(block)
-Block._expire = expire_after_start"""
+LeasedBlock._expire = expire_after_start"""
 LIMIT: Final = 30.0  # seconds, for each wait: a test that works never comes near
 
 

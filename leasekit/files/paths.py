@@ -1,0 +1,56 @@
+"""Validate the path of an output file."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import stat
+from contextlib import suppress
+from typing import Final
+
+from leases import is_mounted
+
+MAX_FILE_NAME_BYTES: Final = 230  # the staging directory's longer name must fit in 255
+# Reserved characters, a trailing dot or space (which Windows drops), and device names.
+INVALID_ON_WINDOWS: Final = (
+    r'(?i)[\x00-\x1f<>:"|?*]|[. ]$|^(CON|CONIN\$|CONOUT\$|PRN|AUX|NUL|(COM|LPT)[1-9¹²³]) *(\.|$)'
+)
+
+
+def resolve_target(output: str | os.PathLike[str], argument: str) -> str:
+    """Return the real path of a file that can be replaced. Errors refer to it as `argument`."""
+    path = os.fspath(output)
+    if not isinstance(path, str):
+        raise TypeError(f"{argument} must be a str or a path of str, not {type(path).__name__}")
+    if not os.path.basename(path):
+        raise ValueError(f"{argument} must name a file: {path!r}")
+    check_windows_path(path)
+    with suppress(FileNotFoundError):
+        # Use the path as given, because the target of /dev/stdout may have no real path.
+        if not stat.S_ISREG(os.stat(path).st_mode):
+            raise ValueError(f"{argument} must be a regular file: {path!r}")
+    real = os.path.realpath(path)
+    check_directory(os.path.dirname(real))
+    if len(os.fsencode(os.path.basename(real))) > MAX_FILE_NAME_BYTES:
+        raise ValueError(
+            f"{argument} must have a name of at most {MAX_FILE_NAME_BYTES} bytes: {path!r}"
+        )
+    if is_mounted(real):
+        problem = "is a mount point and cannot be replaced; mount its directory instead"
+        raise ValueError(f"{argument} {problem}: {path!r}")
+    return real
+
+
+def check_windows_path(path: str) -> None:
+    """On Windows, raise ValueError if a component of `path` is not a valid file name."""
+    if os.name == "nt":
+        for part in re.split(r"[\\/]", os.path.splitdrive(path)[1]):
+            if part not in (".", "..") and re.search(INVALID_ON_WINDOWS, part):
+                raise ValueError(f"{part!r} is not a valid file name on Windows: {path!r}")
+
+
+def check_directory(directory: str) -> None:
+    """Raise FileNotFoundError unless `directory` exists."""
+    if not os.path.isdir(directory):
+        raise FileNotFoundError(errno.ENOENT, "no such directory", directory)

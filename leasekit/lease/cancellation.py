@@ -1,0 +1,35 @@
+"""Notify running work that it should stop."""
+
+from __future__ import annotations
+
+import threading
+
+
+class Cancellation:
+    """The stop request for one `hold` block or queue attempt, shared by all its leases.
+
+    The leases of cancelled work are no longer renewed, so other workers can take over even if the
+    work hangs. Cancellation only saves effort: safety comes from the checks on publishing and
+    completion.
+
+    Attributes:
+        lost: The event that the work sees as `held.lost`.
+        reason: The first cause: `LeaseLost`, `TimeoutError`, or the error that prevented renewal.
+        is_database_unavailable: Whether the work has already waited for the database without
+            success. Its leases are then left to expire, because releasing them would wait again.
+    """
+
+    def __init__(self) -> None:
+        self.lost = threading.Event()
+        self.reason: Exception | None = None
+        self.is_database_unavailable = False
+
+    def cancel(self, reason: Exception) -> None:
+        """Request that the work stops. Any thread can call this method."""
+        self.reason = self.reason or reason
+        self.lost.set()
+
+    def raise_if_cancelled(self) -> None:
+        """Raise `reason`, if there is one."""
+        if self.reason:
+            raise self.reason

@@ -1,0 +1,206 @@
+"""Renew all the leases of one worker or `hold` in one background thread.
+
+Each lease is renewed every third of its TTL. When a renewal does not succeed:
+
+- If the lease was taken over or revoked, its work is cancelled with `LeaseLost`.
+- If it merely expired, for example during a pause, it is claimed again and the work continues.
+- If the database fails, the renewal is retried until the lease expires. A transient error is then
+  retried for one more TTL. After that, the work is cancelled with the database's error.
+- If the thread itself fails, the work of every lease is cancelled with that exception.
+
+Cancelling sets `held.lost`; see `Cancellation`.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import suppress
+from typing import Final
+
+from leasekit.backends.base import Backend, Session, clock
+from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
+from leasekit.backends.suspension import prevent_suspension
+from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.threads import start_with_signals_blocked
+from leases import Lease, LeaseLost
+
+# Fractions of the TTL.
+RENEWAL_INTERVAL: Final = 1 / 3
+RETRY_INTERVAL: Final = 1 / 20
+MAX_SLEEP: Final = 1 / 12  # the thread polls for new leases, so that a short job never wakes it
+LOCK_TIMEOUT: Final = 1 / 4  # the longest that a blocked lease delays the others
+
+MAX_LOCK_TIMEOUT_SECONDS: Final = 1.0  # `close` has to wait for a call that is in progress
+RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError  # anything else ends the thread
+
+
+class _Renewal:
+    """The schedule of one lease. `due` is the monotonic time of its next renewal."""
+
+    def __init__(self, keeper: LeaseKeeper, ttl_seconds: float) -> None:
+        self.keeper = keeper
+        self._ttl_seconds = ttl_seconds
+        self._schedule(keeper.lease)
+
+    def _schedule(self, lease: Lease) -> None:
+        self._deadline_ms = lease.deadline
+        self._retry_after_expiry: RetryPolicy | None = None
+        remaining_seconds = (lease.deadline - clock()) / 1000
+        age_seconds = max(0.0, self._ttl_seconds - remaining_seconds)  # the clock can jump backward
+        self.due = time.monotonic() + self._ttl_seconds * RENEWAL_INTERVAL - age_seconds
+
+    def record_success(self, lease: Lease) -> None:
+        """Schedule the next renewal."""
+        self.keeper.cancellation.is_database_unavailable = False
+        self._schedule(lease)
+
+    def record_failure(self, error: Exception) -> None:
+        """Schedule a retry, or cancel the work."""
+        if isinstance(error, LeaseLost):
+            self.give_up(error)
+        elif clock() < self._deadline_ms:
+            self.postpone()
+        else:
+            # The extra TTL counts from the first failure after the expiry, not from the expiry: a
+            # machine that resumes from a long pause may not have its network back yet.
+            if self._retry_after_expiry is None:
+                self._retry_after_expiry = RetryPolicy(self._ttl_seconds)
+            self.keeper.cancellation.is_database_unavailable = is_transient(error)
+            if self._retry_after_expiry.should_retry(error):
+                self.postpone()
+            else:
+                self.give_up(error)
+
+    def postpone(self) -> None:
+        """Try again shortly."""
+        self.due = time.monotonic() + self._ttl_seconds * RETRY_INTERVAL
+
+    def give_up(self, reason: Exception) -> None:
+        """Cancel the work, unless it has already ended."""
+        if self.keeper.needs_renewal():
+            self.keeper.abandon(reason)
+
+
+class RenewalScheduler:
+    """Owns the renewal thread, which runs only while there are leases to renew."""
+
+    def __init__(self, backend: Backend, ttl_ms: int) -> None:
+        self._backend = backend
+        self._ttl_ms = ttl_ms
+        self._ttl_seconds = ttl_ms / 1000
+        self._closed = threading.Event()
+        self._lock = threading.Lock()  # protects the next two attributes; never held during I/O
+        self._renewals: list[_Renewal] = []
+        self._is_running = False
+        self._thread: threading.Thread | None = None
+        self._session: Session | None = None  # the thread's own; opened for the first renewal
+
+    def add(self, keeper: LeaseKeeper) -> None:
+        """Renew a lease for as long as `keeper.needs_renewal()` is true."""
+        with self._lock:
+            self._drop_finished()
+            self._renewals.append(_Renewal(keeper, self._ttl_seconds))
+            if self._is_running:
+                return
+            self._is_running = True
+        self._join()  # the previous thread may still be closing its session
+        self._thread = threading.Thread(target=self._run, name="leasekit-renewal", daemon=True)
+        try:
+            start_with_signals_blocked(self._thread)
+        except RuntimeError:  # the process cannot start more threads
+            self._is_running = False
+            raise
+
+    def close(self) -> None:
+        """Stop the thread and wait for it."""
+        self._closed.set()
+        self._join()
+
+    def _join(self) -> None:
+        if self._thread:
+            with suppress(RuntimeError):  # it was never started
+                self._thread.join()
+
+    def _drop_finished(self) -> None:
+        self._renewals = [each for each in self._renewals if each.keeper.needs_renewal()]
+
+    def _run(self) -> None:
+        try:
+            while due := self._wait_until_due():
+                with prevent_suspension():
+                    self._renew(due)
+        except BaseException as error:
+            self._cancel_all(error)
+        finally:
+            self._close_session()
+
+    def _wait_until_due(self) -> list[_Renewal]:
+        """Return the renewals that are due, longest overdue first, or none to end the thread."""
+        while not self._closed.is_set():
+            with self._lock:
+                self._drop_finished()
+                renewals = sorted(self._renewals, key=lambda renewal: renewal.due)
+                if not renewals:
+                    self._is_running = False
+                    break
+            now = time.monotonic()
+            if due := [renewal for renewal in renewals if renewal.due <= now]:
+                return due
+            self._closed.wait(min(renewals[0].due - now, self._ttl_seconds * MAX_SLEEP))
+        return []
+
+    def _renew(self, due: list[_Renewal]) -> None:
+        """Renew every lease that needs no waiting, and then one of the rest.
+
+        The rest are locked, expired or lost. They take turns, one per round, so that any number of
+        blocked leases delays the others by only one lock timeout.
+        """
+        pending = {(each.keeper.lease.resource, each.keeper.lease.epoch): each for each in due}
+        leases = [renewal.keeper.lease for renewal in due]
+        try:
+            for lease in self._open_session().renew_unlocked(leases, self._ttl_ms):
+                # The epoch differs if the working thread has just claimed the lease again.
+                if renewal := pending.pop((lease.resource, lease.epoch), None):
+                    renewal.record_success(lease)
+        except RENEWAL_ERRORS as error:
+            self._close_session()
+            if is_transient(error):  # a permanent error, in contrast, may concern only one row
+                for renewal in pending.values():
+                    renewal.record_failure(error)
+                return
+        if pending:
+            longest_overdue, *_ = pending.values()
+            self._renew_individually(longest_overdue)
+
+    def _renew_individually(self, renewal: _Renewal) -> None:
+        try:
+            lease = renewal.keeper.renew_or_reclaim(self._open_session().leases)
+        except RENEWAL_ERRORS as error:
+            renewal.record_failure(error)
+            return
+        if lease:
+            renewal.record_success(lease)
+        else:
+            renewal.postpone()
+
+    def _cancel_all(self, error: BaseException) -> None:
+        """Cancel all work because the thread is dying. The next `add` starts a new thread."""
+        if not isinstance(error, Exception):
+            error = RuntimeError(f"the lease renewal thread raised {error!r}")
+        with self._lock:
+            self._is_running = False
+            for renewal in self._renewals:
+                renewal.give_up(error)
+
+    def _open_session(self) -> Session:
+        if self._session is None:
+            timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT)
+            self._session = self._backend.session(timeout)
+        return self._session
+
+    def _close_session(self) -> None:
+        session, self._session = self._session, None
+        if session:
+            with suppress(Exception):
+                session.close()

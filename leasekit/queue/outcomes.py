@@ -1,0 +1,54 @@
+"""The values that describe how a handler and its attempt ended."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from leasekit.backends.passwords import redact
+
+MAX_REASON_LENGTH: Final = 4000  # characters
+
+
+class Failure(NamedTuple):
+    """Why a job's handler or command failed, or why its output could not be published."""
+
+    reason: str
+    error: BaseException | None = None  # its traceback is logged
+    stops_worker: bool = False  # whether the worker raises `error` after recording the failure
+
+    @classmethod
+    def from_exception(cls, error: Exception) -> Failure:
+        """Describe an exception in one line."""
+        if isinstance(error, TimeoutError):  # usually `limit`, for which a traceback says nothing
+            return cls(str(error))
+        from traceback import format_exception_only  # slow to import; survives a broken __str__
+
+        return cls(" ".join("".join(format_exception_only(error)).split()), error)
+
+    def storable_reason(self) -> str:
+        """Return the reason without passwords, of bounded length, and valid in any database."""
+        text = redact(self.reason[: 2 * MAX_REASON_LENGTH])  # first, or the cut could split a URL
+        if len(text) > MAX_REASON_LENGTH:
+            text = f"{text[:MAX_REASON_LENGTH]}... (truncated)"
+        return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()
+
+
+class OutcomeKind(Enum):
+    """How an attempt ended. Every kind except SUCCEEDED is already recorded in the database."""
+
+    SUCCEEDED = auto()  # the output is published; the worker has yet to record the completion
+    FAILED = auto()  # the job will be retried after a backoff
+    GIVEN_UP = auto()  # the job has no attempts left, or can never start
+    REQUEUED = auto()  # not counted: the database or the file's lease was unavailable
+    SETUP_FAILED = auto()  # requeued, because this worker cannot create the output
+    SKIPPED = auto()  # cancelled, because its name is a directory of other jobs
+    LOST = auto()  # the job was taken over or cancelled, so this attempt changed nothing
+
+
+class AttemptOutcome(NamedTuple):
+    """The result of one attempt, with the message to log, if any."""
+
+    kind: OutcomeKind
+    message: str = ""
+    error: BaseException | None = None
