@@ -54,6 +54,8 @@ class _Renewal:
         """Schedule the next renewal."""
         self.keeper.cancellation.is_database_unavailable = False
         self._schedule(lease)
+        # Do not spin if the call was slow, or only confirmed a lease that is about to expire.
+        self.due = max(self.due, time.monotonic() + self._ttl_seconds * RETRY_INTERVAL)
 
     def record_failure(self, error: Exception) -> None:
         """Schedule a retry, or cancel the work."""

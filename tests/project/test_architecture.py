@@ -1,142 +1,86 @@
-"""Check the repository layout and the direction of imports."""
-
-from __future__ import annotations
+"""Check the direction of imports, and that each shared concern is defined in one place."""
 
 import ast
+import re
 import sys
 import unittest
-from functools import cache
-from pathlib import Path
+from graphlib import TopologicalSorter
 
-from tests.support.core import HERE
+from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 
-ROOMS = {
-    f"{path.parent.name}.{path.stem}".removeprefix("experiment."): path
-    for path in sorted((HERE / "experiment").rglob("*.py"))
-    if path.stem != "__init__" and path.parent.name != "web"
-}
-Graph = dict[str, set[str]]
-
-
-@cache
-def imported(path: Path) -> set[str]:
-    """Name the modules that a file imports anywhere, for annotations too."""
-    names = set()
-    for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-        if isinstance(node, ast.Import):
-            names |= {alias.name for alias in node.names}
-        elif isinstance(node, ast.ImportFrom):
-            names.add(node.module or "")
-            names |= {f"{node.module}.{alias.name}" for alias in node.names}
-    return names
+# From the bottom. An entry is a module or a package, and the longest match applies.
+LAYERS = (
+    ("errors",),
+    ("postgres", "etcd"),
+    ("backends", "mixed", "queue.sql"),
+    ("lease",),
+    ("files",),
+    ("lease.block", "lease.hold"),
+    ("files.edit", "queue"),
+    ("coroutines", "cli", "__main__"),
+    ("holding", "drivers", "etcd_client"),  # compatibility aliases
+)
 
 
-def stands_on() -> Graph:
-    """Give for each room those that it imports."""
-    return {
-        room: {other for other in ROOMS if f"experiment.{other}" in imported(path)}
-        for room, path in ROOMS.items()
-    }
+def layer_of(module):
+    layers = {f"leasekit.{name}": index for index, names in enumerate(LAYERS) for name in names}
+    if module == "leasekit":
+        return len(LAYERS)
+    matches = [prefix for prefix in layers if f"{module}.".startswith(f"{prefix}.")]
+    return layers[max(matches, key=len)]
 
 
-def reaches(graph: Graph, room: str) -> set[str]:
-    """Give all that a room stands on, however far below it."""
-    found, waiting = set[str](), [room]
-    while waiting:
-        for other in graph[waiting.pop()] - found:
-            found.add(other)
-            waiting.append(other)
-    return found
+def nodes(path, node_type):
+    tree = ast.parse(path.read_text(encoding="utf-8"))
+    return [node for node in ast.walk(tree) if isinstance(node, node_type)]
 
 
-def reduced(graph: Graph) -> Graph:
-    """Leave out each arrow that follows from the others."""
-    return {
-        room: {
-            other
-            for other in others
-            if not any(other in reaches(graph, between) for between in others - {other})
-        }
-        for room, others in graph.items()
-    }
+def source_files(package):
+    return sorted((PROJECT_ROOT / package).rglob("*.py"))
 
 
-def drawn() -> str:
-    """Draw the rooms, each arrow from one to what it stands on."""
-    lines = ["```mermaid", "graph TD"]
-    graph = reduced(stands_on())
-    for room, others in graph.items():
-        lines += [f"    {room} --> {other}" for other in sorted(others)]
-        lines += (
-            [f"    {room}"] if not others | {one for one in graph if room in graph[one]} else []
-        )
-    return "\n".join([*lines, "```"])
+class ImportTest(unittest.TestCase):
+    def assert_imports_only(self, path, *allowed):
+        packages = {name.partition(".")[0] for name in imported_names(path)}
+        self.assertEqual(packages - {*sys.stdlib_module_names, *allowed}, set(), path)
 
+    def test_leasekit_modules_import_no_higher_layer(self):
+        for module, dependencies in import_graph("leasekit").items():
+            for dependency in dependencies:
+                self.assertLessEqual(layer_of(dependency), layer_of(module), (module, dependency))
 
-class RoomsTest(unittest.TestCase):
-    def test_no_room_stands_on_itself_by_any_way(self) -> None:
-        graph = stands_on()
-        self.assertEqual([room for room in graph if room in reaches(graph, room)], [])
+    def test_packages_have_no_import_cycles(self):
+        for package in "leasekit", "experiment":
+            graph = import_graph(package)
+            self.assertTrue(any(graph.values()))
+            self.assertCountEqual(TopologicalSorter(graph).static_order(), graph)
 
-    def test_a_circle_would_be_seen(self) -> None:
-        circle = {"a": {"b"}, "b": {"c"}, "c": {"a"}}
-        self.assertEqual(
-            [room for room in circle if room in reaches(circle, room)], ["a", "b", "c"]
-        )
+    def test_top_level_scripts_need_only_the_library(self):
+        self.assert_imports_only(PROJECT_ROOT / "leases.py")
+        for script in "run_experiment", "test_leases":  # each imports itself by name
+            self.assert_imports_only(PROJECT_ROOT / f"{script}.py", "leases", script)
 
-
-class KitTest(unittest.TestCase):
-    """The kit's rooms, each on a floor: a module imports from its own and from those below."""
-
-    FLOORS = (("errors", "postgres", "etcd"), ("backends", "mixed"), ("lease", "files"), ("queue",))
-
-    def floor(self, module: str) -> int:
-        """Return a module's floor; what people import and type is at the top."""
-        room = module.split(".")[1]
-        found = [number for number, rooms in enumerate(self.FLOORS) if room in rooms]
-        return found[0] if found else len(self.FLOORS)
-
-    def test_each_imports_only_from_below(self) -> None:
-        for path in (HERE / "leasekit").rglob("*.py"):
-            module = ".".join(path.relative_to(HERE).with_suffix("").parts)
-            for other in imported(path):
-                if other.startswith("leasekit.") and path.name != "__init__.py":
-                    self.assertLessEqual(self.floor(other), self.floor(module), (module, other))
-
-    def test_no_module_stands_on_itself_by_any_way(self) -> None:
-        graph: Graph = {}
-        for path in (HERE / "leasekit").rglob("*.py"):
-            module = ".".join(path.relative_to(HERE).with_suffix("").parts)
-            graph[module.removesuffix(".__init__")] = imported(path)
-        graph = {module: others & graph.keys() for module, others in graph.items()}
-        self.assertEqual([module for module in graph if module in reaches(graph, module)], [])
-
-
-class ShapeTest(unittest.TestCase):
-    """Five files that need no folder, and the folders behind them."""
-
-    def assert_stands_on(self, path: Path, *known: str) -> None:
-        roots = {name.partition(".")[0] for name in imported(path)}
-        self.assertLessEqual(roots, {*sys.stdlib_module_names, *known}, path.name)
-
-    def test_the_files_at_the_top_stand_on_the_library_alone(self) -> None:
-        self.assert_stands_on(HERE / "leases.py")
-        for script in ("run_experiment", "test_leases"):  # which import themselves by name
-            path = HERE / f"{script}.py"
-            self.assert_stands_on(path, "leases", script)
-
-    def test_the_folders_stand_on_the_files_at_the_top(self) -> None:
-        for path in (HERE / "leasekit").rglob("*.py"):
-            self.assert_stands_on(path, "leases", "leasekit", "psycopg")  # a store's driver
-        for path in (HERE / "experiment").rglob("*.py"):
-            self.assert_stands_on(path, "leases", "run_experiment", "experiment")
+    def test_packages_need_no_third_party_code_except_the_driver(self):
+        for path in source_files("leasekit"):
+            self.assert_imports_only(path, "leases", "leasekit", "psycopg")
+        for path in source_files("experiment"):
+            self.assert_imports_only(path, "leases", "run_experiment", "experiment")
 
     def test_library_imports_neither_logging_nor_datetime(self):
-        self.assertEqual(imported(HERE / "leases.py") & {"logging", "datetime"}, set())
+        packages = {name.partition(".")[0] for name in imported_names(PROJECT_ROOT / "leases.py")}
+        self.assertEqual(packages & {"logging", "datetime"}, set())
 
+
+class SourceRulesTest(unittest.TestCase):
     def test_runtime_checks_survive_python_optimization(self):
-        packages = *HERE.glob("leasekit/**/*.py"), *HERE.glob("experiment/**/*.py")
-        for path in HERE / "leases.py", HERE / "run_experiment.py", *packages:
-            nodes = ast.walk(ast.parse(path.read_text(encoding="utf-8")))
-            lines = [node.lineno for node in nodes if isinstance(node, ast.Assert)]
+        scripts = PROJECT_ROOT / "leases.py", PROJECT_ROOT / "run_experiment.py"
+        for path in *scripts, *source_files("leasekit"), *source_files("experiment"):
+            lines = [node.lineno for node in nodes(path, ast.Assert)]
             self.assertEqual(lines, [], f"{path} uses assert")
+
+    def test_queue_sql_is_in_one_module(self):
+        statement = re.compile("(FROM|JOIN|INTO|UPDATE|TABLE) leases_job")
+        paths = [
+            path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
+        ]
+        self.assertEqual(paths, [PROJECT_ROOT / "leasekit/queue/sql.py"])

@@ -1,0 +1,114 @@
+"""Which errors are retried, and how long each caller waits for an unavailable database."""
+
+import sqlite3
+from unittest import mock
+
+from leasekit import (
+    OutcomeUnknown,
+    ServerBusy,
+    ServerError,
+    add,
+    cancel,
+    forget,
+    hold,
+    retry,
+    status,
+    work,
+)
+from leasekit.backends.retry import RetryPolicy
+from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
+from leases import LeaseTable
+from tests.support.holds import LIMIT, HoldTest, enter
+
+UNAVAILABLE = ServerBusy("the database system is starting up")
+
+
+class FakeTime:
+    """A monotonic clock that advances only by sleeping."""
+
+    def __init__(self):
+        self.now = 0.0
+
+    def monotonic(self):
+        return self.now
+
+    def sleep(self, seconds):
+        self.now += seconds
+
+
+class RetryTest(HoldTest):
+    def setUp(self):
+        super().setUp()
+        self.time = FakeTime()
+        for module in "backends.retry", "lease.hold", "queue.outage", "queue.worker":
+            patch = mock.patch(f"leasekit.{module}.time", self.time)
+            patch.start()
+            self.addCleanup(patch.stop)
+
+    def seconds_until(self, error, function, *arguments):
+        start = self.time.now
+        with self.assertRaises(type(error)) as raised:
+            function(*arguments)
+        self.assertIs(raised.exception, error)
+        return self.time.now - start
+
+    def test_errors_are_retried_according_to_their_kind(self):
+        for error, seconds, seconds_if_busy_only in (
+            (UNAVAILABLE, 2, 2),
+            (sqlite3.OperationalError("database is locked"), 2, 2),
+            (sqlite3.OperationalError("database or disk is full"), 2, 0),
+            (sqlite3.OperationalError("disk I/O error"), 2, 0),
+            (OutcomeUnknown("the reply was lost"), 2, 0),
+            (sqlite3.OperationalError("no such table"), 0, 0),
+            (ServerError("permission denied"), 0, 0),
+            (ValueError("the door is locked"), 0, 0),
+        ):
+            for busy_only, expected in (False, seconds), (True, seconds_if_busy_only):
+                with self.subTest(repr(error), busy_only=busy_only):
+                    call = RetryPolicy(2, busy_only=busy_only).call
+                    failing = mock.Mock(side_effect=error)
+                    self.assertEqual(self.seconds_until(error, call, failing), expected)
+
+    def test_calls_share_one_deadline(self):
+        policy = RetryPolicy(1.125)
+        self.assertEqual(policy.call(mock.Mock(side_effect=[UNAVAILABLE, "result"])), "result")
+        self.assertRaises(ServerBusy, policy.call, mock.Mock(side_effect=UNAVAILABLE))
+        self.assertEqual(self.time.now, 1.125)
+
+    def test_each_caller_waits_for_its_documented_timeout(self):
+        add("job")
+        failing = mock.Mock(side_effect=UNAVAILABLE)
+        with mock.patch.multiple(SQLiteBackend, session=failing, read=failing, is_server=True):
+            for function in add, cancel, forget, retry, status:
+                self.assertEqual(self.seconds_until(UNAVAILABLE, function, "job"), 5)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, enter, hold("job")), 5)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, enter, hold("job", wait=60)), 60)
+            with self.assertLogs("leasekit"):
+                self.assertEqual(self.seconds_until(UNAVAILABLE, work, self.fail), 3600)
+
+    def test_hold_waits_for_its_ttl_on_leaving(self):
+        with mock.patch.object(LeaseTable, "complete", side_effect=UNAVAILABLE):
+            holding = hold("job", once=True, ttl=90)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, enter, holding), 90)
+
+    def test_only_patience_keeps_a_cancelled_hold_waiting(self):
+        for patience in 0, 120:
+            holding = hold(f"job {patience}", once=True, ttl=1)
+            holding.patience = patience
+            held = holding.__enter__()
+
+            def fail_once_lost(table, lease, result, now, held=held):
+                table.advance(lease.resource, 9)
+                self.assertTrue(held.lost.wait(LIMIT))
+                raise UNAVAILABLE
+
+            with mock.patch.object(LeaseTable, "complete", fail_once_lost):
+                waited = self.seconds_until(UNAVAILABLE, holding.__exit__, None, None, None)
+            self.assertEqual(waited, patience)
+
+    def test_add_is_not_repeated_after_a_lost_reply(self):
+        # A second try would report that no job was added.
+        with mock.patch.object(
+            SQLiteSession, "execute_for_names", side_effect=[OutcomeUnknown(), [0]]
+        ):
+            self.assertRaises(OutcomeUnknown, add, "job")
