@@ -243,7 +243,7 @@ class OneThreadTest(DatabaseTest):
     def test_files_of_one_number_on_two_disks_are_two(self) -> None:
         found = [os.stat_result((0, 7, disk, *range(7))) for disk in (1, 2)]
         with mock.patch("os.stat", side_effect=found):
-            self.assertNotEqual(leases._identity("a"), leases._identity("b"))
+            self.assertNotEqual(leases._file_id("a"), leases._file_id("b"))
 
     def test_another_thread_waits_as_ever(self) -> None:
         def seal(timeout: float) -> str:
