@@ -69,7 +69,7 @@ class WaitingTest(DatabaseTest):
         self.plain().execute("PRAGMA journal_mode = WAL")  # so that opening waits only to create
         for kind in (LeaseTable, FencedSink):
             other = self.held()
-            other.execute(kind._sql[1])
+            other.execute(kind._create_sql)
             with waiting(Time(other.commit)) as time:
                 kind(self.path, timeout=3).close()
             self.assertGreaterEqual(time.sleeps, 1)
