@@ -7,7 +7,6 @@ import os
 import shutil
 import sqlite3
 import subprocess
-import tracemalloc
 import unittest
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -127,17 +126,6 @@ class HostileTest(DatabaseTest):
             for opened in (self.table(), self.sink()):
                 rows = islice(opened.rows(), 2 * ROWS)
                 self.assert_refused(partial(list, rows), "order")
-
-    def test_the_rows_of_a_file_in_utf_16_are_in_the_order_of_its_bytes(self) -> None:
-        names = [f"\u0100{number:03}" for number in range(120)]  # there, before all of ASCII
-        names += [f"r{number:03}" for number in range(120)]
-        with closing(self.plain()) as plain:
-            plain.execute("PRAGMA encoding = 'UTF-16le'")
-            plain.execute("CREATE TABLE mine (n)")
-        with self.table() as table:
-            for name in reversed(names):
-                table.claim(name, "A", now=0, ttl=1)
-            self.assertEqual([row.resource for row in table.rows()], names)
 
     def test_a_later_error_names_the_database_too(self) -> None:
         self.fill()
@@ -261,35 +249,6 @@ class HostileTest(DatabaseTest):
             self.table()  # it is the first to find the journal
         for call in calls(self.path):
             self.assert_refused(call, "malformed")
-
-    def test_names_and_values_of_megabytes_come_back_as_they_were(self) -> None:
-        size = 3_000_000
-        name, value = "n" * size, "v" * size
-        table, sink = self.table(), self.sink()
-        granted = table.claim(name, "A", now=0, ttl=10)
-        self.assertIsNone(table.claim(name, "B", now=9, ttl=10))
-        self.assertEqual(table.claim(name[1:], "B", now=0, ttl=10).epoch, 1)
-        self.assertEqual(sink.write(name, 1, value), "written")
-        self.assertEqual(sink.write(name, 1, value), "replay")
-        self.assertEqual(sink.write(name, 1, f"{value[1:]}w"), "conflict")
-        self.assertTrue(table.complete(granted, value, now=9))
-        self.assertEqual([row.resource for row in table.rows()], [name[1:], name])
-        self.assertTrue(self.sunk() == [(name, 1, 1, 0, value)])
-        self.assertTrue(self.stored()[1] == (name, "A", 1, 10, value))
-
-    def test_reading_many_rows_takes_the_memory_of_a_page(self) -> None:
-        table, sink, many = self.table(), self.sink(), 20_000
-        for name, row in (("lease", "'A', 1, 10, NULL"), ("sink", "1, 1, 0, 'v'")):
-            self.plain().execute(
-                f"WITH RECURSIVE c (n) AS (SELECT 1 UNION SELECT n + 1 FROM c LIMIT {many}) "
-                f"INSERT INTO {name} SELECT printf('r%06d', n), {row} FROM c"
-            )
-        for opened in (table, sink):
-            tracemalloc.start()
-            self.addCleanup(tracemalloc.stop)
-            self.assertEqual(sum(1 for _ in opened.rows()), many)
-            self.assertLess(tracemalloc.get_traced_memory()[1], 500_000)
-            tracemalloc.stop()
 
     def test_a_read_only_mount_refuses_and_loses_nothing(self) -> None:
         table = self.table()

@@ -8,7 +8,13 @@ from contextlib import closing
 from unittest import mock
 
 from leases import LeaseTable
-from tests.core.test_other_clients import LINUX, REFUSED, STAYS, BesideTest, copy_folder
+from tests.core.helpers import (
+    LINUX,
+    REFUSED,
+    STAYS,
+    BesideTest,
+    copy_folder,
+)
 from tests.support.core import in_a_thread
 
 

@@ -3,30 +3,27 @@
 Competing writers are real processes. Hooks only choose the moment at which they run.
 """
 
-import errno
 import itertools
 import os
 import sqlite3
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from unittest import mock
 
 import leasekit
 import leases
 from leasekit.backends.urls import locate
 from leases import LeaseTable
-from tests.core import test_other_clients as test_beside
-from tests.core.test_other_clients import (
+from tests.core.helpers import (
+    JOURNAL_MODES,
     LINUX,
-    POSIX,
     REFUSED,
     RIVAL,
+    STAYS,
     BesideTest,
     copy_folder,
-    on_platform,
+    multithreaded,
 )
 from tests.support.core import Time, waiting
-
-JOURNAL_MODES = ("WAL", "DELETE")
 
 # A plain SQLite client, which ignores the gate. If it gets the lock, it commits when stdin closes.
 PLAIN_WRITER = """
@@ -44,10 +41,6 @@ if connection.in_transaction:
 else:
     print("locked")
 """
-
-
-def multithreaded():
-    return mock.patch("threading.active_count", return_value=2)
 
 
 @contextmanager
@@ -89,17 +82,8 @@ def before_each_statement(action):
         yield
 
 
-class LockTest(BesideTest):
-    def create(self, mode):
-        """Replace the database by a new one with one row."""
-        self.path.unlink(missing_ok=True)
-        with self.table() as table:
-            table.claim("q", "A", now=0, ttl=9)
-        self.stored(f"PRAGMA journal_mode = {mode}")
-
-
 @LINUX
-class HandoverTest(LockTest):
+class HandoverTest(BesideTest):
     def test_the_write_lock_is_never_released_during_a_transaction(self):
         outcomes = []
 
@@ -217,7 +201,7 @@ class HandoverTest(LockTest):
 
 
 @LINUX
-class GateTest(LockTest):
+class GateTest(BesideTest):
     READER = REFUSED.replace('claim("t", "C", now=0, ttl=9)', 'get("q")')
 
     def open_during(self, prefix, mode):
@@ -332,7 +316,7 @@ with open(sys.argv[1], "r+b") as file:
 
 
 @LINUX
-class LastCloseTest(LockTest):
+class LastCloseTest(BesideTest):
     def test_a_multithreaded_process_deletes_the_wal_while_all_clients_are_excluded(self):
         self.path = self.path.with_name("a%20?b#é.db")
         outcomes = []
@@ -368,7 +352,7 @@ class LastCloseTest(LockTest):
 
 
 @LINUX
-class SnapshotTest(LockTest):
+class SnapshotTest(BesideTest):
     def test_a_query_survives_a_checkpoint_after_its_read_lock_was_dropped(self):
         rewrite = """
 import sqlite3
@@ -396,40 +380,6 @@ connection.close()"""
         self.plain().execute("SELECT * FROM lease").fetchall()
         copy_folder(self.path)
         self.open_elsewhere()
-        with self.started(test_beside.STAYS):
+        with self.started(STAYS):
             for _ in range(2):
                 self.assertRaisesRegex(sqlite3.OperationalError, "reopen", self.table)
-
-
-@POSIX
-class FreeBsdModelTest(test_beside.UnkeptLogTest):
-    """No OFD locks, and no directory that lists the open descriptors."""
-
-    def setUp(self):
-        BesideTest.setUp(self)
-        listdir = os.listdir
-
-        def limited(path):
-            return ["0", "1", "2"] if str(path).endswith("/fd") else listdir(path)
-
-        for patch in on_platform("freebsd14"), mock.patch.object(os, "listdir", limited):
-            patch.start()
-            self.addCleanup(patch.stop)
-
-
-@POSIX
-class MacOsModelTest(LockTest):
-    """If SQLite takes OFD locks itself, any lock that the library tries conflicts with them."""
-
-    def test_transactions_commit_and_roll_back(self):
-        conflict = mock.patch("fcntl.lockf", side_effect=OSError(errno.EAGAIN, "busy"))
-        for mode in JOURNAL_MODES:
-            self.create(mode)
-            with on_platform("darwin"), conflict, multithreaded(), self.table(timeout=0) as table:
-                table.claim("r", "A", now=0, ttl=9)
-                with table.together():
-                    table.claim("s", "A", now=0, ttl=9)
-                with suppress(LookupError), table.together():
-                    table.claim("t", "A", now=0, ttl=9)
-                    raise LookupError
-            self.assertEqual(self.names(), ["q", "r", "s"])

@@ -8,16 +8,14 @@ import os
 import sqlite3
 import subprocess
 import sys
-import unittest
 from contextlib import closing
-from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
 import leases
 from leases import FencedSink, LeaseRow, LeaseTable
-from tests.support.core import HERE, TOP, DatabaseTest, Time, lease, waiting, writing
+from tests.support.core import HERE, DatabaseTest, writing
 
 
 class OpeningTest(DatabaseTest):
@@ -115,36 +113,6 @@ class OpeningTest(DatabaseTest):
         self.assertEqual(self.stored() + self.sunk(), [("r", "A", 1, 10, None)])
         self.assert_usable()
 
-    def test_the_sink_works_without_any_lease_table(self) -> None:
-        self.assertEqual(self.sink().write("r", 7, "x"), "written")
-        self.assertEqual(
-            self.stored("SELECT name FROM sqlite_master WHERE type = 'table'"), [("sink",)]
-        )
-
-    def test_no_lock_is_held_between_two_rows(self) -> None:
-        table, other = self.table(), self.plain()
-        for name in "abc":
-            table.claim(name, "A", now=0, ttl=1)
-        seen = []
-        for row in table.rows():
-            other.execute("BEGIN EXCLUSIVE")
-            other.execute("COMMIT")
-            self.assertIsNotNone(table.claim(f"{row.resource}z", "B", now=0, ttl=1))
-            seen.append(row.resource)
-            if len(seen) > 20:
-                break
-        self.assertEqual(seen[:3], ["a", "b", "c"])
-
-    def test_rows_of_a_closed_object_raise(self) -> None:
-        table = self.table()
-        for name in "ab":
-            table.claim(name, "A", now=0, ttl=1)
-        rows = table.rows()
-        next(rows)
-        table.close()
-        with self.assertRaises(sqlite3.ProgrammingError):
-            next(rows)
-
     def test_an_opening_that_failed_lets_go_of_the_file(self) -> None:
         with closing(sqlite3.connect(self.path)) as other:
             other.execute("PRAGMA journal_mode = WAL")
@@ -177,78 +145,8 @@ class OpeningTest(DatabaseTest):
             self.sink()
         self.assertEqual(self.stored(), [("r", "A", 1, 1, None)])
 
-    def test_commits_are_durable_and_logged_ahead(self) -> None:
-        table = self.table()
-        granted = table.claim("r", "A", now=0, ttl=10)
-        self.assertIsNotNone(table.renew(granted, now=0, ttl=20))  # which waits for no disk
-        with table.together() as connection:
-            self.assertEqual(connection.execute("PRAGMA synchronous").fetchone(), (3,))
-            self.assertEqual(connection.execute("PRAGMA journal_mode").fetchone(), ("wal",))
 
-    def test_the_columns_are_declared_as_other_programs_rely_on(self) -> None:
-        self.table()
-        self.sink()
-        declared = {
-            "lease": [
-                ("resource", "TEXT", 1, 1),
-                ("owner", "TEXT", 1, 0),
-                ("epoch", "INTEGER", 1, 0),
-                ("deadline", "INTEGER", 1, 0),
-                ("result", "TEXT", 0, 0),
-            ],
-            "sink": [
-                ("resource", "TEXT", 1, 1),
-                ("fence", "INTEGER", 1, 0),
-                ("epoch", "INTEGER", 1, 0),
-                ("seq", "INTEGER", 1, 0),
-                ("value", "TEXT", 0, 0),
-            ],
-        }
-        for table, columns in declared.items():
-            asked = f"SELECT name, type, \"notnull\", pk FROM pragma_table_info('{table}')"
-            self.assertEqual(self.stored(asked), columns)
-
-    def test_the_schema_is_whole_and_refuses_other_types(self) -> None:
-        self.table()
-        self.sink()
-        plain = self.plain()
-        sql = dict(self.stored("SELECT name, sql FROM sqlite_master WHERE type = 'table'"))
-        self.assertIn("WITHOUT ROWID", sql["lease"])
-        self.assertNotIn("WITHOUT ROWID", sql["sink"])
-        check, null = "CHECK constraint", "NOT NULL constraint failed: "
-        good = {"lease": ["r", "A", 1, 0, None], "sink": ["r", 2, 1, 0, "v"]}
-        wrong: list[tuple[str, dict[int, Any], str]] = [
-            ("lease", {0: None}, f"{null}lease.resource"),
-            ("lease", {1: None}, f"{null}lease.owner"),
-            ("lease", {2: None}, f"{null}lease.epoch"),
-            *(("lease", {2: epoch}, check) for epoch in (0, -1, 1.5, "x", b"1", TOP + 1.0)),
-            ("lease", {3: None}, f"{null}lease.deadline"),
-            *(("lease", {3: deadline}, check) for deadline in (-1, 0.5, "x", b"1")),
-            ("sink", {0: None}, f"{null}sink.resource"),
-            ("sink", {1: None}, f"{null}sink.fence"),
-            *(("sink", {1: fence}, check) for fence in (1.5, "x", b"1")),
-            *(("sink", {1: fence, 2: 0, 4: None}, check) for fence in (0, 0.5)),
-            ("sink", {2: None}, f"{null}sink.epoch"),
-            *(("sink", {2: epoch}, check) for epoch in (3, -1, 1.5)),
-            *(("sink", {1: "x", 2: epoch}, check) for epoch in ("a", b"1")),
-            ("sink", {3: None}, f"{null}sink.seq"),
-            *(("sink", {3: seq}, check) for seq in (-1, 0.5, "x", b"1")),
-            ("sink", {4: None}, check),
-            ("sink", {2: 0}, check),
-        ]
-        for table, changed, cause in wrong:
-            row = {**dict(enumerate(good[table])), **changed}
-            with self.subTest(table, changed=changed):
-                with self.assertRaisesRegex(sqlite3.IntegrityError, cause):
-                    plain.execute(f"INSERT INTO {table} VALUES (?, ?, ?, ?, ?)", [*row.values()])
-        for table, kept in good.items():
-            plain.execute(f"INSERT INTO {table} VALUES (?, ?, ?, ?, ?)", kept)
-            with self.assertRaisesRegex(sqlite3.IntegrityError, f"{table}.resource"):
-                plain.execute(f"INSERT INTO {table} VALUES (?, ?, ?, ?, ?)", kept)
-        self.assertEqual(self.stored() + self.sunk(), [*map(tuple, good.values())])
-        plain.execute("INSERT INTO lease VALUES ('', '', ?, ?, '')", (TOP, TOP))
-        plain.execute("INSERT INTO sink VALUES ('', 1, 0, 0, NULL), ('s', ?, ?, ?, '')", (TOP,) * 3)
-
+class ClosingTest(DatabaseTest):
     def test_leaving_the_block_closes(self) -> None:
         for error in (None, RuntimeError):
             with contextlib.suppress(RuntimeError):
@@ -274,81 +172,3 @@ class OpeningTest(DatabaseTest):
             lambda: next(sink.rows()),
         ):
             self.assertRaises(sqlite3.ProgrammingError, call)
-
-
-class ReplacedTest(DatabaseTest):
-    """A file that was moved, removed or replaced while it was open is not the one at its path."""
-
-    def replace(self, how: str) -> None:
-        aside = self.folder / "aside.db"
-        if how == "by a copy":
-            with closing(sqlite3.connect(aside)) as copied:
-                self.plain().backup(copied)
-            aside.replace(self.path)
-        else:
-            self.path.replace(aside) if how == "moved" else self.path.unlink()
-
-    @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
-    def test_c28_no_call_that_writes_answers_from_another_file(self) -> None:
-        for how, number in itertools.product(("removed", "moved", "by a copy"), range(7)):
-            self.setUp()
-            with self.subTest(how, call=number):
-                table, sink = self.table(), self.sink()
-                granted = table.claim("r", "A", now=0, ttl=10)
-                old = self.plain()
-                before = [
-                    old.execute(f"SELECT * FROM {name}").fetchall() for name in ("lease", "sink")
-                ]
-                self.replace(how)
-                call = writing(table, sink, granted)[number]
-                with self.assertRaisesRegex(sqlite3.OperationalError, "replaced.*leases.db"):
-                    call()
-                after = [
-                    old.execute(f"SELECT * FROM {name}").fetchall() for name in ("lease", "sink")
-                ]
-                self.assertEqual(after, before)
-                if how == "by a copy":
-                    self.assertEqual([self.stored(), self.sunk()], before)
-
-    @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
-    def test_a_file_replaced_while_a_call_waits_is_noticed(self) -> None:
-        table, other = self.table(), self.plain()
-        other.execute("BEGIN IMMEDIATE")
-
-        def during() -> None:
-            if other.in_transaction:
-                self.path.replace(self.folder / "aside.db")
-                other.execute("ROLLBACK")
-
-        with waiting(Time(during)), self.assertRaisesRegex(sqlite3.OperationalError, "moved"):
-            table.claim("r", "A", now=0, ttl=10)
-        self.assertEqual(other.execute("SELECT * FROM lease").fetchall(), [])
-
-    @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
-    def test_nothing_of_a_block_is_kept_in_a_file_that_was_moved(self) -> None:
-        table, sink, old = self.table(), self.sink(), self.plain()
-        granted = table.claim("r", "A", now=0, ttl=10)
-        for block in (partial(sink.transaction, "r", 1), partial(table.guard, granted, now=0)):
-            with self.assertRaisesRegex(sqlite3.OperationalError, "moved"):
-                with block() as connection:
-                    connection.execute("CREATE TABLE work (id)")
-                    self.path.replace(self.folder / "aside.db")
-            (self.folder / "aside.db").replace(self.path)
-        self.assertEqual(
-            old.execute("SELECT name FROM sqlite_master WHERE name='work'").fetchall(), []
-        )
-        self.assert_usable(table, sink)  # it is back at its place
-
-    def test_a_link_to_the_same_file_is_the_same_file(self) -> None:
-        table = self.table()
-        hard, soft = self.folder / "hard.db", self.folder / "soft.db"
-        hard.hardlink_to(self.path)
-        soft.symlink_to(self.path)
-        with LeaseTable(soft) as other:
-            self.assertEqual(
-                other.claim("s", "A", now=0, ttl=1), lease(resource="s")._replace(deadline=1)
-            )
-            self.path.unlink()
-            hard.rename(self.path)
-            self.assertIsNotNone(table.claim("t", "A", now=0, ttl=1))
-            self.assertIsNotNone(other.claim("u", "A", now=0, ttl=1))

@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import sqlite3
 import sys
+import unittest
 from collections.abc import Callable
 from functools import partial
 from typing import Any, ClassVar
@@ -256,3 +257,28 @@ class BlockTest(DatabaseTest):
         del block
         self.assertEqual(self.work() + self.sunk(), [])
         self.assert_usable(self.business)
+
+    def test_what_a_block_has_set_is_off_in_later_calls(self) -> None:
+        table, sink, traced = self.table(), self.sink(), list[str]()
+        granted = table.claim("r", "A", now=0, ttl=10)
+        for block in (partial(sink.transaction, "r", 1), partial(table.guard, granted, now=0)):
+            with block() as connection:
+                connection.set_trace_callback(traced.append)
+                connection.set_progress_handler(lambda: 1, 1)
+            traced.clear()
+            self.assertEqual(table.renew(granted, now=0, ttl=10), granted)
+            self.assertEqual((sink.seal("r", 1), traced), ("replay", []))
+        self.assert_usable(table, sink)
+
+    @unittest.skipIf(sys.version_info < (3, 11), "Python 3.10 cannot remove an authorizer")
+    def test_outside_blocks_sqlite_asks_no_authorizer(self) -> None:
+        sink, asked = self.sink(), list[str]()
+        with sink.transaction("r", 1):
+            pass
+        sys.setprofile(lambda frame, event, _: asked.append(frame.f_code.co_name))
+        try:
+            sink.write("r", 1, "v")
+        finally:
+            sys.setprofile(None)
+        self.assertEqual({"authorize", "<lambda>"} & {*asked} - {"write"}, set())
+        self.assertIn("write", asked)
