@@ -1,43 +1,39 @@
 """Fixtures for the tests that share a database with other processes."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil
 import subprocess
 import sys
 import unittest
-from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 from unittest import mock
 
 import leases
-from leases import FencedSink, Lease, LeaseTable
+from leases import FencedSink, LeaseTable
 from tests.support.core import HERE, DatabaseTest
 from tests.support.spawned import FOREVER
 
-POSIX = unittest.skipUnless(hasattr(os, "fork"), "requires POSIX file locks")
+requires_posix = unittest.skipUnless(hasattr(os, "fork"), "requires POSIX file locks")
 
-LINUX = unittest.skipUnless(sys.platform == "linux", "OFD locks require Linux")
+requires_linux = unittest.skipUnless(sys.platform == "linux", "OFD locks require Linux")
 
 JOURNAL_MODES = ("WAL", "DELETE")
 
-STAYS = "table = LeaseTable(sys.argv[1]); print(flush=True); sys.stdin.read()"
+# Keeps the database open until stdin closes.
+KEEP_OPEN_SCRIPT = "table = LeaseTable(sys.argv[1]); print(flush=True); sys.stdin.read()"
 
-# After 255 commits the first byte of their count is smaller.
-RIVAL = """
+# Claims the resource named on stdin %d times, and prints the last epoch.
+REPEATED_CLAIM_SCRIPT = """
 table, name = LeaseTable(sys.argv[1]), sys.stdin.read()
 for tick in range(%d):
     lease = table.claim(name, "B", now=tick, ttl=1)
 print(lease.epoch)
 """
 
-# A claim that prints why it was refused.
-REFUSED = """
+# Makes one claim without waiting, and prints the error if it fails.
+TRY_CLAIM_SCRIPT = """
 import sqlite3
 try:
     LeaseTable(sys.argv[1], timeout=0).claim("t", "C", now=0, ttl=9)
@@ -52,35 +48,37 @@ def on_platform(name):
 
 
 def multithreaded():
+    """Make the library believe that the process has a second thread."""
     return mock.patch("threading.active_count", return_value=2)
 
 
-def read(path: Path) -> None:
+def read_file(path):
     path.read_bytes()
 
 
-def copy(path: Path) -> None:
+def copy_file(path):
     shutil.copy(path, path.with_name("copy"))
 
 
-def copy_folder(path: Path) -> None:
+def copy_directory(path):
     shutil.copytree(path.parent, path.parent.with_name("data-copy"), dirs_exist_ok=True)
 
 
-def digest(path: Path) -> None:
+def hash_file(path):
     with path.open("rb") as file:
         hashlib.sha256(file.read())
 
 
-def open_and_close(path: Path) -> None:  # as another copy of SQLite does
+def open_and_close(path):  # as a second SQLite library in the same process does
     os.close(os.open(path, os.O_RDWR))
 
 
-WAYS = (read, copy, copy_folder, digest, open_and_close)
+# Each closes a descriptor of the file, which drops all of the process's POSIX locks on it.
+LOCK_DROPPING_ACTIONS = (read_file, copy_file, copy_directory, hash_file, open_and_close)
 
 
-def claim(path: Path, name: str) -> Lease | str | None:
-    """Return what a claim answers, or how it is refused."""
+def open_and_claim(path, name):
+    """Claim through a new connection; return the lease, or the message of a RuntimeError."""
     try:
         with LeaseTable(path) as table, FencedSink(path):
             return table.claim(name, "worker", now=0, ttl=10)
@@ -88,44 +86,48 @@ def claim(path: Path, name: str) -> Lease | str | None:
         return str(error)
 
 
-class BesideTest(DatabaseTest):
-    """A test of an open database, at a path that may be a link, and of other processes."""
+class MultiprocessTestCase(DatabaseTest):
+    """Provides a database in a directory of its own, and runs scripts against it.
 
-    def setUp(self) -> None:
+    A script has `sys` and the library's public names in scope, and the path in `sys.argv[1]`.
+    """
+
+    def setUp(self):
         super().setUp()
         folder = self.folder / "data"
         folder.mkdir()
         self.path = folder / "leases.db"
 
-    def elsewhere(self, work: str, told: str = "") -> str:
-        """Return what a new process prints that has `path` and the library's names."""
-        command = self.command(work)
-        done = subprocess.run(command, input=told, capture_output=True, text=True, timeout=FOREVER)
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
-        return done.stdout.strip()
+    def run_script(self, script, stdin=""):
+        """Run a script in a new process, assert that it succeeds, and return its output."""
+        command = self.script_command(script)
+        process = subprocess.run(
+            command, input=stdin, capture_output=True, text=True, timeout=FOREVER
+        )
+        self.assertEqual((process.returncode, process.stderr), (0, ""))
+        return process.stdout.strip()
 
-    def command(self, work: str) -> list[str]:
-        program = f"import sys\nsys.path.insert(0, {str(HERE)!r})\nfrom leases import *\n{work}"
+    def script_command(self, script):
+        program = f"import sys\nsys.path.insert(0, {str(HERE)!r})\nfrom leases import *\n{script}"
         return [sys.executable, "-S", "-c", program, str(self.path)]
 
     @contextmanager
-    def started(self, work: str) -> Iterator[Any]:
-        """Lend a process that has printed a line; its input ends with the block."""
-        pipes: Any = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
-        process: Any
-        with subprocess.Popen(self.command(work), **pipes) as process:
+    def background_script(self, script):
+        """Start a script and wait for it to print an empty line. On exit, close its stdin."""
+        pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
+        with subprocess.Popen(self.script_command(script), **pipes) as process:
             self.assertEqual(process.stdout.readline(), b"\n")
             yield process
             process.communicate(timeout=FOREVER)
 
-    def open_elsewhere(self) -> None:
-        self.elsewhere("LeaseTable(sys.argv[1]).close()")
+    def open_and_close_in_subprocess(self):
+        self.run_script("LeaseTable(sys.argv[1]).close()")
 
-    def names(self) -> list[str]:
+    def resources(self):
         return [row[0] for row in self.stored()]
 
-    def create(self, mode):
-        """Replace the database by a new one with one row."""
+    def create_database(self, mode):
+        """Replace the database with a new one that has this journal mode and a lease on "q"."""
         self.path.unlink(missing_ok=True)
         with self.table() as table:
             table.claim("q", "A", now=0, ttl=9)

@@ -1,35 +1,30 @@
 """A locked, corrupt or incompatible database causes an error rather than data loss."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil
 import sqlite3
 import subprocess
 import unittest
-from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from itertools import islice
-from pathlib import Path
-from typing import Any
 
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, SinkRow
 from tests.support.core import DatabaseTest, mounted, writing
 from tests.support.spawned import FOREVER
 
-ROWS = 300
+ROW_COUNT = 300
 
 
-def calls(path: Path) -> list[Callable[[], object]]:
+def calls(path):
     """Open the path anew for one call of each kind, as a worker does that starts."""
 
-    def call(kind: Any, name: str, *values: Any, **more: int) -> Callable[[], object]:
-        def run() -> object:
-            with kind(path, timeout=0) as opened:
-                answer = getattr(opened, name)(*values, **more)
-                return list(answer) if name == "rows" else answer
+    def call(store_class, name, *values, **more):
+        def run():
+            with store_class(path, timeout=0) as store:
+                result = getattr(store, name)(*values, **more)
+                return list(result) if name == "rows" else result
 
         return run
 
@@ -45,102 +40,102 @@ def calls(path: Path) -> list[Callable[[], object]]:
     ]
 
 
-def remount(folder: Path, option: str) -> None:
+def remount(folder, option):
     subprocess.run(["mount", "-o", f"remount,{option}", folder], check=True, timeout=FOREVER)
 
 
-class HostileTest(DatabaseTest):
-    def fill(self) -> bytes:
-        """Make a database of a few pages; return what its file holds."""
+class BadDatabaseTest(DatabaseTest):
+    def fill(self):
+        """Create a database of several pages, and return the contents of its file."""
         with LeaseTable(self.path), FencedSink(self.path), closing(self.plain()) as plain:
-            names = [(f"r{number:03}",) for number in range(ROWS)]
+            names = [(f"r{number:03}",) for number in range(ROW_COUNT)]
             plain.execute("BEGIN")
             plain.executemany("INSERT INTO lease VALUES (?, 'A', 1, 10, NULL)", names)
             plain.executemany("INSERT INTO sink VALUES (?, 1, 1, 0, 'v')", names)
             plain.execute("COMMIT")
         return self.path.read_bytes()
 
-    def assert_refused(self, call: Callable[[], object], cause: str) -> None:
-        """It raises an error of SQLite's that names the cause and, once, the database."""
+    def assert_fails(self, call, cause):
+        """Assert that a call raises a one-line SQLite error with the cause and the path."""
         with self.assertRaises(sqlite3.Error) as caught:
             call()
-        told = str(caught.exception)
-        self.assertRegex(told, cause)
-        self.assertEqual((told.count("(database: "), len(told.splitlines())), (1, 1), told)
-        self.assertIn("leases.db", told)
+        message = str(caught.exception)
+        self.assertRegex(message, cause)
+        self.assertEqual((message.count("(database: "), len(message.splitlines())), (1, 1), message)
+        self.assertIn("leases.db", message)
 
-    def assert_whole(self) -> None:
-        """Nothing that was there is lost, and nothing else has come."""
-        whole = [(f"r{number:03}", "A", 1, 10, None) for number in range(ROWS)]
-        self.assertEqual(self.stored(), whole)
-        self.assertEqual(self.sunk(), [(row[0], 1, 1, 0, "v") for row in whole])
+    def assert_data_intact(self):
+        """Assert that the database has exactly the rows that `fill` inserted."""
+        expected = [(f"r{number:03}", "A", 1, 10, None) for number in range(ROW_COUNT)]
+        self.assertEqual(self.stored(), expected)
+        self.assertEqual(self.sunk(), [(row[0], 1, 1, 0, "v") for row in expected])
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
-    def test_a_file_that_another_program_locks_is_busy(self) -> None:
+    def test_exclusive_lock_of_another_client_raises_database_is_locked(self):
         self.fill()
         for journal in ("WAL", "DELETE"):
             with closing(self.plain()) as other:
                 other.execute(f"PRAGMA journal_mode = {journal}")
                 other.execute("PRAGMA locking_mode = EXCLUSIVE")
                 other.execute("BEGIN EXCLUSIVE")
-                other.execute("COMMIT")  # in this mode the lock stays
+                other.execute("COMMIT")  # exclusive locking mode keeps the lock
                 for call in calls(self.path):
-                    self.assert_refused(call, "database is locked")
-            self.assert_whole()
+                    self.assert_fails(call, "database is locked")
+            self.assert_data_intact()
 
-    def test_a_file_that_was_cut_or_zeroed_is_malformed(self) -> None:
-        whole = self.fill()
-        page, pages = 4096, len(whole) // 4096
+    def test_truncated_or_overwritten_file_is_reported_as_malformed(self):
+        intact = self.fill()
+        page, pages = 4096, len(intact) // 4096
         self.assertGreater(pages, 7)
         malformed = "malformed|not a database"
-        for wrong in (
-            whole[:100],
-            whole[:page],
-            whole[: pages // 2 * page],
-            bytes(page) + whole[page:],
-            bytes(len(whole)),
+        for damaged in (
+            intact[:100],
+            intact[:page],
+            intact[: pages // 2 * page],
+            bytes(page) + intact[page:],
+            bytes(len(intact)),
         ):
-            self.path.write_bytes(wrong)
+            self.path.write_bytes(damaged)
             for call in calls(self.path):
-                self.assert_refused(call, malformed)
-            self.assertEqual(self.path.read_bytes(), wrong)
+                self.assert_fails(call, malformed)
+            self.assertEqual(self.path.read_bytes(), damaged)
         for number, damage in itertools.product(range(1, pages), (bytes(page), b"\xff" * page)):
             for name in os.listdir(self.folder):
-                (self.folder / name).unlink()  # what is left of the last round
-            self.path.write_bytes(whole[: number * page] + damage + whole[(number + 1) * page :])
-            refused = 0
+                (self.folder / name).unlink()  # including the previous iteration's WAL
+            self.path.write_bytes(intact[: number * page] + damage + intact[(number + 1) * page :])
+            failures = 0
             for call in calls(self.path):
                 try:
                     call()
                 except sqlite3.Error as error:
                     self.assertEqual(str(error).count("(database: "), 1, error)
                     self.assertRegex(str(error), malformed)
-                    refused += 1
-            self.assertGreater(refused, 0)
+                    failures += 1
+            self.assertGreater(failures, 0)
 
-    def test_reading_rows_out_of_order_ends_in_an_error(self) -> None:
+    def test_rows_out_of_order_raise_instead_of_looping(self):
         """A damaged name at the end of a page would lead back to where the page began."""
-        whole = self.fill()
+        intact = self.fill()
         for number in (99, 199):
-            self.path.write_bytes(whole.replace(b"r%03d" % number, b"a%03d" % number))
-            for opened in (self.table(), self.sink()):
-                rows = islice(opened.rows(), 2 * ROWS)
-                self.assert_refused(partial(list, rows), "order")
+            self.path.write_bytes(intact.replace(b"r%03d" % number, b"a%03d" % number))
+            for store in (self.table(), self.sink()):
+                rows = islice(store.rows(), 2 * ROW_COUNT)
+                self.assert_fails(partial(list, rows), "order")
 
-    def test_a_later_error_names_the_database_too(self) -> None:
+    def test_decoding_and_device_errors_include_the_path(self):
         self.fill()
-        self.plain().execute("UPDATE lease SET owner = CAST(x'ff' AS TEXT)")  # that is no UTF-8
+        self.plain().execute("UPDATE lease SET owner = CAST(x'ff' AS TEXT)")  # invalid UTF-8
         table = self.table()
         for call in (partial(table.get, "r150"), partial(next, table.rows())):
-            self.assert_refused(call, "decode")
+            self.assert_fails(call, "decode")
         table.close()
-        # Who may write to /dev, as root may, would find SQLite's journal of /dev/null left there.
+        # If /dev is writable, as for root, SQLite would leave a journal for /dev/null there.
         devices = ["/dev/null"] * (not os.access("/dev", os.W_OK)) + ["/dev/zero"]
         for device in devices if os.name == "posix" else ():
             with self.assertRaisesRegex(sqlite3.Error, rf"\(database: {device}\)"):
                 LeaseTable(device)
 
-    def test_a_file_damaged_while_open_raises(self) -> None:
+    def test_a_file_damaged_while_open_raises(self):
         self.fill()
         for damage in ("zeroed", "cut", "emptied"):
             for name in os.listdir(self.folder):
@@ -148,25 +143,23 @@ class HostileTest(DatabaseTest):
             self.fill()
             size = self.path.stat().st_size
             table, sink = LeaseTable(self.path), FencedSink(self.path)
-            granted = Lease("r150", "A", 1, 10)
+            lease = Lease("r150", "A", 1, 10)
             with self.path.open("r+b") as file:
                 if damage == "zeroed":
                     file.write(bytes(size))
                 else:
                     file.truncate(0 if damage == "emptied" else size // 8192 * 4096)
-            reading: list[Callable[[], object]] = [
-                partial(next, opened.rows()) for opened in (table, sink)
-            ]
-            for call in (*writing(table, sink, granted), *reading):
+            reads = [partial(next, store.rows()) for store in (table, sink)]
+            for call in (*writing(table, sink, lease), *reads):
                 with self.subTest(damage):
-                    self.assert_refused(call, "malformed|not a database|disk I/O")
+                    self.assert_fails(call, "malformed|not a database|disk I/O")
             table.close()
             sink.close()
 
-    def test_a_table_made_by_others_works_or_is_refused(self) -> None:
+    def test_incompatible_schema_is_rejected(self):
         lease_columns, sink_columns = LeaseRow._fields, SinkRow._fields
         both = ", ".join(lease_columns), ", ".join(sink_columns)
-        made = {
+        schemas = {
             "is a view": "CREATE TABLE a ({}); CREATE VIEW lease AS SELECT * FROM a;"
             "CREATE TABLE b ({}); CREATE VIEW sink AS SELECT * FROM b",
             "UPSERT": "CREATE TABLE a ({}); CREATE VIEW lease AS SELECT * FROM a;"
@@ -178,23 +171,23 @@ class HostileTest(DatabaseTest):
             "CREATE TABLE b ({}); CREATE INDEX sink ON b (value)",
             "columns": "CREATE TABLE lease ({}, more); CREATE TABLE sink ({}, more)",
         }
-        for cause, sql in made.items():
+        for cause, sql in schemas.items():
             self.path.unlink(missing_ok=True)
             with closing(sqlite3.connect(self.path)) as plain:
                 plain.executescript(sql.format(*both))
             for place in (2, 6):  # a claim and a write
                 with self.subTest(cause):
-                    self.assert_refused(calls(self.path)[place], cause)
+                    self.assert_fails(calls(self.path)[place], cause)
 
-    def test_no_trigger_keeps_a_row_out_in_silence(self) -> None:
+    def test_write_suppressed_by_a_trigger_is_not_reported_as_successful(self):
         self.fill()
         table, sink, plain = self.table(), self.sink(), self.plain()
-        for event, when in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
+        for event, table_name in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
             plain.execute(
-                f"CREATE TRIGGER {event}_{when} BEFORE {event} ON {when} "
+                f"CREATE TRIGGER {event}_{table_name} BEFORE {event} ON {table_name} "
                 f"WHEN new.resource NOT LIKE 'usable%' BEGIN SELECT RAISE(IGNORE); END"
             )
-        granted = Lease("r150", "A", 1, 10)
+        lease = Lease("r150", "A", 1, 10)
         for call in (
             lambda: table.claim("new", "B", now=0, ttl=1),
             lambda: table.claim("r150", "B", now=99, ttl=1),
@@ -205,30 +198,30 @@ class HostileTest(DatabaseTest):
             lambda: sink.transaction("new", 1).__enter__(),
             lambda: sink.transaction("r150", 2).__enter__(),
         ):
-            self.assert_refused(call, "a trigger suppressed a write")
-        self.assertIsNone(table.renew(granted, now=0, ttl=99))
-        self.assertFalse(table.complete(granted, "x", now=0))
-        self.assertFalse(table.release(granted, now=0))
+            self.assert_fails(call, "a trigger suppressed a write")
+        self.assertIsNone(table.renew(lease, now=0, ttl=99))
+        self.assertFalse(table.complete(lease, "x", now=0))
+        self.assertFalse(table.release(lease, now=0))
         self.assertFalse(table.advance("r150", 9))
-        self.assert_whole()
+        self.assert_data_intact()
         self.assert_usable(table, sink)
 
-    def test_triggers_that_only_watch_are_allowed(self) -> None:
+    def test_audit_triggers_do_not_affect_results(self):
         table, sink, plain = self.table(), self.sink(), self.plain()
         plain.execute("CREATE TABLE seen (resource)")
-        for event, when in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
+        for event, table_name in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
             plain.execute(
-                f"CREATE TRIGGER {event}_{when} AFTER {event} ON {when} BEGIN "
+                f"CREATE TRIGGER {event}_{table_name} AFTER {event} ON {table_name} BEGIN "
                 "INSERT INTO seen VALUES (new.resource), (new.resource); DELETE FROM seen; END"
             )
         for epoch in (1, 2):
-            granted = table.claim("r", "A", now=epoch * 10, ttl=10)
-            self.assertEqual(granted.epoch, epoch)
+            lease = table.claim("r", "A", now=epoch * 10, ttl=10)
+            self.assertEqual(lease.epoch, epoch)
             self.assertEqual(sink.seal("r", epoch), "sealed")
             self.assertEqual(sink.write("r", epoch, "v"), "written")
 
     @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
-    def test_with_another_files_journal_every_call_raises(self) -> None:
+    def test_journal_of_another_database_makes_every_call_fail(self):
         """SQLite applies a hot journal to any file with a matching name, so calls must fail."""
         self.fill()
         with closing(self.plain()) as plain:
@@ -246,11 +239,11 @@ class HostileTest(DatabaseTest):
         os.waitpid(child, 0)
         shutil.copy(f"{other}-journal", f"{self.path}-journal")
         with suppress(sqlite3.Error):
-            self.table()  # it is the first to find the journal
+            self.table()  # the first open applies the journal
         for call in calls(self.path):
-            self.assert_refused(call, "malformed")
+            self.assert_fails(call, "malformed")
 
-    def test_a_read_only_mount_refuses_and_loses_nothing(self) -> None:
+    def test_read_only_mount_rejects_writes_and_keeps_the_data(self):
         table = self.table()
         self.fill()
         table.claim("s", "A", now=0, ttl=1)  # as after a kill, the last commits are in the -wal
@@ -263,18 +256,18 @@ class HostileTest(DatabaseTest):
             self.table().close()
             remount(folder, "ro")
             for call in calls(self.path):
-                self.assert_refused(call, "readonly|unable to open")
+                self.assert_fails(call, "readonly|unable to open")
             self.path = folder / "crashed" / self.path.name
-            opened = calls(self.path)  # here reading may work
-            for call in (*opened[2:4], *opened[6:]):
-                self.assert_refused(call, "readonly|unable to open")
+            store = calls(self.path)  # here reading may work
+            for call in (*store[2:4], *store[6:]):
+                self.assert_fails(call, "readonly|unable to open")
             remount(folder, "rw")
             for name in ("closed", "crashed"):
                 self.path = folder / name / self.path.name
                 names = [row[0] for row in self.stored()]
                 self.assertEqual(names, [*(row[0] for row in self.sunk()), "s"])
 
-    def test_a_disk_that_is_full_loses_nothing(self) -> None:
+    def test_full_disk_rejects_writes_and_keeps_the_data(self):
         with mounted(self, self.folder / "disk", "size=512k") as folder:
             self.path = folder / "leases.db"
             self.fill()
@@ -288,7 +281,7 @@ class HostileTest(DatabaseTest):
                     lambda: sink.write("r150", 2, "v" * 100_000),
                     lambda: table.claim("n" * 100_000, "A", now=0, ttl=1),
                 ):
-                    self.assert_refused(call, "full|disk I/O")
-                self.assert_whole()
+                    self.assert_fails(call, "full|disk I/O")
+                self.assert_data_intact()
                 (folder / "fill").unlink()
                 self.assert_usable(table, sink)

@@ -1,12 +1,8 @@
 """Waiting for a locked database, and detecting a deadlock within one thread."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
-from collections.abc import Callable
 from functools import partial
-from typing import Any
 from unittest import mock
 
 import leases
@@ -14,34 +10,33 @@ from leases import FencedSink, LeaseRow, LeaseTable
 from tests.support.core import DatabaseTest, Time, two_threads, waiting, writing
 
 
-class WaitingTest(DatabaseTest):
-    """A busy database is waited for, up to the timeout, and then nothing has changed."""
+class BusyTimeoutTest(DatabaseTest):
+    """Calls wait for a locked database until their timeout. The fake clock starts at 1000 s."""
 
-    def held(self, how: str = "BEGIN IMMEDIATE") -> sqlite3.Connection:
+    def begin_on_other_connection(self, begin_sql="BEGIN IMMEDIATE"):
         other = self.plain()
-        other.execute(how)
+        other.execute(begin_sql)
         return other
 
-    def rollback_journal(self) -> Any:
-        """Open as on a file system that takes no write-ahead log."""
+    def rollback_journal(self):
+        """Simulate a file system that does not support WAL mode."""
         return mock.patch.object(leases, "WRITE_AHEAD", "PRAGMA journal_mode = DELETE")
 
-    def test_every_writing_call_waits_and_succeeds(self) -> None:
+    def test_every_write_waits_for_the_lock(self):
         table, sink = self.table(), self.sink()
-        granted = table.claim("r", "A", now=0, ttl=10)
-        for call in writing(table, sink, granted):
-            other = self.held()
+        lease = table.claim("r", "A", now=0, ttl=10)
+        for call in writing(table, sink, lease):
+            other = self.begin_on_other_connection()
             with waiting(Time(other.rollback)) as time:
                 call()
             self.assertGreaterEqual(time.sleeps, 1)
 
-    def test_a_call_gives_up_at_its_timeout_unchanged(self) -> None:
+    def test_write_that_times_out_changes_nothing(self):
         table, sink = self.table(timeout=0.5), self.sink(timeout=0.5)
-        granted = table.claim("r", "A", now=0, ttl=10)
+        lease = table.claim("r", "A", now=0, ttl=10)
         before = self.stored()
-        other = self.held()
-        call: Callable[[], object]
-        for call in writing(table, sink, granted):
+        other = self.begin_on_other_connection()
+        for call in writing(table, sink, lease):
             with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError) as caught:
                 call()
             self.assertRegex(str(caught.exception), "database is locked.*leases.db")
@@ -50,59 +45,57 @@ class WaitingTest(DatabaseTest):
         self.assertEqual(self.stored() + self.sunk(), before)
         self.assert_usable(table, sink)
 
-    def test_without_a_timeout_a_call_fails_at_once(self) -> None:
+    def test_zero_timeout_fails_without_waiting(self):
         table = self.table(timeout=0)
-        self.held()
+        self.begin_on_other_connection()
         with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
             table.claim("r", "A", now=0, ttl=1)
         self.assertEqual(time.sleeps, 0)
 
-    def test_c09_opening_waits_while_another_creates(self) -> None:
-        for kind in (LeaseTable, FencedSink):
-            self.path = self.folder / kind.__name__
-            other = self.held()
+    def test_opening_a_new_database_waits_for_the_lock(self):
+        for store_class in (LeaseTable, FencedSink):
+            self.path = self.folder / store_class.__name__
+            other = self.begin_on_other_connection()
             with waiting(Time(other.rollback)) as time:
-                kind(self.path, timeout=3).close()
+                store_class(self.path, timeout=3).close()
             self.assertGreaterEqual(time.sleeps, 1)
 
-    def test_c09_a_table_that_another_made_meanwhile_is_taken(self) -> None:
+    def test_opening_accepts_a_table_created_while_it_waited(self):
         self.plain().execute("PRAGMA journal_mode = WAL")  # so that opening waits only to create
-        for kind in (LeaseTable, FencedSink):
-            other = self.held()
-            other.execute(kind._create_sql)
+        for store_class in (LeaseTable, FencedSink):
+            other = self.begin_on_other_connection()
+            other.execute(store_class._create_sql)
             with waiting(Time(other.commit)) as time:
-                kind(self.path, timeout=3).close()
+                store_class(self.path, timeout=3).close()
             self.assertGreaterEqual(time.sleeps, 1)
 
-    def test_c09_opening_gives_up_at_its_timeout(self) -> None:
-        self.held()
+    def test_opening_times_out(self):
+        self.begin_on_other_connection()
         with waiting(Time()) as time, self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
             LeaseTable(self.path, timeout=0.5)
         self.assertTrue(1000.5 <= time.now <= 1000.6, time.now)
 
-    def test_reading_waits_on_a_rollback_journal(self) -> None:
+    def test_read_waits_for_a_writer_with_a_rollback_journal(self):
         with self.rollback_journal():
             table = self.table()
         table.claim("r", "A", now=0, ttl=10)
-        read: Callable[[], object]
         for read in (lambda: table.get("r"), lambda: next(table.rows())):
-            other = self.held("BEGIN EXCLUSIVE")
+            other = self.begin_on_other_connection("BEGIN EXCLUSIVE")
             with waiting(Time(other.rollback)) as time:
                 self.assertEqual(read(), LeaseRow("r", "A", 1, 10, None))
             self.assertGreaterEqual(time.sleeps, 1)
 
-    def test_committing_waits_on_a_rollback_journal(self) -> None:
+    def test_commit_waits_for_a_reader_with_a_rollback_journal(self):
         with self.rollback_journal():
             table, sink = self.table(), self.sink()
         table.claim("r", "A", now=0, ttl=10)
 
-        def block() -> None:
+        def block():
             with sink.transaction("r", 1):
                 pass
 
-        call: Callable[[], object]
         for call in (lambda: table.claim("s", "A", now=0, ttl=10), block):
-            reader = self.held("BEGIN")
+            reader = self.begin_on_other_connection("BEGIN")
             reader.execute("SELECT * FROM lease").fetchall()
             with waiting(Time(reader.rollback)) as time:
                 call()
@@ -110,39 +103,39 @@ class WaitingTest(DatabaseTest):
         self.assertEqual([row[0] for row in self.stored()], ["r", "s"])
         self.assertEqual(self.sunk(), [("r", 1, 0, 0, None)])
 
-    def test_each_call_has_its_timeout_for_itself(self) -> None:
+    def test_timeout_restarts_for_each_call(self):
         with self.rollback_journal():
             table, sink = self.table(timeout=2), self.sink(timeout=2)
 
-        def busy(how: str, read: str = "") -> None:
-            """Keep the others waiting for a second and a half."""
-            other, until = self.held(how), time.now + 1.5
+        def lock_briefly(begin_sql, read=""):
+            """Lock the database for the next 1.5 seconds."""
+            other, until = self.begin_on_other_connection(begin_sql), time.now + 1.5
             other.execute(read or "SELECT 1").fetchall()
             time.during = lambda: other.rollback() if time.now >= until else None
 
         with waiting(Time()) as time:
             for name in "ab":
-                busy("BEGIN IMMEDIATE")
+                lock_briefly("BEGIN IMMEDIATE")
                 self.assertIsNotNone(table.claim(name, "A", now=0, ttl=1))
-            busy("BEGIN IMMEDIATE")
+            lock_briefly("BEGIN IMMEDIATE")
             with sink.transaction("r", 1):
-                busy("BEGIN", read="SELECT * FROM lease")
+                lock_briefly("BEGIN", read="SELECT * FROM lease")
         self.assertGreaterEqual(time.now, 1006)
         self.assertEqual(self.sunk(), [("r", 1, 0, 0, None)])
 
-    def test_a_timeout_is_five_seconds_unless_another_is_given(self) -> None:
-        for opened in (self.table(), self.sink()):
-            other = self.held()
+    def test_default_timeout_is_five_seconds(self):
+        for store in (self.table(), self.sink()):
+            other = self.begin_on_other_connection()
             with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
-                opened.seal("r", 1) if hasattr(opened, "seal") else opened.advance("r", 1)
+                store.seal("r", 1) if hasattr(store, "seal") else store.advance("r", 1)
             self.assertTrue(1005 <= time.now <= 1005.1, time.now)
             other.rollback()
 
-    def test_a_commit_that_gives_up_has_changed_nothing(self) -> None:
+    def test_commit_that_times_out_changes_nothing(self):
         with self.rollback_journal():
             table = self.table(timeout=1)
         table.claim("r", "A", now=0, ttl=10)
-        reader = self.held("BEGIN")
+        reader = self.begin_on_other_connection("BEGIN")
         reader.execute("SELECT * FROM lease").fetchall()
         with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
             table.claim("s", "A", now=0, ttl=10)
@@ -151,43 +144,43 @@ class WaitingTest(DatabaseTest):
         self.assertEqual([row[0] for row in self.stored()], ["r"])
         self.assert_usable(table)
 
-    def slept(self, random: int) -> list[float]:
-        """Let a call give up while each random byte is the same, and answer its sleeps."""
+    def retry_delays(self, random_byte):
+        """Return the sleeps of a call that times out while `os.urandom` returns a fixed byte."""
         table = self.table(timeout=1)
-        other = self.held()
+        other = self.begin_on_other_connection()
         with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
-            with mock.patch("os.urandom", lambda count: bytes([random]) * count):
+            with mock.patch("os.urandom", lambda count: bytes([random_byte]) * count):
                 table.claim("r", "A", now=0, ttl=1)
         other.close()
-        slept: list[float] = time.slept
+        slept = time.slept
         return slept
 
-    def test_the_longest_waiter_tries_most_often(self) -> None:
-        bounds = self.slept(255)
+    def test_longest_waiter_retries_most_often(self):
+        bounds = self.retry_delays(255)
         self.assertEqual(bounds, sorted(bounds, reverse=True))
-        self.assertLess(20 * bounds[50], 1.001 * bounds[0])  # a newcomer steps back this far
-        self.assertGreater(bounds[1], bounds[2])  # and comes nearer with each try
-        self.assertEqual(len(set(bounds[50:])), 1)  # down to a rest that leaves others the cores
+        self.assertLess(20 * bounds[50], 1.001 * bounds[0])  # the first delay is 20 times as long
+        self.assertGreater(bounds[1], bounds[2])
+        self.assertEqual(len(set(bounds[50:])), 1)  # a minimum leaves CPU time to the holder
         self.assertTrue(0 < bounds[-1] <= bounds[0] <= 0.02, bounds)
 
-    def test_two_that_began_together_try_apart(self) -> None:
-        sides = self.slept(255), self.slept(51), self.slept(0)
-        for bound, fifth, none in zip(*sides, strict=False):  # a shorter sleep, more of them
+    def test_retry_delays_have_random_jitter(self):
+        delays = self.retry_delays(255), self.retry_delays(51), self.retry_delays(0)
+        for bound, fifth, zero in zip(*delays, strict=False):  # the lengths differ
             self.assertAlmostEqual(fifth, bound / 5)
-            self.assertEqual(none, 0)
+            self.assertEqual(zero, 0)
 
-    def test_a_refused_claim_waits_for_nobody_who_writes(self) -> None:
+    def test_refused_claim_does_not_wait_for_a_writer(self):
         table = self.table(timeout=1)
         table.claim("r", "A", now=0, ttl=10)
-        self.held()
+        self.begin_on_other_connection()
         with waiting(Time()) as time:
             self.assertIsNone(table.claim("r", "B", now=0, ttl=10))
             self.assertEqual(time.sleeps, 0)
-            with self.assertRaises(sqlite3.OperationalError):  # it looks free, and may not be
+            with self.assertRaises(sqlite3.OperationalError):  # expired, so it needs the lock
                 table.claim("r", "B", now=10, ttl=10)
         self.assertEqual(self.stored(), [("r", "A", 1, 10, None)])
 
-    def test_a_claim_compares_again_what_has_changed_while_it_waited(self) -> None:
+    def test_claim_rechecks_a_row_that_changed_while_it_waited(self):
         table = self.table()
         for name, change, epoch in (
             ("taken", "owner = 'B', epoch = 2, deadline = 9", 2),
@@ -196,14 +189,14 @@ class WaitingTest(DatabaseTest):
             ("advanced", "epoch = 5", 6),
         ):
             self.assertIsNotNone(table.claim(name, "A", now=0, ttl=1))
-            other = self.held()
+            other = self.begin_on_other_connection()
             other.execute(f"UPDATE lease SET {change} WHERE resource = ?", (name,))
             with waiting(Time(other.commit)):
-                granted = table.claim(name, "C", now=5, ttl=1)
-            self.assertEqual(granted is not None, name == "advanced", name)
+                lease = table.claim(name, "C", now=5, ttl=1)
+            self.assertEqual(lease is not None, name == "advanced", name)
             self.assertIn((name, epoch), self.stored("SELECT resource, epoch FROM lease"))
 
-    def test_other_errors_are_not_waited_for(self) -> None:
+    def test_other_errors_are_not_retried(self):
         table = self.table()
         self.plain().execute("DROP TABLE lease")
         with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
@@ -211,59 +204,59 @@ class WaitingTest(DatabaseTest):
         self.assertEqual(time.sleeps, 0)
 
 
-class OneThreadTest(DatabaseTest):
+class SelfDeadlockTest(DatabaseTest):
     """A call on a file on which the same thread has a block open would wait for itself."""
 
-    def test_c26_waiting_for_oneself_is_an_error_at_once(self) -> None:
+    def test_self_deadlock_raises_immediately(self):
         sink, table, other = self.sink(), self.table(), self.sink()
-        granted = table.claim("r", "A", now=0, ttl=10)
+        lease = table.claim("r", "A", now=0, ttl=10)
         before = self.stored()
-        with waiting(Time(partial(self.fail, "it waited"))):
+        with waiting(Time(partial(self.fail, "the call must not wait"))):
             with sink.transaction("r", 1):
-                for call in writing(table, other, granted):
+                for call in writing(table, other, lease):
                     with self.assertRaisesRegex(RuntimeError, "leases.db: deadlock: this thread"):
                         call()
                 self.assertEqual((table.get("r"), [*other.rows()]), (LeaseRow(*before[0]), []))
-            with table.guard(granted, now=0), self.assertRaisesRegex(RuntimeError, "deadlock"):
+            with table.guard(lease, now=0), self.assertRaisesRegex(RuntimeError, "deadlock"):
                 sink.seal("t", 1)
         self.assertEqual((self.stored(), self.sunk()), (before, [("r", 1, 0, 0, None)]))
         self.assert_usable(table, sink, other)
 
-    def test_it_is_the_file_that_counts_not_its_name(self) -> None:
+    def test_self_deadlock_is_detected_through_a_symlink(self):
         sink = self.sink()
         link = self.folder / "link.db"
         link.symlink_to(self.path)
-        with FencedSink(link) as other, FencedSink(self.folder / "apart.db") as apart:
+        with FencedSink(link) as other, FencedSink(self.folder / "apart.db") as unrelated:
             with sink.transaction("r", 1):
                 self.assertRaises(RuntimeError, other.seal, "t", 1)
-                self.assertEqual(apart.seal("t", 1), "sealed")
+                self.assertEqual(unrelated.seal("t", 1), "sealed")
                 with FencedSink(":memory:") as memory, memory.transaction("r", 1):
-                    self.assertEqual(apart.seal("u", 1), "sealed")
+                    self.assertEqual(unrelated.seal("u", 1), "sealed")
 
-    def test_files_of_one_number_on_two_disks_are_two(self) -> None:
-        found = [os.stat_result((0, 7, disk, *range(7))) for disk in (1, 2)]
-        with mock.patch("os.stat", side_effect=found):
+    def test_same_inode_on_different_devices_is_a_different_file(self):
+        stats = [os.stat_result((0, 7, disk, *range(7))) for disk in (1, 2)]
+        with mock.patch("os.stat", side_effect=stats):
             self.assertNotEqual(leases._file_id("a"), leases._file_id("b"))
 
-    def test_another_thread_waits_as_ever(self) -> None:
-        def seal(timeout: float) -> str:
+    def test_block_in_another_thread_is_not_a_self_deadlock(self):
+        def seal(timeout):
             with FencedSink(self.path, timeout=timeout) as other:
                 return other.seal("t", 1)
 
         with two_threads() as threads:
-            for its, others in threads:
-                sink = its(partial(FencedSink, self.path))
+            for in_owner_thread, in_other_thread in threads:
+                sink = in_owner_thread(partial(FencedSink, self.path))
                 block = sink.transaction("r", 1)
-                its(block.__enter__)
+                in_owner_thread(block.__enter__)
                 with waiting(Time()) as time:
                     with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
-                        others(partial(seal, 0.5))
+                        in_other_thread(partial(seal, 0.5))
                 self.assertGreater(time.sleeps, 0)
-                its(partial(block.__exit__, None, None, None))
-                its(sink.close)
-                self.assertIn(others(partial(seal, 0)), ("sealed", "replay"))
+                in_owner_thread(partial(block.__exit__, None, None, None))
+                in_owner_thread(sink.close)
+                self.assertIn(in_other_thread(partial(seal, 0)), ("sealed", "replay"))
 
-    def test_an_abandoned_block_holds_nobody_up(self) -> None:
+    def test_abandoned_block_releases_the_write_lock(self):
         block = self.sink().transaction("r", 1)
         block.__enter__()
         del block

@@ -9,17 +9,17 @@ from unittest import mock
 
 from leases import LeaseTable
 from tests.core.helpers import (
-    LINUX,
-    REFUSED,
-    STAYS,
-    BesideTest,
-    copy_folder,
+    KEEP_OPEN_SCRIPT,
+    TRY_CLAIM_SCRIPT,
+    MultiprocessTestCase,
+    copy_directory,
+    requires_linux,
 )
 from tests.support.core import in_a_thread
 
 
-@LINUX
-class DescriptorTest(BesideTest):
+@requires_linux
+class DescriptorTest(MultiprocessTestCase):
     def descriptors(self):
         """Count this process's descriptors of the database's files."""
         targets = [os.path.realpath(f"/proc/self/fd/{fd}") for fd in os.listdir("/proc/self/fd")]
@@ -34,14 +34,14 @@ class DescriptorTest(BesideTest):
                 with closing(sqlite3.connect(self.path)) as own:
                     with self.table():
                         own.execute("BEGIN IMMEDIATE")
-                    self.assertIn("locked", self.elsewhere(REFUSED))
+                    self.assertIn("locked", self.run_script(TRY_CLAIM_SCRIPT))
                 self.table().close()
             self.assertEqual(self.descriptors(), 0)
 
     def test_descriptors_do_not_accumulate_while_another_process_uses_the_database(self):
         for threads, kept in (1, 0), (2, 2):
             with mock.patch("threading.active_count", return_value=threads):
-                with self.started(STAYS):
+                with self.background_script(KEEP_OPEN_SCRIPT):
                     for _ in range(10):
                         self.table().close()
                     self.assertEqual(self.descriptors(), kept)
@@ -58,8 +58,8 @@ class DescriptorTest(BesideTest):
         self.assertEqual((self.descriptors(), self.has_wal()), (0, False))
 
     def test_a_kept_descriptor_whose_number_the_program_reused_is_not_closed(self):
-        with self.started(STAYS):
-            output = self.elsewhere("""
+        with self.background_script(KEEP_OPEN_SCRIPT):
+            output = self.run_script("""
 import os, threading
 threading.Thread(target=threading.Event().wait, daemon=True).start()
 LeaseTable(sys.argv[1]).close()
@@ -77,7 +77,7 @@ print(sum(os.write(fd, b"x") for fd in reused))""")
         self.assertFalse(self.has_wal())
 
     def test_a_table_that_another_thread_frees_is_unpinned(self):
-        output = self.elsewhere("""
+        output = self.run_script("""
 import os, threading
 tables = [LeaseTable(sys.argv[1])]
 thread = threading.Thread(target=tables.clear)
@@ -99,8 +99,8 @@ print(os.path.exists(sys.argv[1] + "-wal"))""")
         self.table().close()
         with mock.patch.object(os, "open", read_only):
             self.table()
-        copy_folder(self.path)
-        self.open_elsewhere()
+        copy_directory(self.path)
+        self.open_and_close_in_subprocess()
         self.assertTrue(self.has_wal())
 
     def test_opening_does_not_examine_unrelated_descriptors(self):
@@ -112,7 +112,7 @@ print(os.path.exists(sys.argv[1] + "-wal"))""")
         self.assertEqual(unrelated & {call.args[0] for call in stat.call_args_list}, set())
 
     def test_without_ctypes_a_forked_child_refuses_all_inherited_databases(self):
-        output = self.elsewhere("""
+        output = self.run_script("""
 import os
 sys.modules["ctypes"] = None
 paths = [sys.argv[1], sys.argv[1] + "2"]

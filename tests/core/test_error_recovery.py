@@ -1,7 +1,5 @@
 """After any error, no transaction is left open and the object remains usable."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import sqlite3
@@ -13,20 +11,18 @@ from tests.support.core import DatabaseTest, writing
 from tests.support.spawned import FOREVER
 
 
-class TroubleTest(DatabaseTest):
-    """C08: after any error no transaction is open and the object works on."""
-
-    def test_c08_an_aborting_trigger_leaves_nothing_open(self) -> None:
+class ErrorRecoveryTest(DatabaseTest):
+    def test_aborting_trigger_leaves_no_open_transaction(self):
         table, sink, plain = self.table(), self.sink(), self.plain()
-        with table.together():  # of which the next calls remember nothing
-            granted = table.claim("r", "A", now=0, ttl=10)
-        for how in ("ABORT", "FAIL", "ROLLBACK"):
+        with table.together():  # an earlier block must not affect the calls below
+            lease = table.claim("r", "A", now=0, ttl=10)
+        for action in ("ABORT", "FAIL", "ROLLBACK"):
             for event in ("INSERT ON lease", "UPDATE ON lease", "INSERT ON sink"):
-                name = f"{how}_{event.replace(' ', '_')}"
+                name = f"{action}_{event.replace(' ', '_')}"
                 when = "WHEN new.resource NOT LIKE 'usable%'"
-                then = f"BEGIN SELECT RAISE({how}, 'no'); END"
+                then = f"BEGIN SELECT RAISE({action}, 'no'); END"
                 plain.execute(f"CREATE TRIGGER {name} BEFORE {event} {when} {then}")
-            for call in writing(table, sink, granted):
+            for call in writing(table, sink, lease):
                 self.assertRaisesRegex(sqlite3.IntegrityError, "no.*leases.db", call)
                 self.assertEqual(self.stored() + self.sunk(), [("r", "A", 1, 10, None)])
                 self.assert_usable()
@@ -34,7 +30,7 @@ class TroubleTest(DatabaseTest):
                 plain.execute(f"DROP TRIGGER {trigger}")
         self.assert_usable(table, sink)
 
-    def test_the_fence_and_the_value_stand_or_fall_together(self) -> None:
+    def test_failed_write_changes_neither_fence_nor_value(self):
         sink, plain = self.sink(), self.plain()
         sink.write("r", 1, "old")
         for column in ("value", "fence"):
@@ -48,7 +44,7 @@ class TroubleTest(DatabaseTest):
             plain.execute("DROP TRIGGER no")
         self.assertEqual(sink.write("r", 2, "new"), "written")
 
-    def test_c08_a_busy_database_or_a_bad_name_leaves_nothing_open(self) -> None:
+    def test_busy_database_or_invalid_name_leaves_no_open_transaction(self):
         table, other = self.table(timeout=0), self.plain()
         other.execute("BEGIN IMMEDIATE")
         self.assertRaises(sqlite3.OperationalError, table.claim, "r", "A", now=0, ttl=1)
@@ -57,20 +53,20 @@ class TroubleTest(DatabaseTest):
         self.assert_usable(table)
         self.assertEqual([row[0] for row in self.stored()], ["usable0"])
 
-    def test_a_full_disk_leaves_nothing_open(self) -> None:
+    def test_full_disk_leaves_no_open_transaction(self):
         sink = self.sink()
         ((pages,),) = sink._db.query("PRAGMA page_count")
         sink._db.query(f"PRAGMA max_page_count = {pages + 2}")
         self.assertRaisesRegex(sqlite3.OperationalError, "full", sink.write, "r", 1, "v" * 100_000)
         with (
             self.assertRaisesRegex(sqlite3.OperationalError, "full"),
-            sink.transaction("r", 1) as block,
+            sink.transaction("r", 1) as connection,
         ):
-            block.execute("CREATE TABLE big AS SELECT zeroblob(100000)")
+            connection.execute("CREATE TABLE big AS SELECT zeroblob(100000)")
         self.assertEqual(self.sunk(), [])
         self.assert_usable(sink)
 
-    def test_an_error_of_a_later_row_names_the_path(self) -> None:
+    def test_error_during_iteration_includes_the_path(self):
         with self.table() as table:
             for number in range(40):
                 table.claim(f"{number:02} {'long' * 300}", "A", now=0, ttl=1)
@@ -81,22 +77,22 @@ class TroubleTest(DatabaseTest):
         self.assertRaisesRegex(sqlite3.DatabaseError, "leases.db", list, rows)
 
     @unittest.skipUnless(sys.platform == "linux", "requires Linux file size limits")
-    def test_a_disk_that_is_full_at_the_opening_is_named(self) -> None:
+    def test_full_disk_error_while_opening_includes_the_path(self):
         resource = importlib.import_module("resource")
         limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-        for opens in (self.table, self.sink):  # the second finds a file whose log is gone
+        for open_store in (self.table, self.sink):  # a new file, then one without a WAL
             resource.setrlimit(resource.RLIMIT_FSIZE, (1024, limits[1]))
             try:
-                self.assertRaisesRegex(sqlite3.OperationalError, "leases.db", opens)
+                self.assertRaisesRegex(sqlite3.OperationalError, "leases.db", open_store)
             finally:
                 resource.setrlimit(resource.RLIMIT_FSIZE, limits)
-            with opens() as opened:
-                self.assert_usable(opened)
+            with open_store() as store:
+                self.assert_usable(store)
 
-    def test_from_another_thread_sqlite_refuses(self) -> None:
+    def test_use_from_another_thread_raises(self):
         table, errors = self.table(), []
 
-        def use() -> None:
+        def use():
             for call in (
                 lambda: table.claim("r", "A", now=0, ttl=1),
                 lambda: table.get("r"),

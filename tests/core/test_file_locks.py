@@ -15,18 +15,18 @@ from leasekit.backends.urls import locate
 from leases import LeaseTable
 from tests.core.helpers import (
     JOURNAL_MODES,
-    LINUX,
-    REFUSED,
-    RIVAL,
-    STAYS,
-    BesideTest,
-    copy_folder,
+    KEEP_OPEN_SCRIPT,
+    REPEATED_CLAIM_SCRIPT,
+    TRY_CLAIM_SCRIPT,
+    MultiprocessTestCase,
+    copy_directory,
     multithreaded,
+    requires_linux,
 )
 from tests.support.core import Time, waiting
 
 # A plain SQLite client, which ignores the gate. If it gets the lock, it commits when stdin closes.
-PLAIN_WRITER = """
+PLAIN_WRITER_SCRIPT = """
 import sqlite3
 connection = sqlite3.connect(sys.argv[1], timeout=0)
 try:
@@ -82,17 +82,17 @@ def before_each_statement(action):
         yield
 
 
-@LINUX
-class HandoverTest(BesideTest):
+@requires_linux
+class HandoverTest(MultiprocessTestCase):
     def test_the_write_lock_is_never_released_during_a_transaction(self):
         outcomes = []
 
         def compete():
             if table._db.connection.in_transaction:
-                outcomes.append(self.elsewhere(PLAIN_WRITER))
+                outcomes.append(self.run_script(PLAIN_WRITER_SCRIPT))
 
         for mode in JOURNAL_MODES:
-            self.create(mode)
+            self.create_database(mode)
             with self.table() as table, before_each_lock_call(compete), table.together():
                 table.claim("s", "A", now=0, ttl=9)
         self.assertEqual(set(outcomes), {"locked"})
@@ -102,7 +102,7 @@ class HandoverTest(BesideTest):
 
         Return the winner, or None if the handover has fewer steps.
         """
-        self.create(mode)
+        self.create_database(mode)
         steps, writers, outputs = itertools.count(), [], []
 
         def finish_writer(*_):
@@ -114,8 +114,8 @@ class HandoverTest(BesideTest):
 
         def compete():
             if table._db.connection.in_transaction and next(steps) == step:
-                copy_folder(self.path)
-                writers.append(stack.enter_context(self.started(PLAIN_WRITER)))
+                copy_directory(self.path)
+                writers.append(stack.enter_context(self.background_script(PLAIN_WRITER_SCRIPT)))
                 if not commits_late:
                     finish_writer()
 
@@ -147,8 +147,8 @@ class HandoverTest(BesideTest):
 
         def compete():
             if table._db.connection.in_transaction and not writers:
-                copy_folder(self.path)
-                writers.append(stack.enter_context(self.started(PLAIN_WRITER)))
+                copy_directory(self.path)
+                writers.append(stack.enter_context(self.background_script(PLAIN_WRITER_SCRIPT)))
 
         with self.table(timeout=0.5) as table, ExitStack() as stack, waiting(Time()) as time:
             with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
@@ -159,13 +159,13 @@ class HandoverTest(BesideTest):
     def test_a_commit_just_before_each_begin_does_not_starve_the_caller(self):
         def compete(sql):
             if sql.startswith("BEGIN"):
-                self.elsewhere(RIVAL % 1, "r")
+                self.run_script(REPEATED_CLAIM_SCRIPT % 1, "r")
 
         with self.table(timeout=0) as table:
             table._db.connection.set_trace_callback(compete)
             with table.together():
                 table.claim("s", "A", now=0, ttl=9)
-        self.assertEqual(self.names(), ["r", "s"])
+        self.assertEqual(self.resources(), ["r", "s"])
 
     def test_a_block_larger_than_the_cache_can_restart_the_wal(self):
         with self.sink() as sink:
@@ -175,7 +175,7 @@ class HandoverTest(BesideTest):
         self.assertEqual(len(self.sunk()), 1)
 
     def test_a_large_block_leaves_the_file_readable_with_a_rollback_journal(self):
-        self.create("DELETE")
+        self.create_database("DELETE")
         with self.sink() as sink, sink.together():
             before = self.path.read_bytes()
             sink.write("r", 1, "v" * 5_000_000)
@@ -185,38 +185,38 @@ class HandoverTest(BesideTest):
         with self.table() as table:
             with self.assertRaises(sqlite3.ProgrammingError), table.together() as connection:
                 connection.close()
-            self.assertEqual(self.elsewhere(PLAIN_WRITER), "committed")
+            self.assertEqual(self.run_script(PLAIN_WRITER_SCRIPT), "committed")
 
     def test_adding_jobs_keeps_the_write_lock(self):
         outcomes = []
 
         def compete(sql):
             if "INSERT INTO leases_job" in sql:
-                copy_folder(self.path)
-                outcomes.append(self.elsewhere(PLAIN_WRITER))
+                copy_directory(self.path)
+                outcomes.append(self.run_script(PLAIN_WRITER_SCRIPT))
 
         with before_each_statement(compete):
             self.assertEqual(leasekit.add("job", db=self.path), 1)
         self.assertEqual(outcomes, ["locked"])
 
 
-@LINUX
-class GateTest(BesideTest):
-    READER = REFUSED.replace('claim("t", "C", now=0, ttl=9)', 'get("q")')
+@requires_linux
+class GateTest(MultiprocessTestCase):
+    READER = TRY_CLAIM_SCRIPT.replace('claim("t", "C", now=0, ttl=9)', 'get("q")')
 
     def open_during(self, prefix, mode):
         """Return the error of a process that opens the database as a statement begins here."""
-        self.create(mode)
+        self.create_database(mode)
         errors = []
 
         def compete(sql):
             if sql.startswith(prefix) and not errors:
-                copy_folder(self.path)
-                errors.append(self.elsewhere(self.READER))
+                copy_directory(self.path)
+                errors.append(self.run_script(self.READER))
 
         with multithreaded(), before_each_statement(compete), LeaseTable(self.path) as table:
             table.claim("r", "A", now=0, ttl=9)
-        self.assertEqual(self.names(), ["q", "r"])
+        self.assertEqual(self.resources(), ["q", "r"])
         return errors[0]
 
     def test_the_first_open_excludes_other_processes(self):
@@ -227,18 +227,18 @@ class GateTest(BesideTest):
 
         def compete(sql):
             if sql.startswith("PRAGMA schema_version"):
-                copy_folder(self.path)
-                outcomes.append(self.elsewhere(f"{PLAIN_WRITER}connection.close()"))
+                copy_directory(self.path)
+                outcomes.append(self.run_script(f"{PLAIN_WRITER_SCRIPT}connection.close()"))
 
-        self.create("WAL")
+        self.create_database("WAL")
         with before_each_statement(compete):
             table = self.table()
         table.claim("s", "A", now=0, ttl=9)
-        self.assertEqual((outcomes, self.names()), (["committed"], ["q", "r", "s"]))
+        self.assertEqual((outcomes, self.resources()), (["committed"], ["q", "r", "s"]))
 
     def test_a_crash_during_the_switch_to_wal_mode_is_recovered(self):
-        self.create("DELETE")
-        self.elsewhere("""
+        self.create_database("DELETE")
+        self.run_script("""
 import os, sqlite3
 connection = sqlite3.connect(sys.argv[1])
 connection.execute("PRAGMA synchronous = OFF")  # makes the journal valid at once
@@ -258,9 +258,9 @@ os._exit(0)""")
 
         def compete(sql):
             if "leases_job" in sql and sql.lstrip().startswith("SELECT"):
-                errors.append(self.elsewhere(self.READER))
+                errors.append(self.run_script(self.READER))
 
-        self.create("DELETE")
+        self.create_database("DELETE")
         with multithreaded(), before_each_statement(compete):
             leasekit.add("job", db=self.path)
         self.assertIn("locked", errors[0])
@@ -274,14 +274,14 @@ os._exit(0)""")
                 self.stored(switches.pop())
             return header
 
-        self.create("WAL")
+        self.create_database("WAL")
         with mock.patch.object(os, "pread", read_then_switch):
             table = self.table(timeout=0)
         self.assertEqual(self.stored("PRAGMA journal_mode"), [("delete",)])
         self.assert_usable(table)
 
     def test_a_queue_query_waits_longer_than_a_short_session_timeout(self):
-        self.create("DELETE")
+        self.create_database("DELETE")
         writer = self.plain()
         time = Time(lambda: time.now > 1000.5 and writer.rollback())
         with closing(locate(self.path).session(0.1)) as session, waiting(time):
@@ -295,16 +295,16 @@ with open(sys.argv[1], "r+b") as file:
     fcntl.lockf(file, fcntl.LOCK_EX, *reversed({leases.GATE_LOCK}))
     print(flush=True)
     sys.stdin.read()"""
-        self.create("DELETE")
+        self.create_database("DELETE")
         reader = self.table()
         with self.sink().together(), ExitStack() as stack:
-            stack.enter_context(self.started(holds_gate))
+            stack.enter_context(self.background_script(holds_gate))
             with waiting(Time(stack.close)) as time:
                 self.assertEqual(reader.get("q").owner, "A")
         self.assertEqual(time.sleeps, 1)
 
     def test_begin_and_commit_share_one_timeout(self):
-        self.create("DELETE")
+        self.create_database("DELETE")
         table, reader, writer = self.table(timeout=1), self.plain(), self.plain()
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM lease").fetchall()
@@ -315,16 +315,16 @@ with open(sys.argv[1], "r+b") as file:
         self.assertTrue(1001 <= time.now < 1001.1, time.now)
 
 
-@LINUX
-class LastCloseTest(BesideTest):
+@requires_linux
+class LastCloseTest(MultiprocessTestCase):
     def test_a_multithreaded_process_deletes_the_wal_while_all_clients_are_excluded(self):
         self.path = self.path.with_name("a%20?b#é.db")
         outcomes = []
 
         def compete(sql):
             if sql == "close":
-                copy_folder(self.path)
-                outcomes.append(self.elsewhere(PLAIN_WRITER))
+                copy_directory(self.path)
+                outcomes.append(self.run_script(PLAIN_WRITER_SCRIPT))
 
         table = self.table()
         table.claim("s", "A", now=0, ttl=9)
@@ -332,17 +332,17 @@ class LastCloseTest(BesideTest):
             table.close()
         self.assertEqual(outcomes, ["locked"])
         self.assertEqual(os.listdir(self.path.parent), [self.path.name])
-        self.assertEqual(self.names(), ["s"])
+        self.assertEqual(self.resources(), ["s"])
 
     def test_the_wal_is_kept_for_the_programs_own_unlocked_connection(self):
         with multithreaded(), self.table():
             own = self.plain()
             own.execute("SELECT * FROM lease").fetchall()
-            copy_folder(self.path)
+            copy_directory(self.path)
         self.assertTrue(os.path.exists(f"{self.path}-wal"))
 
     def test_the_wal_is_not_applied_to_a_file_that_replaced_the_database(self):
-        self.create("WAL")
+        self.create_database("WAL")
         backup = self.path.read_bytes()
         with multithreaded(), self.table() as table:
             table.claim("s", "A", now=0, ttl=9)
@@ -351,8 +351,8 @@ class LastCloseTest(BesideTest):
         self.assertEqual(self.path.read_bytes(), backup)
 
 
-@LINUX
-class SnapshotTest(BesideTest):
+@requires_linux
+class SnapshotTest(MultiprocessTestCase):
     def test_a_query_survives_a_checkpoint_after_its_read_lock_was_dropped(self):
         rewrite = """
 import sqlite3
@@ -367,8 +367,8 @@ connection.close()"""
 
         def after_first_row(data):
             if scripts:
-                copy_folder(self.path)
-                self.elsewhere(scripts.pop())
+                copy_directory(self.path)
+                self.run_script(scripts.pop())
             return data.decode()
 
         with self.sink() as sink, multithreaded():
@@ -376,10 +376,10 @@ connection.close()"""
             self.assertEqual([row.seq for row in sink.rows()], [1] * 5)
 
     def test_a_deleted_wal_that_the_programs_own_connection_still_uses_is_refused(self):
-        self.create("WAL")
+        self.create_database("WAL")
         self.plain().execute("SELECT * FROM lease").fetchall()
-        copy_folder(self.path)
-        self.open_elsewhere()
-        with self.started(STAYS):
+        copy_directory(self.path)
+        self.open_and_close_in_subprocess()
+        with self.background_script(KEEP_OPEN_SCRIPT):
             for _ in range(2):
                 self.assertRaisesRegex(sqlite3.OperationalError, "reopen", self.table)

@@ -1,7 +1,5 @@
 """A forked child cannot use or damage a database that its parent had open."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import importlib.util
@@ -9,76 +7,76 @@ import multiprocessing
 import os
 import sys
 import unittest
-from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
-from typing import Any
 from unittest import mock
 
 import leases
 from leases import FencedSink, Lease
 from tests.core.helpers import (
-    POSIX,
-    BesideTest,
-    claim,
+    MultiprocessTestCase,
+    open_and_claim,
+    requires_posix,
 )
 from tests.support.core import DatabaseTest
 from tests.support.spawned import FOREVER
 
 
-@POSIX
-class ForkTest(BesideTest):
-    """C32: SQLite's record of its parent's locks comes along with a fork."""
+@requires_posix
+class ForkTest(MultiprocessTestCase):
+    """A child inherits SQLite's record of the parent's locks, but not the locks themselves."""
 
-    def forked(self) -> object:
-        """Return what a claim in a forked process answers, by each way to fork."""
+    def claim_in_forked_children(self):
+        """Claim in a pool worker and in a `Process`; return the pool worker's result."""
         context = multiprocessing.get_context("fork")
         with ProcessPoolExecutor(1, context) as pool:
-            answer = pool.submit(claim, self.path, "pool").result(FOREVER)
+            result = pool.submit(open_and_claim, self.path, "pool").result(FOREVER)
         receiver, sender = context.Pipe(duplex=False)
-        process = context.Process(target=lambda: sender.send(claim(self.path, "process")))
+        process = context.Process(target=lambda: sender.send(open_and_claim(self.path, "process")))
         process.start()
         self.assertTrue(receiver.poll(FOREVER))
-        self.assertEqual(type(receiver.recv()), type(answer))
+        self.assertEqual(type(receiver.recv()), type(result))
         process.join(FOREVER)
-        return answer
+        return result
 
-    def test_c32_a_file_that_was_open_at_the_fork_is_refused(self) -> None:
-        for opens in (self.table, self.sink):
-            with opens():
-                self.assertRegex(str(self.forked()), "leases.db was open .* close it before")
-            self.assertEqual(self.names() if opens == self.table else [], [])
+    def test_child_cannot_open_a_database_that_was_open_at_the_fork(self):
+        for open_store in (self.table, self.sink):
+            with open_store():
+                self.assertRegex(
+                    str(self.claim_in_forked_children()), "leases.db was open .* close it before"
+                )
+            self.assertEqual(self.resources() if open_store == self.table else [], [])
 
-    def test_c32_closed_before_the_fork_it_works(self) -> None:
+    def test_child_can_open_a_database_that_was_closed_before_the_fork(self):
         self.table().close()
-        self.assertEqual(self.forked(), Lease("pool", "worker", 1, 10))
-        self.assertEqual(self.names(), ["pool", "process"])
+        self.assertEqual(self.claim_in_forked_children(), Lease("pool", "worker", 1, 10))
+        self.assertEqual(self.resources(), ["pool", "process"])
 
-    def test_c32_a_spawned_process_works(self) -> None:
+    def test_spawned_child_can_open_the_database(self):
         self.table()
         for method in ("spawn", "forkserver"):
             with ProcessPoolExecutor(1, multiprocessing.get_context(method)) as pool:
-                answer = pool.submit(claim, self.path, method).result(FOREVER)
-            self.assertEqual(answer, Lease(method, "worker", 1, 10))
-        self.assertEqual(self.names(), ["forkserver", "spawn"])
+                result = pool.submit(open_and_claim, self.path, method).result(FOREVER)
+            self.assertEqual(result, Lease(method, "worker", 1, 10))
+        self.assertEqual(self.resources(), ["forkserver", "spawn"])
 
-    def test_c32_closing_after_the_fork_is_too_late(self) -> None:
+    def test_closing_after_the_fork_does_not_lift_the_restriction(self):
         """The restriction also applies to a grandchild process."""
         table, (wait, go) = self.table(), os.pipe()
 
-        def refused(generations: int = 2) -> None:
+        def assert_cannot_open(generations=2):
             os.read(wait, 1)
-            self.assertIn("close it before", str(claim(self.path, "r")))
+            self.assertIn("close it before", str(open_and_claim(self.path, "r")))
             if generations > 1:
-                self.in_a_fork(partial(refused, generations - 1))()
+                self.in_a_fork(partial(assert_cannot_open, generations - 1))()
 
-        ended = self.in_a_fork(refused)
+        ended = self.in_a_fork(assert_cannot_open)
         table.close()
         os.write(go, b"go")
         ended()
-        self.assertEqual(self.names(), [])
+        self.assertEqual(self.resources(), [])
 
-    def in_a_fork(self, check: Callable[[], object]) -> Callable[[], None]:
+    def in_a_fork(self, check):
         """Begin a check in a forked process; return what waits for it and asks how it went."""
         pid = os.fork()
         if pid == 0:
@@ -89,47 +87,47 @@ class ForkTest(BesideTest):
                 os._exit(1)
         return lambda: self.assertEqual(os.waitpid(pid, 0)[1], 0)
 
-    def test_what_was_inherited_is_never_closed(self) -> None:
+    def test_child_never_closes_an_inherited_connection(self):
         """Neither garbage collection nor exit may close it: the parent may have been killed."""
         for name, end in (
             ("collected", "del table; gc.collect(); os._exit(0)"),
             ("ended", "sys.exit()"),
         ):
-            self.elsewhere(f"""
+            self.run_script(f"""
 import gc, os
 table = LeaseTable(sys.argv[1])
 table.claim({name!r}, "A", now=0, ttl=10)
-ended, end = os.pipe()
+parent_exited, write_end = os.pipe()
 if os.fork():
     os._exit(0)  # closes nothing, as if killed
-os.close(end)
-os.read(ended, 1)
+os.close(write_end)
+os.read(parent_exited, 1)
 {end}
 """)
             self.assertTrue(self.path.with_name("leases.db-wal").exists(), name)
-        self.assertEqual(self.names(), ["collected", "ended"])
+        self.assertEqual(self.resources(), ["collected", "ended"])
 
-    def test_nor_is_its_journal_removed(self) -> None:
+    def test_child_does_not_delete_the_parents_journal(self):
         """The next process needs the journal to roll back a killed parent's transaction."""
         self.table().close()
         self.stored("PRAGMA journal_mode = DELETE")
-        self.elsewhere("""
+        self.run_script("""
 import gc, os
 table = LeaseTable(sys.argv[1])
 block = table.together()
 block.__enter__().execute("CREATE TABLE work (id)")
-ended, end = os.pipe()
+parent_exited, write_end = os.pipe()
 if os.fork():
     os._exit(0)
-os.close(end)
-os.read(ended, 1)
+os.close(write_end)
+os.read(parent_exited, 1)
 del block, table
 gc.collect()
 os._exit(0)
 """)
         self.assertTrue(self.path.with_name("leases.db-journal").exists())
 
-    def test_a_child_that_ends_takes_no_lock_away(self) -> None:
+    def test_child_exit_keeps_the_parents_locks(self):
         program = """
 import os
 table = LeaseTable(sys.argv[1])
@@ -143,31 +141,31 @@ sys.stdin.read()
 table.complete(granted, "done", now=0)
 os._exit(0)
 """
-        with self.started(program):
-            self.open_elsewhere()
+        with self.background_script(program):
+            self.open_and_close_in_subprocess()
         self.assertEqual(self.stored(), [("r", "A", 1, 10, "done")])
 
-    def test_a_child_keeps_no_lock_of_a_parent_that_was_killed(self) -> None:
+    def test_child_does_not_keep_the_locks_of_a_killed_parent(self):
         program = """
 import os
 table = LeaseTable(sys.argv[1])
 block = table.together()
 block.__enter__()
 if os.fork():
-    os._exit(0)  # ends nothing, as if killed
+    os._exit(0)  # leaves the block open, as if killed
 print(flush=True)
 os.read(0, 1)
 """
-        with self.started(program) as parent:
+        with self.background_script(program) as parent:
             self.assertEqual(parent.wait(FOREVER), 0)
             with self.table(timeout=0) as table:
                 self.assertIsNotNone(table.claim("r", "A", now=0, ttl=10))
-        self.assertEqual(self.names(), ["r"])
+        self.assertEqual(self.resources(), ["r"])
 
 
 class InheritedObjectTest(DatabaseTest):
     @staticmethod
-    def forked(check: Callable[[], object]) -> int:
+    def forked(check):
         pid = os.fork()
         if pid == 0:
             with contextlib.suppress(BaseException):
@@ -177,14 +175,14 @@ class InheritedObjectTest(DatabaseTest):
         return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
     @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
-    def test_an_object_does_not_work_in_a_forked_process(self) -> None:
+    def test_inherited_objects_raise_in_the_child(self):
         table, sink = self.table(), self.sink()
         for name in "ab":
             table.claim(name, "A", now=0, ttl=10)
         rows = table.rows()
         next(rows)
 
-        def check() -> None:
+        def check():
             for call in (
                 lambda: table.claim("s", "A", now=0, ttl=1),
                 lambda: table.get("a"),
@@ -195,7 +193,7 @@ class InheritedObjectTest(DatabaseTest):
                 self.assertRaisesRegex(RuntimeError, "fork", call)
             table.close()
             sink.close()
-            self.assertFalse(table._db.connection.in_transaction)  # an error, if it were closed
+            self.assertFalse(table._db.connection.in_transaction)  # raises if it was closed
 
         self.assertEqual(self.forked(check), 0)
         with sink.transaction("r", 1):
@@ -204,45 +202,45 @@ class InheritedObjectTest(DatabaseTest):
         self.assertEqual([row[0] for row in self.stored()], ["a", "b", "usable0"])
 
     @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
-    def test_a_fork_does_not_take_its_parents_block_for_its_own(self) -> None:
-        def works() -> None:
+    def test_child_forked_inside_a_block_can_use_another_database(self):
+        def use_other_database():
             with FencedSink(self.folder / "other.db") as other:
                 self.assertEqual(other.seal("t", 1), "sealed")
 
         with self.sink().transaction("r", 1):
-            self.assertEqual(self.forked(works), 0)
+            self.assertEqual(self.forked(use_other_database), 0)
 
-    def test_a_fork_inside_a_block_commits_once(self) -> None:
+    def test_only_the_parent_can_commit_a_block(self):
         sink = self.sink()
         sink.write("r", 1, "v")
 
-        def leave() -> None:
+        def leave_block():
             with self.assertRaisesRegex(RuntimeError, "fork"):
                 block.__exit__(None, None, None)
 
         block = sink.transaction("r", 2)
         block.__enter__()
-        self.assertEqual(self.forked(leave), 0)
+        self.assertEqual(self.forked(leave_block), 0)
         self.assertEqual(self.sunk(), [("r", 1, 1, 0, "v")])
         block.__exit__(None, None, None)
         self.assertEqual(self.sunk(), [("r", 2, 1, 0, "v")])
 
     @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
-    def test_a_fork_completes_nothing_in_its_parents_block(self) -> None:
+    def test_child_cannot_complete_a_lease_in_the_parents_block(self):
         table = self.table()
-        held = table.claim("r", "A", now=0, ttl=10)
+        lease = table.claim("r", "A", now=0, ttl=10)
 
-        def complete() -> None:
+        def complete():
             with self.assertRaisesRegex(RuntimeError, "fork"):
-                table.complete(held, "the child's", now=0)
+                table.complete(lease, "the child's", now=0)
 
-        with table.guard(held, now=0):
+        with table.guard(lease, now=0):
             self.assertEqual(self.forked(complete), 0)
         self.assertEqual(self.stored(), [("r", "A", 1, 10, None)])
 
     @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
-    def test_it_works_on_a_platform_without_fork(self) -> None:
-        spec: Any = importlib.util.spec_from_file_location("leases_without_fork", leases.__file__)
+    def test_library_works_without_register_at_fork(self):
+        spec = importlib.util.spec_from_file_location("leases_without_fork", leases.__file__)
         library = importlib.util.module_from_spec(spec)
         with mock.patch.dict(os.__dict__):
             os.__dict__.pop("register_at_fork", None)

@@ -1,15 +1,11 @@
 """An interrupt such as KeyboardInterrupt propagates and leaves no partial transaction."""
 
-from __future__ import annotations
-
 import contextlib
 import dis
 import itertools
 import sqlite3
 import sys
-from collections.abc import Callable
 from functools import partial
-from typing import Any
 from unittest import mock
 
 import leases
@@ -18,67 +14,69 @@ from tests.support.core import DatabaseTest
 
 
 class InterruptTest(DatabaseTest):
-    def interrupted(self, call: Callable[[], object], step: int) -> bool:
+    def interrupt_at_step(self, call, step):
         """Raise KeyboardInterrupt at the nth step that the call makes; False past the last.
 
         Python runs no signal handler before an instruction that only loads or returns a value.
         """
         steps = itertools.count(1)
-        quiet = {dis.opmap[name] for name in dis.opmap if name.startswith(("LOAD_", "RETURN_"))}
+        uninterruptible = {
+            dis.opmap[name] for name in dis.opmap if name.startswith(("LOAD_", "RETURN_"))
+        }
         files = (leases.__file__, contextlib.__file__)
 
-        def trace(frame: Any, event: str, _: object) -> Any:
+        def trace(frame, event, _):
             if frame.f_code.co_filename not in files:
                 return None
             frame.f_trace_opcodes = True
-            if event != "call" and frame.f_code.co_code[frame.f_lasti] in quiet:
+            if event != "call" and frame.f_code.co_code[frame.f_lasti] in uninterruptible:
                 return trace
-            if event != "return" and next(steps) == step:  # Python 3.12.1 tells of no opcodes
+            if event != "return" and next(steps) == step:  # 3.12.1 emits no opcode events
                 raise KeyboardInterrupt
             return trace
 
-        before = sys.gettrace()
+        previous_trace = sys.gettrace()
         sys.settrace(trace)
         try:
             # An interrupt at POP_EXCEPT leaves sys.exc_info() set. A generator has its own
             # exception state, which keeps that from leaking into later tests.
             next(call() for _ in range(1))
         except (KeyboardInterrupt, LookupError, sqlite3.IntegrityError):
-            pass  # the last two are the block's own
+            pass  # some of the calls raise the last two themselves
         finally:
-            sys.settrace(before)
+            sys.settrace(previous_trace)
         return next(steps) > step
 
-    @mock.patch("threading.active_count", lambda: 1)  # whatever another test has left
-    def test_an_interrupt_at_any_step_leaves_nothing_open(self) -> None:
+    @mock.patch("threading.active_count", lambda: 1)  # independent of other tests' threads
+    def test_interrupt_at_any_step_leaves_no_partial_transaction(self):
         """Raise at each opcode, line and call of the library and of contextlib, in turn."""
-        table, sink, beside = self.table(), self.sink(), self.plain()
-        granted = table.claim("r", "A", now=0, ttl=10)
-        beside.execute("CREATE TABLE work (id NOT NULL)")
-        beside.execute(  # and leaves the transaction open
+        table, sink, observer = self.table(), self.sink(), self.plain()
+        lease = table.claim("r", "A", now=0, ttl=10)
+        observer.execute("CREATE TABLE work (id NOT NULL)")
+        observer.execute(  # RAISE(FAIL) leaves the transaction open
             "CREATE TRIGGER fails BEFORE INSERT ON lease WHEN new.resource = 'refused' "
             "BEGIN SELECT RAISE(FAIL, 'no'); END"
         )
 
-        def business() -> None:
+        def insert_in_transaction():
             with sink.transaction("s", 1) as connection:
                 connection.execute("INSERT INTO work VALUES (1)")
 
-        def completing() -> None:
-            with table.guard(granted, now=0) as connection:
+        def insert_and_complete():
+            with table.guard(lease, now=0) as connection:
                 connection.execute("INSERT INTO work VALUES (2)")
-                table.complete(granted, "x", now=0)
+                table.complete(lease, "x", now=0)
 
-        def failing() -> None:
+        def insert_and_raise():
             with sink.transaction("s", 1) as connection:
                 connection.execute("INSERT INTO work VALUES (1)")
                 raise LookupError
 
-        def ended_by_a_constraint() -> None:
+        def roll_back_by_constraint():
             with sink.transaction("s", 1) as connection:
                 connection.execute("INSERT OR ROLLBACK INTO work VALUES (NULL)")
 
-        def careless() -> None:
+        def insert_ignoring_errors():
             with sink.transaction("s", 1) as connection:
                 for number in (1, 3):
                     with contextlib.suppress(sqlite3.Error):
@@ -87,75 +85,81 @@ class InterruptTest(DatabaseTest):
         for call in (
             lambda: table.claim("r", "B", now=0, ttl=1),
             lambda: table.claim("refused", "B", now=0, ttl=1),
-            lambda: table.renew(granted, now=0, ttl=20),
+            lambda: table.renew(lease, now=0, ttl=20),
             lambda: sink.write("r", 1, "v"),
-            business,
-            completing,
-            failing,
-            ended_by_a_constraint,
-            careless,
+            insert_in_transaction,
+            insert_and_complete,
+            insert_and_raise,
+            roll_back_by_constraint,
+            insert_ignoring_errors,
         ):
             for step in itertools.count(1):
-                if not self.interrupted(call, step):
+                if not self.interrupt_at_step(call, step):
                     break
                 table.get("r"), sink.get("r")  # the next call puts the object right
-                self.assertIsNone(beside.execute("BEGIN IMMEDIATE").fetchone())
-                done = {number for (number,) in beside.execute("SELECT id FROM work")}
-                fenced = beside.execute("SELECT * FROM sink WHERE resource = 's'").fetchall()
-                (result,) = beside.execute("SELECT result FROM lease").fetchone()
-                self.assertEqual((1 in done, 2 in done), (bool(fenced), result is not None))
-                self.assertIn(3 in done, {False} if call is not careless else {1 in done})
+                self.assertIsNone(observer.execute("BEGIN IMMEDIATE").fetchone())
+                inserted = {number for (number,) in observer.execute("SELECT id FROM work")}
+                fenced = observer.execute("SELECT * FROM sink WHERE resource = 's'").fetchall()
+                (result,) = observer.execute("SELECT result FROM lease").fetchone()
+                self.assertEqual((1 in inserted, 2 in inserted), (bool(fenced), result is not None))
+                self.assertIn(
+                    3 in inserted,
+                    {False} if call is not insert_ignoring_errors else {1 in inserted},
+                )
                 for undo in (
                     "DELETE FROM sink",
                     "DELETE FROM work",
                     "UPDATE lease SET result=NULL",
                 ):
-                    beside.execute(undo)
-                beside.execute("COMMIT")
+                    observer.execute(undo)
+                observer.execute("COMMIT")
             self.assertGreater(step, 20)
         self.assert_usable(table, sink)
 
-    def test_an_interrupt_in_the_authorizer_is_raised_by_the_block(self) -> None:
-        class Alarm(BaseException):
+    def test_interrupt_in_the_authorizer_is_raised_by_the_block(self):
+        class Interrupt(BaseException):
             pass
 
         table, sink = self.table(), self.sink()
-        granted = table.claim("r", "A", now=0, ttl=10)
-        for survives, block in itertools.product(
-            (False, True), (partial(sink.transaction, "r", 1), partial(table.guard, granted, now=0))
+        lease = table.claim("r", "A", now=0, ttl=10)
+        for is_caught, block in itertools.product(
+            (False, True), (partial(sink.transaction, "r", 1), partial(table.guard, lease, now=0))
         ):
-            survive = contextlib.suppress(*[sqlite3.DatabaseError] * survives)
-            with self.assertRaises(Alarm), block() as connection:
-                with mock.patch.object(leases, "_is_forbidden", side_effect=Alarm), survive:
+            error_handler = contextlib.suppress(*[sqlite3.DatabaseError] * is_caught)
+            with self.assertRaises(Interrupt), block() as connection:
+                with (
+                    mock.patch.object(leases, "_is_forbidden", side_effect=Interrupt),
+                    error_handler,
+                ):
                     connection.execute("CREATE TABLE never (id)")
             self.assert_usable()
         self.assertEqual(self.stored("SELECT * FROM sqlite_master WHERE name = 'never'"), [])
         self.assert_usable(table, sink)
 
-    def test_an_interrupt_as_the_authorizer_begins_is_raised_too(self) -> None:
+    def test_interrupt_on_entry_to_the_authorizer_is_raised_by_the_block(self):
         """The sqlite3 module reports this interrupt as a denial, which a block might catch."""
         sink = self.sink()
 
-        def trace(frame: Any, event: str, _: object) -> None:
+        def trace(frame, event, _):
             if frame.f_code.co_name == "_authorize":
                 raise KeyboardInterrupt
 
-        before = sys.gettrace()
-        for survive in (contextlib.nullcontext(), contextlib.suppress(sqlite3.Error)):
+        previous_trace = sys.gettrace()
+        for error_handler in (contextlib.nullcontext(), contextlib.suppress(sqlite3.Error)):
             with self.assertRaises(KeyboardInterrupt), sink.transaction("r", 1) as connection:
                 sys.settrace(trace)
                 try:
-                    with survive:
+                    with error_handler:
                         connection.execute("CREATE TABLE never (id)")
                 finally:
-                    sys.settrace(before)
+                    sys.settrace(previous_trace)
                 connection.execute("CREATE TABLE neither (id)")
         self.assertEqual(self.stored("SELECT * FROM sqlite_master WHERE name LIKE 'ne%'"), [])
-        with sink.transaction("s", 1):  # which is told nothing of it
+        with sink.transaction("s", 1):  # must not raise the earlier interrupt again
             pass
         self.assertEqual(self.sunk(), [("s", 1, 0, 0, None)])
 
-    def test_what_sqlite_itself_denies_is_no_interrupt(self) -> None:
+    def test_unrelated_authorization_error_is_not_treated_as_an_interrupt(self):
         with self.assertRaisesRegex(sqlite3.OperationalError, "not authorized"):
             with self.sink().transaction("r", 1) as connection:
                 connection.execute("SELECT load_extension('x')")
@@ -165,7 +169,7 @@ class InterruptTest(DatabaseTest):
             with self.sink().transaction("r", 1):
                 other.execute("SELECT 1")
 
-    def test_a_denial_is_no_interrupt_in_an_outer_block(self) -> None:
+    def test_denial_in_an_inner_block_is_not_treated_as_an_interrupt(self):
         self.plain().execute("CREATE TABLE work (id NOT NULL)")
         with FencedSink(self.folder / "outer.db") as outer, self.sink() as inner:
             for sql in ("COMMIT", "DELETE FROM sink", "UPDATE work SET id = 1"):

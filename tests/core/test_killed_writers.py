@@ -1,60 +1,56 @@
 """Acknowledged writes survive when the writing process is killed."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal
-from multiprocessing.connection import Connection
-from typing import Any
 
 from tests.support.core import DatabaseTest
 from tests.support.spawned import FOREVER, QUICK, work_until_killed
 
 
-class KillTest(DatabaseTest):
-    def test_no_answer_is_lost_by_fifty_kills(self) -> None:
-        random_moments, epochs = random.Random(20), {"hot": 0}
+class KilledWriterTest(DatabaseTest):
+    def test_acknowledged_writes_survive_fifty_kills(self):
+        rng, epochs = random.Random(20), {"hot": 0}
         self.table(), self.sink()
         self.plain().execute("CREATE TABLE work (id TEXT, value TEXT)")
-        following = self.start(0)
+        next_worker = self.start_worker(0)
         for seed in range(50):
-            process, pipe = following
-            following = self.start(seed + 1)
+            process, pipe = next_worker
+            next_worker = self.start_worker(seed + 1)
             self.plain().execute("UPDATE lease SET deadline = 0 WHERE resource = 'hot'")
             pipe.send("go")
-            reports = [self.hear(pipe) for _ in range(random_moments.randint(1, 40))]
-            self.end(process)
+            reports = [self.receive(pipe) for _ in range(rng.randint(1, 40))]
+            self.kill_worker(process)
             while reports[-1]:
-                reports.append(self.hear(pipe))
-            self.check(reports[:-1], epochs)
-        self.end(following[0])
+                reports.append(self.receive(pipe))
+            self.assert_reports_are_stored(reports[:-1], epochs)
+        self.kill_worker(next_worker[0])
 
-    def start(self, seed: int) -> tuple[Any, Connection]:
-        pipe, there = QUICK.Pipe()
+    def start_worker(self, seed):
+        pipe, worker_pipe = QUICK.Pipe()
         self.addCleanup(pipe.close)
-        process = QUICK.Process(target=work_until_killed, args=(there, str(self.path), seed))
+        process = QUICK.Process(target=work_until_killed, args=(worker_pipe, str(self.path), seed))
         process.start()
-        there.close()
+        worker_pipe.close()
         return process, pipe
 
-    def hear(self, pipe: Connection) -> Any:
-        """Return what it tells next, or None after its end."""
+    def receive(self, pipe):
+        """Return the worker's next report, or None if the worker has exited."""
         try:
             self.assertTrue(pipe.poll(FOREVER), "timed out waiting for the worker")
             return pipe.recv()
         except (EOFError, BrokenPipeError):  # on Windows, poll() raises the latter
             return None
 
-    def end(self, process: Any) -> None:
+    def kill_worker(self, process):
         process.kill()
         process.join(FOREVER)
         self.assertEqual(
             process.exitcode, -signal.SIGKILL if os.name == "posix" else -signal.SIGTERM
         )
 
-    def check(self, reports: list[Any], epochs: dict[str, int]) -> None:
-        """Hold what a killed process had reported against the tables."""
+    def assert_reports_are_stored(self, reports, epochs):
+        """Assert that every reported change is stored, and that no epoch has decreased."""
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
         leased = {row[0]: row for row in self.stored()}
         sunk = {row[0]: row for row in self.sunk()}
@@ -62,14 +58,14 @@ class KillTest(DatabaseTest):
             self.assertGreaterEqual(leased[name][2] if name in leased else 0, epoch)
         completed = [(name, row[4]) for name, row in leased.items() if row[4] is not None]
         self.assertEqual(self.stored("SELECT * FROM work ORDER BY id"), completed)  # C27: with it
-        for answer, name, *rest in reports:
-            if answer == "claimed":
+        for result, name, *rest in reports:
+            if result == "claimed":
                 self.assertGreaterEqual(leased[name][2], rest[0])
-            elif answer == "written":
+            elif result == "written":
                 self.assertGreaterEqual(sunk[name][1:3], (rest[0], rest[0]))
                 if sunk[name][1] == rest[0]:
                     self.assertEqual(sunk[name][4], rest[1])
             else:
-                self.assertIs(answer, True)
+                self.assertIs(result, True)
                 self.assertEqual(leased[name][4], rest[0])
         epochs.update({name: row[2] for name, row in leased.items()})

@@ -1,7 +1,5 @@
 """File locking on platforms without OFD locks, simulated by patching system calls."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import itertools
@@ -10,35 +8,34 @@ import sqlite3
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
 from unittest import mock
 
 import leases
 from leases import Lease, LeaseTable
 from tests.core.helpers import (
     JOURNAL_MODES,
-    POSIX,
-    RIVAL,
-    STAYS,
-    WAYS,
-    BesideTest,
-    claim,
-    copy_folder,
+    KEEP_OPEN_SCRIPT,
+    LOCK_DROPPING_ACTIONS,
+    REPEATED_CLAIM_SCRIPT,
+    MultiprocessTestCase,
+    copy_directory,
     multithreaded,
     on_platform,
+    open_and_claim,
+    requires_posix,
 )
 from tests.support.core import DatabaseTest, Time, in_a_thread, waiting
 
 
-class WindowsTest(DatabaseTest):
-    """Where a file's locks belong to whoever opened it, nothing has to last."""
+class WindowsModelTest(DatabaseTest):
+    """On Windows, locks belong to a handle and need no protection."""
 
-    def test_blocks_and_threads_need_none_of_the_calls_that_it_lacks(self) -> None:
+    def test_blocks_and_threads_work_without_fcntl_or_pread(self):
         gc.collect()  # closing what earlier tests have left requires fcntl
-        here = mock.patch.multiple(
+        without_fcntl = mock.patch.multiple(
             leases, MANUAL_CHECKPOINTS=False, fcntl=None, _descriptors=[], create=True
         )
-        with here, on_platform("win32"), mock.patch.object(os, "pread", None, create=True):
+        with without_fcntl, on_platform("win32"), mock.patch.object(os, "pread", None, create=True):
             with self.table() as table:
                 with table.together():
                     self.assertIsNotNone(table.claim("in a block", "A", now=0, ttl=9))
@@ -49,75 +46,78 @@ class WindowsTest(DatabaseTest):
         self.assertEqual([row[0] for row in self.stored()], ["in a block", "r"])
 
 
-@POSIX
-class UnkeptLogTest(BesideTest):
-    """Where the system has no lock that keeps the log, its loss is noticed before a commit."""
+@requires_posix
+class NoOfdLocksTest(MultiprocessTestCase):
+    """Without OFD locks, the library detects a lost lock or a deleted WAL before it commits."""
 
-    def setUp(self) -> None:
+    def setUp(self):
         super().setUp()
         patched = mock.patch("struct.pack", side_effect=OSError(errno.EINVAL, ""))
         patched.start()
         self.addCleanup(patched.stop)
 
-    def test_c31_a_table_that_was_left_behind_grants_nothing(self) -> None:
-        for way in WAYS:
-            with self.subTest(way.__name__):
+    def test_writes_fail_after_the_wal_was_deleted(self):
+        for drop_locks in LOCK_DROPPING_ACTIONS:
+            with self.subTest(drop_locks.__name__):
                 with self.table() as table:
-                    granted = table.claim("r", "A", now=0, ttl=10)
-                    way(self.path)
-                    way(Path(f"{self.path}-shm"))  # SQLite 3.54 keeps a WAL whose -shm is locked
-                    self.open_elsewhere()
+                    lease = table.claim("r", "A", now=0, ttl=10)
+                    drop_locks(self.path)
+                    drop_locks(
+                        Path(f"{self.path}-shm")
+                    )  # SQLite 3.54 keeps a WAL whose -shm is locked
+                    self.open_and_close_in_subprocess()
                     for call in (
                         partial(table.claim, "r", "B", now=10, ttl=10),
-                        partial(table.complete, granted, "x", now=0),
-                        partial(self.empty, table.guard, granted, now=0),
-                        self.table,  # SQLite would share the index that was removed
+                        partial(table.complete, lease, "x", now=0),
+                        partial(self.run_empty_block, table.guard, lease, now=0),
+                        self.table,  # a new connection would share the deleted -shm file
                     ):
                         with self.assertRaisesRegex(sqlite3.OperationalError, "reopen.*leases"):
                             self.fail(f"{call}: {call()}")
-                self.assertEqual(claim(self.path, "s"), Lease("s", "worker", 1, 10))
-                self.assertEqual(self.names(), ["r", "s"])
+                self.assertEqual(open_and_claim(self.path, "s"), Lease("s", "worker", 1, 10))
+                self.assertEqual(self.resources(), ["r", "s"])
                 self.path.unlink()
 
-    def empty(self, block: Any, *values: Any, **ticks: int) -> None:
-        with block(*values, **ticks):
+    def run_empty_block(self, block, *args, **kwargs):
+        with block(*args, **kwargs):
             pass
 
-    def test_c31_a_log_that_others_have_made_since_is_not_taken_for_ours(self) -> None:
+    def test_wal_recreated_by_another_process_is_detected(self):
         """All connections of a process share one WAL index, even those that are opened later."""
         with self.table():
-            copy_folder(self.path)
-            self.open_elsewhere()
-            with self.started(STAYS):
+            copy_directory(self.path)
+            self.open_and_close_in_subprocess()
+            with self.background_script(KEEP_OPEN_SCRIPT):
                 self.assertRaisesRegex(sqlite3.OperationalError, "reopen.*leases", self.table)
 
-    def test_a_block_in_whose_midst_others_have_written_is_rolled_back(self) -> None:
+    def test_block_rolls_back_after_a_concurrent_commit(self):
         """No WAL is deleted in this case, so only the new commit reveals the lost lock."""
-        errors = None, LookupError(), sqlite3.OperationalError("of a state that is no more")
+        errors = None, LookupError(), sqlite3.OperationalError("caused by an outdated snapshot")
         for mode, error in itertools.product(("WAL", "DELETE"), errors):
             name = f"{mode} {error!r}"
             self.table().close()
             self.stored(f"PRAGMA journal_mode = {mode}")
             with self.table() as table, self.subTest(name):
-                theirs = isinstance(error, LookupError)
-                with self.assertRaises(LookupError if theirs else sqlite3.Error) as told:
+                is_user_error = isinstance(error, LookupError)
+                with self.assertRaises(LookupError if is_user_error else sqlite3.Error) as caught:
                     with table.together() as connection:
                         connection.execute("CREATE TABLE work (id)")
-                        copy_folder(self.path)
-                        self.assertEqual(self.elsewhere(RIVAL % 255, name), "255")
+                        copy_directory(self.path)
+                        # 255 commits wrap the change counter's low byte to a smaller value.
+                        self.assertEqual(self.run_script(REPEATED_CLAIM_SCRIPT % 255, name), "255")
                         if error:
                             raise error
-                if not theirs:
-                    self.assertRegex(str(told.exception), "lost its lock.*leases.db")
-                # SQLite's memory of the file is older than what it takes it for.
+                if not is_user_error:
+                    self.assertRegex(str(caught.exception), "lost its lock.*leases.db")
+                # If the stale page cache were kept, this would overwrite the other commit.
                 self.assertIsNotNone(table.claim(f"{name}, too", "A", now=0, ttl=10))
-                self.assertLessEqual({name, f"{name}, too"}, {*self.names()})
+                self.assertLessEqual({name, f"{name}, too"}, {*self.resources()})
             self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
         tables = self.stored("SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")
-        self.assertEqual((tables, len(self.names())), ([("lease",)], 12))
+        self.assertEqual((tables, len(self.resources())), ([("lease",)], 12))
 
-    def test_whoever_is_still_writing_as_it_ends_is_waited_for(self) -> None:
-        writes = """
+    def test_end_of_block_waits_for_a_concurrent_writer(self):
+        writer_script = """
 import sqlite3
 with sqlite3.connect(sys.argv[1]) as other:
     other.execute("INSERT INTO lease VALUES ('r', 'B', 1, 9, NULL)")
@@ -127,31 +127,31 @@ with sqlite3.connect(sys.argv[1]) as other:
             with waiting(Time(rival.close)) as time:
                 with self.assertRaisesRegex(sqlite3.OperationalError, "lost its lock"):
                     with table.together():
-                        copy_folder(self.path)
-                        rival.enter_context(self.started(writes))
+                        copy_directory(self.path)
+                        rival.enter_context(self.background_script(writer_script))
                         self.assertEqual(time.sleeps, 0)
-        self.assertEqual((time.sleeps, self.names()), (1, ["r"]))
+        self.assertEqual((time.sleeps, self.resources()), (1, ["r"]))
 
-    def test_who_merely_has_the_file_open_keeps_nobody_waiting(self) -> None:
-        with self.started(STAYS), self.table() as table:
+    def test_idle_process_does_not_delay_a_commit(self):
+        with self.background_script(KEEP_OPEN_SCRIPT), self.table() as table:
             with table.together():
                 self.assertIsNotNone(table.claim("r", "A", now=0, ttl=10))
-        self.assertEqual(self.names(), ["r"])
+        self.assertEqual(self.resources(), ["r"])
 
-    def test_c31_what_writes_in_time_loses_nothing(self) -> None:
+    def test_lost_locks_are_harmless_without_other_processes(self):
         table = self.table()
-        for number, way in enumerate(WAYS):
-            way(self.path)
+        for number, drop_locks in enumerate(LOCK_DROPPING_ACTIONS):
+            drop_locks(self.path)
             table.claim(f"{number}", "A", now=0, ttl=10)
-        self.assertEqual(len(self.names()), 5)
+        self.assertEqual(len(self.resources()), 5)
 
 
-@POSIX
-class FreeBsdModelTest(UnkeptLogTest):
+@requires_posix
+class FreeBsdModelTest(NoOfdLocksTest):
     """No OFD locks, and no directory that lists the open descriptors."""
 
     def setUp(self):
-        BesideTest.setUp(self)
+        MultiprocessTestCase.setUp(self)
         listdir = os.listdir
 
         def limited(path):
@@ -162,14 +162,14 @@ class FreeBsdModelTest(UnkeptLogTest):
             self.addCleanup(patch.stop)
 
 
-@POSIX
-class MacOsModelTest(BesideTest):
+@requires_posix
+class MacOsModelTest(MultiprocessTestCase):
     """If SQLite takes OFD locks itself, any lock that the library tries conflicts with them."""
 
     def test_transactions_commit_and_roll_back(self):
         conflict = mock.patch("fcntl.lockf", side_effect=OSError(errno.EAGAIN, "busy"))
         for mode in JOURNAL_MODES:
-            self.create(mode)
+            self.create_database(mode)
             with on_platform("darwin"), conflict, multithreaded(), self.table(timeout=0) as table:
                 table.claim("r", "A", now=0, ttl=9)
                 with table.together():
@@ -177,4 +177,4 @@ class MacOsModelTest(BesideTest):
                 with suppress(LookupError), table.together():
                     table.claim("t", "A", now=0, ttl=9)
                     raise LookupError
-            self.assertEqual(self.names(), ["q", "r", "s"])
+            self.assertEqual(self.resources(), ["q", "r", "s"])

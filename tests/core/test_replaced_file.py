@@ -1,7 +1,5 @@
 """Writes fail after the open database file has been moved, deleted or replaced."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import sqlite3
@@ -13,12 +11,10 @@ from leases import LeaseTable
 from tests.support.core import DatabaseTest, Time, lease, waiting, writing
 
 
-class ReplacedTest(DatabaseTest):
-    """A file that was moved, removed or replaced while it was open is not the one at its path."""
-
-    def replace(self, how: str) -> None:
+class ReplacedFileTest(DatabaseTest):
+    def replace(self, how):
         aside = self.folder / "aside.db"
-        if how == "by a copy":
+        if how == "replaced":
             with closing(sqlite3.connect(aside)) as copied:
                 self.plain().backup(copied)
             aside.replace(self.path)
@@ -26,8 +22,8 @@ class ReplacedTest(DatabaseTest):
             self.path.replace(aside) if how == "moved" else self.path.unlink()
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
-    def test_c28_no_call_that_writes_answers_from_another_file(self) -> None:
-        for how, number in itertools.product(("removed", "moved", "by a copy"), range(7)):
+    def test_every_write_fails_and_changes_neither_file(self):
+        for how, number in itertools.product(("removed", "moved", "replaced"), range(7)):
             self.setUp()
             with self.subTest(how, call=number):
                 table, sink = self.table(), self.sink()
@@ -44,25 +40,28 @@ class ReplacedTest(DatabaseTest):
                     old.execute(f"SELECT * FROM {name}").fetchall() for name in ("lease", "sink")
                 ]
                 self.assertEqual(after, before)
-                if how == "by a copy":
+                if how == "replaced":
                     self.assertEqual([self.stored(), self.sunk()], before)
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
-    def test_a_file_replaced_while_a_call_waits_is_noticed(self) -> None:
+    def test_move_during_a_wait_for_the_lock_is_detected(self):
         table, other = self.table(), self.plain()
         other.execute("BEGIN IMMEDIATE")
 
-        def during() -> None:
+        def move_and_unlock():
             if other.in_transaction:
                 self.path.replace(self.folder / "aside.db")
                 other.execute("ROLLBACK")
 
-        with waiting(Time(during)), self.assertRaisesRegex(sqlite3.OperationalError, "moved"):
+        with (
+            waiting(Time(move_and_unlock)),
+            self.assertRaisesRegex(sqlite3.OperationalError, "moved"),
+        ):
             table.claim("r", "A", now=0, ttl=10)
         self.assertEqual(other.execute("SELECT * FROM lease").fetchall(), [])
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
-    def test_nothing_of_a_block_is_kept_in_a_file_that_was_moved(self) -> None:
+    def test_move_during_a_block_rolls_it_back(self):
         table, sink, old = self.table(), self.sink(), self.plain()
         granted = table.claim("r", "A", now=0, ttl=10)
         for block in (partial(sink.transaction, "r", 1), partial(table.guard, granted, now=0)):
@@ -74,9 +73,9 @@ class ReplacedTest(DatabaseTest):
         self.assertEqual(
             old.execute("SELECT name FROM sqlite_master WHERE name='work'").fetchall(), []
         )
-        self.assert_usable(table, sink)  # it is back at its place
+        self.assert_usable(table, sink)  # the file has been moved back
 
-    def test_a_link_to_the_same_file_is_the_same_file(self) -> None:
+    def test_link_to_the_same_file_is_not_a_replacement(self):
         table = self.table()
         hard, soft = self.folder / "hard.db", self.folder / "soft.db"
         hard.hardlink_to(self.path)

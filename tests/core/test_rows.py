@@ -1,7 +1,5 @@
 """Reading rows: pagination, ordering and size."""
 
-from __future__ import annotations
-
 import sqlite3
 import tracemalloc
 from contextlib import closing
@@ -10,7 +8,7 @@ from tests.support.core import DatabaseTest
 
 
 class RowReadingTest(DatabaseTest):
-    def test_no_lock_is_held_between_two_rows(self) -> None:
+    def test_no_lock_is_held_during_iteration(self):
         table, other = self.table(), self.plain()
         for name in "abc":
             table.claim(name, "A", now=0, ttl=1)
@@ -24,7 +22,7 @@ class RowReadingTest(DatabaseTest):
                 break
         self.assertEqual(seen[:3], ["a", "b", "c"])
 
-    def test_rows_of_a_closed_object_raise(self) -> None:
+    def test_iteration_raises_after_close(self):
         table = self.table()
         for name in "ab":
             table.claim(name, "A", now=0, ttl=1)
@@ -34,8 +32,8 @@ class RowReadingTest(DatabaseTest):
         with self.assertRaises(sqlite3.ProgrammingError):
             next(rows)
 
-    def test_the_rows_of_a_file_in_utf_16_are_in_the_order_of_its_bytes(self) -> None:
-        names = [f"\u0100{number:03}" for number in range(120)]  # there, before all of ASCII
+    def test_utf16_database_is_read_in_byte_order(self):
+        names = [f"\u0100{number:03}" for number in range(120)]  # before ASCII in UTF-16le
         names += [f"r{number:03}" for number in range(120)]
         with closing(self.plain()) as plain:
             plain.execute("PRAGMA encoding = 'UTF-16le'")
@@ -45,31 +43,31 @@ class RowReadingTest(DatabaseTest):
                 table.claim(name, "A", now=0, ttl=1)
             self.assertEqual([row.resource for row in table.rows()], names)
 
-    def test_reading_many_rows_takes_the_memory_of_a_page(self) -> None:
-        table, sink, many = self.table(), self.sink(), 20_000
+    def test_iteration_uses_bounded_memory(self):
+        table, sink, row_count = self.table(), self.sink(), 20_000
         for name, row in (("lease", "'A', 1, 10, NULL"), ("sink", "1, 1, 0, 'v'")):
             self.plain().execute(
-                f"WITH RECURSIVE c (n) AS (SELECT 1 UNION SELECT n + 1 FROM c LIMIT {many}) "
+                f"WITH RECURSIVE c (n) AS (SELECT 1 UNION SELECT n + 1 FROM c LIMIT {row_count}) "
                 f"INSERT INTO {name} SELECT printf('r%06d', n), {row} FROM c"
             )
-        for opened in (table, sink):
+        for store in (table, sink):
             tracemalloc.start()
             self.addCleanup(tracemalloc.stop)
-            self.assertEqual(sum(1 for _ in opened.rows()), many)
+            self.assertEqual(sum(1 for _ in store.rows()), row_count)
             self.assertLess(tracemalloc.get_traced_memory()[1], 500_000)
             tracemalloc.stop()
 
-    def test_names_and_values_of_megabytes_come_back_as_they_were(self) -> None:
+    def test_multi_megabyte_names_and_values_round_trip(self):
         size = 3_000_000
         name, value = "n" * size, "v" * size
         table, sink = self.table(), self.sink()
-        granted = table.claim(name, "A", now=0, ttl=10)
+        lease = table.claim(name, "A", now=0, ttl=10)
         self.assertIsNone(table.claim(name, "B", now=9, ttl=10))
         self.assertEqual(table.claim(name[1:], "B", now=0, ttl=10).epoch, 1)
         self.assertEqual(sink.write(name, 1, value), "written")
         self.assertEqual(sink.write(name, 1, value), "replay")
         self.assertEqual(sink.write(name, 1, f"{value[1:]}w"), "conflict")
-        self.assertTrue(table.complete(granted, value, now=9))
+        self.assertTrue(table.complete(lease, value, now=9))
         self.assertEqual([row.resource for row in table.rows()], [name[1:], name])
         self.assertTrue(self.sunk() == [(name, 1, 1, 0, value)])
         self.assertTrue(self.stored()[1] == (name, "A", 1, 10, value))

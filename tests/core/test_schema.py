@@ -1,21 +1,18 @@
 """The columns and constraints of the `lease` and `sink` tables, which other programs rely on."""
 
-from __future__ import annotations
-
 import sqlite3
-from typing import Any
 
 from tests.support.core import TOP, DatabaseTest
 
 
 class TableSchemaTest(DatabaseTest):
-    def test_the_sink_works_without_any_lease_table(self) -> None:
+    def test_sink_does_not_create_a_lease_table(self):
         self.assertEqual(self.sink().write("r", 7, "x"), "written")
         self.assertEqual(
             self.stored("SELECT name FROM sqlite_master WHERE type = 'table'"), [("sink",)]
         )
 
-    def test_the_columns_are_declared_as_other_programs_rely_on(self) -> None:
+    def test_column_declarations_are_stable(self):
         self.table()
         self.sink()
         declared = {
@@ -35,10 +32,10 @@ class TableSchemaTest(DatabaseTest):
             ],
         }
         for table, columns in declared.items():
-            asked = f"SELECT name, type, \"notnull\", pk FROM pragma_table_info('{table}')"
-            self.assertEqual(self.stored(asked), columns)
+            sql = f"SELECT name, type, \"notnull\", pk FROM pragma_table_info('{table}')"
+            self.assertEqual(self.stored(sql), columns)
 
-    def test_the_schema_is_whole_and_refuses_other_types(self) -> None:
+    def test_constraints_reject_invalid_rows(self):
         self.table()
         self.sink()
         plain = self.plain()
@@ -47,7 +44,7 @@ class TableSchemaTest(DatabaseTest):
         self.assertNotIn("WITHOUT ROWID", sql["sink"])
         check, null = "CHECK constraint", "NOT NULL constraint failed: "
         good = {"lease": ["r", "A", 1, 0, None], "sink": ["r", 2, 1, 0, "v"]}
-        wrong: list[tuple[str, dict[int, Any], str]] = [
+        wrong = [
             ("lease", {0: None}, f"{null}lease.resource"),
             ("lease", {1: None}, f"{null}lease.owner"),
             ("lease", {2: None}, f"{null}lease.epoch"),

@@ -1,7 +1,5 @@
 """The WAL shrinks after a long read transaction, but not during ordinary use."""
 
-from __future__ import annotations
-
 import os
 import unittest
 from itertools import count
