@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import unittest
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext, suppress
 from types import SimpleNamespace
 from unittest import mock
 
@@ -20,6 +20,10 @@ requires_posix = unittest.skipUnless(hasattr(os, "fork"), "requires POSIX file l
 requires_linux = unittest.skipUnless(sys.platform == "linux", "OFD locks require Linux")
 
 JOURNAL_MODES = ("WAL", "DELETE")
+
+# Values of PRAGMA synchronous.
+SYNCHRONOUS_NORMAL = 1
+SYNCHRONOUS_EXTRA = 3
 
 # Keeps the database open until stdin closes.
 KEEP_OPEN_SCRIPT = "table = LeaseTable(sys.argv[1]); print(flush=True); sys.stdin.read()"
@@ -50,6 +54,10 @@ def on_platform(name):
 def multithreaded():
     """Make the library believe that the process has a second thread."""
     return mock.patch("threading.active_count", return_value=2)
+
+
+def suppress_if(condition, exception):
+    return suppress(exception) if condition else nullcontext()
 
 
 def read_file(path):
@@ -114,8 +122,8 @@ class MultiprocessTestCase(DatabaseTest):
     @contextmanager
     def background_script(self, script):
         """Start a script and wait for it to print an empty line. On exit, close its stdin."""
-        pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
-        with subprocess.Popen(self.script_command(script), **pipes) as process:
+        command = self.script_command(script)
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
             self.assertEqual(process.stdout.readline(), b"\n")
             yield process
             process.communicate(timeout=FOREVER)
@@ -124,7 +132,7 @@ class MultiprocessTestCase(DatabaseTest):
         self.run_script("LeaseTable(sys.argv[1]).close()")
 
     def resources(self):
-        return [row[0] for row in self.stored()]
+        return [resource for resource, *_ in self.stored()]
 
     def create_database(self, mode):
         """Replace the database with a new one that has this journal mode and a lease on "q"."""

@@ -15,29 +15,36 @@ from tests.support.core import DatabaseTest, mounted, writing
 from tests.support.spawned import FOREVER
 
 ROW_COUNT = 300
+PAGE_SIZE = 4096
 
 
-def calls(path):
-    """Open the path anew for one call of each kind, as a worker does that starts."""
+def open_and_call(store_class, path, method, *args, **kwargs):
+    """Make one call through a new connection, as a worker that has just started would."""
+    with store_class(path, timeout=0) as store:
+        result = getattr(store, method)(*args, **kwargs)
+        return list(result) if method == "rows" else result
 
-    def call(store_class, name, *values, **more):
-        def run():
-            with store_class(path, timeout=0) as store:
-                result = getattr(store, name)(*values, **more)
-                return list(result) if name == "rows" else result
 
-        return run
-
+def read_calls(path):
     return [
-        call(LeaseTable, "get", "r150"),
-        call(LeaseTable, "rows"),
-        call(LeaseTable, "claim", "new", "B", now=0, ttl=1),
-        call(LeaseTable, "claim", "r150", "B", now=99, ttl=1),
-        call(FencedSink, "get", "r150"),
-        call(FencedSink, "rows"),
-        call(FencedSink, "write", "new", 1, "v"),
-        call(FencedSink, "write", "r150", 2, "v"),
+        partial(open_and_call, LeaseTable, path, "get", "r150"),
+        partial(open_and_call, LeaseTable, path, "rows"),
+        partial(open_and_call, FencedSink, path, "get", "r150"),
+        partial(open_and_call, FencedSink, path, "rows"),
     ]
+
+
+def write_calls(path):
+    return [
+        partial(open_and_call, LeaseTable, path, "claim", "new", "B", now=0, ttl=1),
+        partial(open_and_call, LeaseTable, path, "claim", "r150", "B", now=99, ttl=1),
+        partial(open_and_call, FencedSink, path, "write", "new", 1, "v"),
+        partial(open_and_call, FencedSink, path, "write", "r150", 2, "v"),
+    ]
+
+
+def all_calls(path):
+    return read_calls(path) + write_calls(path)
 
 
 def remount(folder, option):
@@ -79,32 +86,36 @@ class BadDatabaseTest(DatabaseTest):
                 other.execute("PRAGMA locking_mode = EXCLUSIVE")
                 other.execute("BEGIN EXCLUSIVE")
                 other.execute("COMMIT")  # exclusive locking mode keeps the lock
-                for call in calls(self.path):
+                for call in all_calls(self.path):
                     self.assert_fails(call, "database is locked")
             self.assert_data_intact()
 
     def test_truncated_or_overwritten_file_is_reported_as_malformed(self):
         intact = self.fill()
-        page, pages = 4096, len(intact) // 4096
+        pages = len(intact) // PAGE_SIZE
         self.assertGreater(pages, 7)
         malformed = "malformed|not a database"
         for damaged in (
             intact[:100],
-            intact[:page],
-            intact[: pages // 2 * page],
-            bytes(page) + intact[page:],
+            intact[:PAGE_SIZE],
+            intact[: pages // 2 * PAGE_SIZE],
+            bytes(PAGE_SIZE) + intact[PAGE_SIZE:],
             bytes(len(intact)),
         ):
             self.path.write_bytes(damaged)
-            for call in calls(self.path):
+            for call in all_calls(self.path):
                 self.assert_fails(call, malformed)
             self.assertEqual(self.path.read_bytes(), damaged)
-        for number, damage in itertools.product(range(1, pages), (bytes(page), b"\xff" * page)):
+        for number, damage in itertools.product(
+            range(1, pages), (bytes(PAGE_SIZE), b"\xff" * PAGE_SIZE)
+        ):
             for name in os.listdir(self.folder):
                 (self.folder / name).unlink()  # including the previous iteration's WAL
-            self.path.write_bytes(intact[: number * page] + damage + intact[(number + 1) * page :])
+            self.path.write_bytes(
+                intact[: number * PAGE_SIZE] + damage + intact[(number + 1) * PAGE_SIZE :]
+            )
             failures = 0
-            for call in calls(self.path):
+            for call in all_calls(self.path):
                 try:
                     call()
                 except sqlite3.Error as error:
@@ -129,8 +140,10 @@ class BadDatabaseTest(DatabaseTest):
         for call in (partial(table.get, "r150"), partial(next, table.rows())):
             self.assert_fails(call, "decode")
         table.close()
+        devices = ["/dev/zero"]
         # If /dev is writable, as for root, SQLite would leave a journal for /dev/null there.
-        devices = ["/dev/null"] * (not os.access("/dev", os.W_OK)) + ["/dev/zero"]
+        if not os.access("/dev", os.W_OK):
+            devices.append("/dev/null")
         for device in devices if os.name == "posix" else ():
             with self.assertRaisesRegex(sqlite3.Error, rf"\(database: {device}\)"):
                 LeaseTable(device)
@@ -142,13 +155,14 @@ class BadDatabaseTest(DatabaseTest):
                 (self.folder / name).unlink()
             self.fill()
             size = self.path.stat().st_size
-            table, sink = LeaseTable(self.path), FencedSink(self.path)
+            table = LeaseTable(self.path)
+            sink = FencedSink(self.path)
             lease = Lease("r150", "A", 1, 10)
             with self.path.open("r+b") as file:
                 if damage == "zeroed":
                     file.write(bytes(size))
                 else:
-                    file.truncate(0 if damage == "emptied" else size // 8192 * 4096)
+                    file.truncate(0 if damage == "emptied" else size // PAGE_SIZE // 2 * PAGE_SIZE)
             reads = [partial(next, store.rows()) for store in (table, sink)]
             for call in (*writing(table, sink, lease), *reads):
                 with self.subTest(damage):
@@ -157,8 +171,8 @@ class BadDatabaseTest(DatabaseTest):
             sink.close()
 
     def test_incompatible_schema_is_rejected(self):
-        lease_columns, sink_columns = LeaseRow._fields, SinkRow._fields
-        both = ", ".join(lease_columns), ", ".join(sink_columns)
+        lease_columns = ", ".join(LeaseRow._fields)
+        sink_columns = ", ".join(SinkRow._fields)
         schemas = {
             "is a view": "CREATE TABLE a ({}); CREATE VIEW lease AS SELECT * FROM a;"
             "CREATE TABLE b ({}); CREATE VIEW sink AS SELECT * FROM b",
@@ -174,14 +188,16 @@ class BadDatabaseTest(DatabaseTest):
         for cause, sql in schemas.items():
             self.path.unlink(missing_ok=True)
             with closing(sqlite3.connect(self.path)) as plain:
-                plain.executescript(sql.format(*both))
-            for place in (2, 6):  # a claim and a write
+                plain.executescript(sql.format(lease_columns, sink_columns))
+            for call in write_calls(self.path):
                 with self.subTest(cause):
-                    self.assert_fails(calls(self.path)[place], cause)
+                    self.assert_fails(call, cause)
 
     def test_write_suppressed_by_a_trigger_is_not_reported_as_successful(self):
         self.fill()
-        table, sink, plain = self.table(), self.sink(), self.plain()
+        table = self.table()
+        sink = self.sink()
+        plain = self.plain()
         for event, table_name in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
             plain.execute(
                 f"CREATE TRIGGER {event}_{table_name} BEFORE {event} ON {table_name} "
@@ -207,7 +223,9 @@ class BadDatabaseTest(DatabaseTest):
         self.assert_usable(table, sink)
 
     def test_audit_triggers_do_not_affect_results(self):
-        table, sink, plain = self.table(), self.sink(), self.plain()
+        table = self.table()
+        sink = self.sink()
+        plain = self.plain()
         plain.execute("CREATE TABLE seen (resource)")
         for event, table_name in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
             plain.execute(
@@ -240,7 +258,7 @@ class BadDatabaseTest(DatabaseTest):
         shutil.copy(f"{other}-journal", f"{self.path}-journal")
         with suppress(sqlite3.Error):
             self.table()  # the first open applies the journal
-        for call in calls(self.path):
+        for call in all_calls(self.path):
             self.assert_fails(call, "malformed")
 
     def test_read_only_mount_rejects_writes_and_keeps_the_data(self):
@@ -255,11 +273,10 @@ class BadDatabaseTest(DatabaseTest):
             self.path = folder / "closed" / self.path.name
             self.table().close()
             remount(folder, "ro")
-            for call in calls(self.path):
+            for call in all_calls(self.path):
                 self.assert_fails(call, "readonly|unable to open")
             self.path = folder / "crashed" / self.path.name
-            store = calls(self.path)  # here reading may work
-            for call in (*store[2:4], *store[6:]):
+            for call in write_calls(self.path):  # reads may succeed, because the WAL exists
                 self.assert_fails(call, "readonly|unable to open")
             remount(folder, "rw")
             for name in ("closed", "crashed"):
@@ -271,10 +288,11 @@ class BadDatabaseTest(DatabaseTest):
         with mounted(self, self.folder / "disk", "size=512k") as folder:
             self.path = folder / "leases.db"
             self.fill()
-            table, sink = LeaseTable(self.path), FencedSink(self.path)
+            table = LeaseTable(self.path)
+            sink = FencedSink(self.path)
             with closing(table), closing(sink):
                 with suppress(OSError), (folder / "fill").open("wb", buffering=0) as file:
-                    while file.write(bytes(4096)):
+                    while file.write(bytes(PAGE_SIZE)):
                         pass
                 for call in (
                     lambda: sink.write("new", 1, "v" * 100_000),

@@ -1,6 +1,5 @@
 """Waiting for a locked database, and detecting a deadlock within one thread."""
 
-import os
 import sqlite3
 from functools import partial
 from unittest import mock
@@ -23,7 +22,8 @@ class BusyTimeoutTest(DatabaseTest):
         return mock.patch.object(leases, "WRITE_AHEAD", "PRAGMA journal_mode = DELETE")
 
     def test_every_write_waits_for_the_lock(self):
-        table, sink = self.table(), self.sink()
+        table = self.table()
+        sink = self.sink()
         lease = table.claim("r", "A", now=0, ttl=10)
         for call in writing(table, sink, lease):
             other = self.begin_on_other_connection()
@@ -32,7 +32,8 @@ class BusyTimeoutTest(DatabaseTest):
             self.assertGreaterEqual(time.sleeps, 1)
 
     def test_write_that_times_out_changes_nothing(self):
-        table, sink = self.table(timeout=0.5), self.sink(timeout=0.5)
+        table = self.table(timeout=0.5)
+        sink = self.sink(timeout=0.5)
         lease = table.claim("r", "A", now=0, ttl=10)
         before = self.stored()
         other = self.begin_on_other_connection()
@@ -87,7 +88,8 @@ class BusyTimeoutTest(DatabaseTest):
 
     def test_commit_waits_for_a_reader_with_a_rollback_journal(self):
         with self.rollback_journal():
-            table, sink = self.table(), self.sink()
+            table = self.table()
+            sink = self.sink()
         table.claim("r", "A", now=0, ttl=10)
 
         def block():
@@ -105,13 +107,20 @@ class BusyTimeoutTest(DatabaseTest):
 
     def test_timeout_restarts_for_each_call(self):
         with self.rollback_journal():
-            table, sink = self.table(timeout=2), self.sink(timeout=2)
+            table = self.table(timeout=2)
+            sink = self.sink(timeout=2)
 
-        def lock_briefly(begin_sql, read=""):
+        def lock_briefly(begin_sql, query="SELECT 1"):
             """Lock the database for the next 1.5 seconds."""
-            other, until = self.begin_on_other_connection(begin_sql), time.now + 1.5
-            other.execute(read or "SELECT 1").fetchall()
-            time.during = lambda: other.rollback() if time.now >= until else None
+            other = self.begin_on_other_connection(begin_sql)
+            until = time.now + 1.5
+            other.execute(query).fetchall()
+
+            def unlock_when_due():
+                if time.now >= until:
+                    other.rollback()
+
+            time.during = unlock_when_due
 
         with waiting(Time()) as time:
             for name in "ab":
@@ -119,15 +128,15 @@ class BusyTimeoutTest(DatabaseTest):
                 self.assertIsNotNone(table.claim(name, "A", now=0, ttl=1))
             lock_briefly("BEGIN IMMEDIATE")
             with sink.transaction("r", 1):
-                lock_briefly("BEGIN", read="SELECT * FROM lease")
+                lock_briefly("BEGIN", query="SELECT * FROM lease")
         self.assertGreaterEqual(time.now, 1006)
         self.assertEqual(self.sunk(), [("r", 1, 0, 0, None)])
 
     def test_default_timeout_is_five_seconds(self):
-        for store in (self.table(), self.sink()):
+        for write in (self.table().advance, self.sink().seal):
             other = self.begin_on_other_connection()
             with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
-                store.seal("r", 1) if hasattr(store, "seal") else store.advance("r", 1)
+                write("r", 1)
             self.assertTrue(1005 <= time.now <= 1005.1, time.now)
             other.rollback()
 
@@ -152,8 +161,7 @@ class BusyTimeoutTest(DatabaseTest):
             with mock.patch("os.urandom", lambda count: bytes([random_byte]) * count):
                 table.claim("r", "A", now=0, ttl=1)
         other.close()
-        slept = time.slept
-        return slept
+        return time.slept
 
     def test_longest_waiter_retries_most_often(self):
         bounds = self.retry_delays(255)
@@ -208,7 +216,9 @@ class SelfDeadlockTest(DatabaseTest):
     """A call on a file on which the same thread has a block open would wait for itself."""
 
     def test_self_deadlock_raises_immediately(self):
-        sink, table, other = self.sink(), self.table(), self.sink()
+        sink = self.sink()
+        table = self.table()
+        other = self.sink()
         lease = table.claim("r", "A", now=0, ttl=10)
         before = self.stored()
         with waiting(Time(partial(self.fail, "the call must not wait"))):
@@ -234,7 +244,7 @@ class SelfDeadlockTest(DatabaseTest):
                     self.assertEqual(unrelated.seal("u", 1), "sealed")
 
     def test_same_inode_on_different_devices_is_a_different_file(self):
-        stats = [os.stat_result((0, 7, disk, *range(7))) for disk in (1, 2)]
+        stats = [mock.Mock(st_ino=7, st_dev=device) for device in (1, 2)]
         with mock.patch("os.stat", side_effect=stats):
             self.assertNotEqual(leases._file_id("a"), leases._file_id("b"))
 

@@ -34,30 +34,29 @@ class CheckpointTest(MultiprocessTestCase):
         """Record the connections opened for checkpoints, and call `on_connect` before each."""
         connect = sqlite3.connect
 
-        def hooked_connect(*path, **options):
+        def hooked_connect(*args, **kwargs):
             on_connect()
-            store = connect(*path, **options)
-            return store
+            return connect(*args, **kwargs)
 
         return mock.patch.object(sqlite3, "connect", side_effect=hooked_connect)
 
     def test_wal_reset_bug_is_detected_by_sqlite_version(self):
-        can = {version: leases._has_wal_reset_bug(version) for version in (
-            (3, 40, 1), (3, 44, 5), (3, 44, 6), (3, 44, 7), (3, 45, 6), (3, 50, 6), (3, 50, 7),
-            (3, 51, 2), (3, 51, 3), (3, 51, 4), (3, 52, 0), (4, 0, 0),
-        )}  # fmt: skip
-        mended = {version for version in can if not can[version]}
-        newer = {(3, 51, 3), (3, 51, 4), (3, 52, 0), (4, 0, 0)}
-        self.assertEqual(mended, {(3, 44, 6), (3, 50, 7), *newer})
+        affected = [(3, 40, 1), (3, 44, 5), (3, 44, 7), (3, 45, 6), (3, 50, 6), (3, 51, 2)]
+        fixed = [(3, 44, 6), (3, 50, 7), (3, 51, 3), (3, 51, 4), (3, 52, 0), (4, 0, 0)]
+        for version in affected:
+            self.assertTrue(leases._has_wal_reset_bug(version), version)
+        for version in fixed:
+            self.assertFalse(leases._has_wal_reset_bug(version), version)
 
     def test_checkpoint_runs_under_the_write_lock(self):
-        sink, writer = self.sink(), self.plain()
+        sink = self.sink()
+        writer = self.plain()
 
-        def write():
+        def assert_locked():
             with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
                 writer.execute("BEGIN IMMEDIATE")
 
-        with self.record_checkpoints(write) as checkpoints:
+        with self.record_checkpoints(assert_locked) as checkpoints:
             self.fill(sink, 0)
         self.assertEqual(checkpoints.call_count, 1)
         self.assertEqual(self.stored("PRAGMA wal_autocheckpoint"), [(1000,)])  # SQLite's default
@@ -74,7 +73,8 @@ class CheckpointTest(MultiprocessTestCase):
         self.assert_usable(table)
 
     def test_long_reader_does_not_block_writes(self):
-        sink, reader = self.sink(timeout=0), self.plain()
+        sink = self.sink(timeout=0)
+        reader = self.plain()
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM sink").fetchall()
         with (

@@ -50,7 +50,8 @@ class DescriptorTest(MultiprocessTestCase):
             self.assertEqual(self.descriptors(), 0)
 
     def test_closing_after_a_busy_timeout_really_closes_the_connection(self):
-        table, other = self.table(timeout=0), self.plain()
+        table = self.table(timeout=0)
+        other = self.plain()
         other.execute("BEGIN IMMEDIATE")
         self.assertRaises(sqlite3.OperationalError, table.claim, "r", "A", now=0, ttl=9)
         other.close()

@@ -13,7 +13,9 @@ from tests.support.spawned import FOREVER
 
 class ErrorRecoveryTest(DatabaseTest):
     def test_aborting_trigger_leaves_no_open_transaction(self):
-        table, sink, plain = self.table(), self.sink(), self.plain()
+        table = self.table()
+        sink = self.sink()
+        plain = self.plain()
         with table.together():  # an earlier block must not affect the calls below
             lease = table.claim("r", "A", now=0, ttl=10)
         for action in ("ABORT", "FAIL", "ROLLBACK"):
@@ -31,7 +33,8 @@ class ErrorRecoveryTest(DatabaseTest):
         self.assert_usable(table, sink)
 
     def test_failed_write_changes_neither_fence_nor_value(self):
-        sink, plain = self.sink(), self.plain()
+        sink = self.sink()
+        plain = self.plain()
         sink.write("r", 1, "old")
         for column in ("value", "fence"):
             plain.execute(
@@ -45,7 +48,8 @@ class ErrorRecoveryTest(DatabaseTest):
         self.assertEqual(sink.write("r", 2, "new"), "written")
 
     def test_busy_database_or_invalid_name_leaves_no_open_transaction(self):
-        table, other = self.table(timeout=0), self.plain()
+        table = self.table(timeout=0)
+        other = self.plain()
         other.execute("BEGIN IMMEDIATE")
         self.assertRaises(sqlite3.OperationalError, table.claim, "r", "A", now=0, ttl=1)
         other.execute("ROLLBACK")
@@ -90,7 +94,8 @@ class ErrorRecoveryTest(DatabaseTest):
                 self.assert_usable(store)
 
     def test_use_from_another_thread_raises(self):
-        table, errors = self.table(), []
+        table = self.table()
+        errors = []
 
         def use():
             for call in (

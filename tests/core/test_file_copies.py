@@ -7,8 +7,9 @@ from functools import partial
 from unittest import mock
 
 import leases
-from leases import LeaseTable
+from leases import LeaseRow, LeaseTable
 from tests.core.helpers import (
+    JOURNAL_MODES,
     LOCK_DROPPING_ACTIONS,
     TRY_CLAIM_SCRIPT,
     MultiprocessTestCase,
@@ -37,7 +38,7 @@ class FileCopyTest(MultiprocessTestCase):
                     self.open_and_close_in_subprocess()
                     self.assertTrue(store.complete(lease, "done", now=0))
                 self.assertEqual(sink.write("r", number + 1, "v"), "written")
-        self.assertEqual({row[4] for row in self.stored()}, {"done"})
+        self.assertEqual({LeaseRow(*row).result for row in self.stored()}, {"done"})
         self.assertEqual((len(self.resources()), self.sunk()), (10, [("r", 5, 5, 0, "v")]))
 
     def test_closing_one_connection_keeps_the_others_protected(self):
@@ -120,7 +121,7 @@ thread.join()  # no other thread can close that table
         claim_script = (
             "LeaseTable(sys.argv[1], timeout=0).claim(sys.stdin.read(), 'B', now=0, ttl=9)"
         )
-        for mode in ("WAL", "DELETE"):
+        for mode in JOURNAL_MODES:
             self.table().close()
             self.stored(f"PRAGMA journal_mode = {mode}")
             with self.table() as table:
@@ -137,15 +138,16 @@ thread.join()  # no other thread can close that table
             with table.together():
                 self.assertIsNotNone(table.claim("r", "A", now=0, ttl=10))
             copy_directory(self.path)
+            offset, length = leases.SHM_IN_USE_LOCK
             output = self.run_script(
-                """
+                f"""
 import fcntl
 with open(sys.argv[1] + "-shm", "r+b") as index:
     try:
-        fcntl.lockf(index, fcntl.LOCK_EX | fcntl.LOCK_NB, *reversed(INDEX_OPEN))
+        fcntl.lockf(index, fcntl.LOCK_EX | fcntl.LOCK_NB, {length}, {offset})
     except OSError:
         print("refused")
-""".replace("INDEX_OPEN", str(leases.SHM_IN_USE_LOCK))
+"""
             )
         self.assertEqual(output, "refused")
 
@@ -186,7 +188,8 @@ with open(sys.argv[1] + "-shm", "r+b") as index:
                 self.assertIsNotNone(table.claim("r", "A", now=0, ttl=10))
                 with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
                     in_thread(partial(other.claim, "s", "B", now=0, ttl=10))
-                in_thread(in_thread(partial(LeaseTable, self.path, timeout=0)).close)
+                third = in_thread(partial(LeaseTable, self.path, timeout=0))
+                in_thread(third.close)
                 copy_directory(self.path)
                 self.assertIn("locked", self.run_script(TRY_CLAIM_SCRIPT))
             in_thread(other.close)

@@ -82,6 +82,18 @@ def before_each_statement(action):
         yield
 
 
+def clock_that_rolls_back(connection, after_seconds):
+    """Return a fake clock that ends a transaction once the library has waited long enough."""
+
+    def roll_back_when_due():
+        if time.now > due:
+            connection.rollback()
+
+    time = Time(roll_back_when_due)
+    due = time.now + after_seconds
+    return time
+
+
 @requires_linux
 class HandoverTest(MultiprocessTestCase):
     def test_the_write_lock_is_never_released_during_a_transaction(self):
@@ -103,7 +115,9 @@ class HandoverTest(MultiprocessTestCase):
         Return the winner, or None if the handover has fewer steps.
         """
         self.create_database(mode)
-        steps, writers, outputs = itertools.count(), [], []
+        steps = itertools.count()
+        writers = []
+        outputs = []
 
         def finish_writer(*_):
             while writers:
@@ -266,7 +280,8 @@ os._exit(0)""")
         self.assertIn("locked", errors[0])
 
     def test_a_switch_to_a_rollback_journal_during_the_first_open_leaves_no_pin(self):
-        switches, pread = ["PRAGMA journal_mode = DELETE"], os.pread
+        switches = ["PRAGMA journal_mode = DELETE"]
+        pread = os.pread
 
         def read_then_switch(*arguments):
             header = pread(*arguments)
@@ -283,16 +298,17 @@ os._exit(0)""")
     def test_a_queue_query_waits_longer_than_a_short_session_timeout(self):
         self.create_database("DELETE")
         writer = self.plain()
-        time = Time(lambda: time.now > 1000.5 and writer.rollback())
+        time = clock_that_rolls_back(writer, after_seconds=0.5)
         with closing(locate(self.path).session(0.1)) as session, waiting(time):
             writer.execute("BEGIN EXCLUSIVE")
             self.assertEqual(session.look(("SELECT owner FROM lease", {})).found, [[("A",)]])
 
     def test_a_busy_gate_inside_a_block_is_not_a_self_deadlock(self):
+        offset, length = leases.GATE_LOCK
         holds_gate = f"""
 import fcntl
 with open(sys.argv[1], "r+b") as file:
-    fcntl.lockf(file, fcntl.LOCK_EX, *reversed({leases.GATE_LOCK}))
+    fcntl.lockf(file, fcntl.LOCK_EX, {length}, {offset})
     print(flush=True)
     sys.stdin.read()"""
         self.create_database("DELETE")
@@ -305,11 +321,13 @@ with open(sys.argv[1], "r+b") as file:
 
     def test_begin_and_commit_share_one_timeout(self):
         self.create_database("DELETE")
-        table, reader, writer = self.table(timeout=1), self.plain(), self.plain()
+        table = self.table(timeout=1)
+        reader = self.plain()
+        writer = self.plain()
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM lease").fetchall()
         writer.execute("BEGIN IMMEDIATE")
-        time = Time(lambda: time.now > 1000.8 and writer.rollback())
+        time = clock_that_rolls_back(writer, after_seconds=0.8)
         with waiting(time), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
             table.claim("r", "A", now=0, ttl=9)
         self.assertTrue(1001 <= time.now < 1001.1, time.now)

@@ -1,12 +1,10 @@
 """A forked child cannot use or damage a database that its parent had open."""
 
-import contextlib
 import importlib
 import importlib.util
 import multiprocessing
 import os
 import sys
-import unittest
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from unittest import mock
@@ -20,6 +18,28 @@ from tests.core.helpers import (
 )
 from tests.support.core import DatabaseTest
 from tests.support.spawned import FOREVER
+
+
+def start_child(check):
+    """Fork a child that calls `check` and exits with status 1 if it raises; return its PID."""
+    pid = os.fork()
+    if pid == 0:
+        try:
+            check()
+            os._exit(0)
+        finally:
+            os._exit(1)
+    return pid
+
+
+def wait_for_child(pid):
+    """Wait for a child to exit, and return its exit status."""
+    _, status = os.waitpid(pid, 0)
+    return os.waitstatus_to_exitcode(status)
+
+
+def run_in_child(check):
+    return wait_for_child(start_child(check))
 
 
 @requires_posix
@@ -45,7 +65,7 @@ class ForkTest(MultiprocessTestCase):
                 self.assertRegex(
                     str(self.claim_in_forked_children()), "leases.db was open .* close it before"
                 )
-            self.assertEqual(self.resources() if open_store == self.table else [], [])
+            self.assertEqual(self.resources(), [])
 
     def test_child_can_open_a_database_that_was_closed_before_the_fork(self):
         self.table().close()
@@ -62,30 +82,22 @@ class ForkTest(MultiprocessTestCase):
 
     def test_closing_after_the_fork_does_not_lift_the_restriction(self):
         """The restriction also applies to a grandchild process."""
-        table, (wait, go) = self.table(), os.pipe()
+        table = self.table()
+        read_end, write_end = os.pipe()
+        self.addCleanup(os.close, read_end)
+        self.addCleanup(os.close, write_end)
 
         def assert_cannot_open(generations=2):
-            os.read(wait, 1)
+            os.read(read_end, 1)
             self.assertIn("close it before", str(open_and_claim(self.path, "r")))
             if generations > 1:
-                self.in_a_fork(partial(assert_cannot_open, generations - 1))()
+                self.assertEqual(run_in_child(partial(assert_cannot_open, generations - 1)), 0)
 
-        ended = self.in_a_fork(assert_cannot_open)
+        child = start_child(assert_cannot_open)
         table.close()
-        os.write(go, b"go")
-        ended()
+        os.write(write_end, b"go")  # one byte for each generation
+        self.assertEqual(wait_for_child(child), 0)
         self.assertEqual(self.resources(), [])
-
-    def in_a_fork(self, check):
-        """Begin a check in a forked process; return what waits for it and asks how it went."""
-        pid = os.fork()
-        if pid == 0:
-            try:
-                check()
-                os._exit(0)
-            finally:
-                os._exit(1)
-        return lambda: self.assertEqual(os.waitpid(pid, 0)[1], 0)
 
     def test_child_never_closes_an_inherited_connection(self):
         """Neither garbage collection nor exit may close it: the parent may have been killed."""
@@ -163,20 +175,11 @@ os.read(0, 1)
         self.assertEqual(self.resources(), ["r"])
 
 
+@requires_posix
 class InheritedObjectTest(DatabaseTest):
-    @staticmethod
-    def forked(check):
-        pid = os.fork()
-        if pid == 0:
-            with contextlib.suppress(BaseException):
-                check()
-                os._exit(0)
-            os._exit(1)
-        return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-
-    @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
     def test_inherited_objects_raise_in_the_child(self):
-        table, sink = self.table(), self.sink()
+        table = self.table()
+        sink = self.sink()
         for name in "ab":
             table.claim(name, "A", now=0, ttl=10)
         rows = table.rows()
@@ -195,20 +198,21 @@ class InheritedObjectTest(DatabaseTest):
             sink.close()
             self.assertFalse(table._db.connection.in_transaction)  # raises if it was closed
 
-        self.assertEqual(self.forked(check), 0)
+        self.assertEqual(run_in_child(check), 0)
         with sink.transaction("r", 1):
-            self.assertEqual(self.forked(lambda: self.assertRaises(RuntimeError, sink.get, "r")), 0)
+            self.assertEqual(
+                run_in_child(lambda: self.assertRaises(RuntimeError, sink.get, "r")), 0
+            )
         self.assert_usable(table, sink)
         self.assertEqual([row[0] for row in self.stored()], ["a", "b", "usable0"])
 
-    @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
     def test_child_forked_inside_a_block_can_use_another_database(self):
         def use_other_database():
             with FencedSink(self.folder / "other.db") as other:
                 self.assertEqual(other.seal("t", 1), "sealed")
 
         with self.sink().transaction("r", 1):
-            self.assertEqual(self.forked(use_other_database), 0)
+            self.assertEqual(run_in_child(use_other_database), 0)
 
     def test_only_the_parent_can_commit_a_block(self):
         sink = self.sink()
@@ -220,12 +224,11 @@ class InheritedObjectTest(DatabaseTest):
 
         block = sink.transaction("r", 2)
         block.__enter__()
-        self.assertEqual(self.forked(leave_block), 0)
+        self.assertEqual(run_in_child(leave_block), 0)
         self.assertEqual(self.sunk(), [("r", 1, 1, 0, "v")])
         block.__exit__(None, None, None)
         self.assertEqual(self.sunk(), [("r", 2, 1, 0, "v")])
 
-    @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
     def test_child_cannot_complete_a_lease_in_the_parents_block(self):
         table = self.table()
         lease = table.claim("r", "A", now=0, ttl=10)
@@ -235,10 +238,9 @@ class InheritedObjectTest(DatabaseTest):
                 table.complete(lease, "the child's", now=0)
 
         with table.guard(lease, now=0):
-            self.assertEqual(self.forked(complete), 0)
+            self.assertEqual(run_in_child(complete), 0)
         self.assertEqual(self.stored(), [("r", "A", 1, 10, None)])
 
-    @unittest.skipUnless(hasattr(os, "fork"), "this platform has no fork")
     def test_library_works_without_register_at_fork(self):
         spec = importlib.util.spec_from_file_location("leases_without_fork", leases.__file__)
         library = importlib.util.module_from_spec(spec)

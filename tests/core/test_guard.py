@@ -43,9 +43,10 @@ class SQLiteGuardTest(DatabaseTest):
                 with self.leases.guard(self.lease, now=0) as connection:
                     connection.execute("INSERT INTO work VALUES (1, 'done')")
                     self.leases.complete(self.lease, "x", now=0)
-                    values = ("z", *self.lease[:3], 0) if sql == leases.COMPLETE else ()
+                    values = ("z", "r", "A", self.lease.epoch, 0) if sql == leases.COMPLETE else ()
                     connection.execute(sql, values)
-            self.assertEqual((self.work_rows(), self.stored()[0][4]), ([], None))
+            self.assertEqual(self.work_rows(), [])
+            self.assertEqual(self.stored("SELECT result FROM lease"), [(None,)])
         self.assert_usable(self.leases)
 
     def test_complete_fails_after_sqlite_rolls_back(self):

@@ -10,6 +10,7 @@ from unittest import mock
 
 import leases
 from leases import FencedSink
+from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
 
 
@@ -50,7 +51,9 @@ class InterruptTest(DatabaseTest):
     @mock.patch("threading.active_count", lambda: 1)  # independent of other tests' threads
     def test_interrupt_at_any_step_leaves_no_partial_transaction(self):
         """Raise at each opcode, line and call of the library and of contextlib, in turn."""
-        table, sink, observer = self.table(), self.sink(), self.plain()
+        table = self.table()
+        sink = self.sink()
+        observer = self.plain()
         lease = table.claim("r", "A", now=0, ttl=10)
         observer.execute("CREATE TABLE work (id NOT NULL)")
         observer.execute(  # RAISE(FAIL) leaves the transaction open
@@ -96,22 +99,20 @@ class InterruptTest(DatabaseTest):
             for step in itertools.count(1):
                 if not self.interrupt_at_step(call, step):
                     break
-                table.get("r"), sink.get("r")  # the next call puts the object right
+                # The next call rolls back whatever the interrupt left open.
+                table.get("r")
+                sink.get("r")
                 self.assertIsNone(observer.execute("BEGIN IMMEDIATE").fetchone())
                 inserted = {number for (number,) in observer.execute("SELECT id FROM work")}
                 fenced = observer.execute("SELECT * FROM sink WHERE resource = 's'").fetchall()
                 (result,) = observer.execute("SELECT result FROM lease").fetchone()
-                self.assertEqual((1 in inserted, 2 in inserted), (bool(fenced), result is not None))
-                self.assertIn(
-                    3 in inserted,
-                    {False} if call is not insert_ignoring_errors else {1 in inserted},
-                )
-                for undo in (
-                    "DELETE FROM sink",
-                    "DELETE FROM work",
-                    "UPDATE lease SET result=NULL",
-                ):
-                    observer.execute(undo)
+                # Each block must have committed all of its changes or none.
+                self.assertEqual(1 in inserted, bool(fenced))
+                self.assertEqual(2 in inserted, result is not None)
+                self.assertEqual(3 in inserted, call is insert_ignoring_errors and 1 in inserted)
+                observer.execute("DELETE FROM sink")
+                observer.execute("DELETE FROM work")
+                observer.execute("UPDATE lease SET result = NULL")
                 observer.execute("COMMIT")
             self.assertGreater(step, 20)
         self.assert_usable(table, sink)
@@ -120,12 +121,13 @@ class InterruptTest(DatabaseTest):
         class Interrupt(BaseException):
             pass
 
-        table, sink = self.table(), self.sink()
+        table = self.table()
+        sink = self.sink()
         lease = table.claim("r", "A", now=0, ttl=10)
         for is_caught, block in itertools.product(
             (False, True), (partial(sink.transaction, "r", 1), partial(table.guard, lease, now=0))
         ):
-            error_handler = contextlib.suppress(*[sqlite3.DatabaseError] * is_caught)
+            error_handler = suppress_if(is_caught, sqlite3.DatabaseError)
             with self.assertRaises(Interrupt), block() as connection:
                 with (
                     mock.patch.object(leases, "_is_forbidden", side_effect=Interrupt),

@@ -4,14 +4,17 @@ import os
 import random
 import signal
 
+from leases import LeaseRow, SinkRow
 from tests.support.core import DatabaseTest
 from tests.support.spawned import FOREVER, QUICK, work_until_killed
 
 
 class KilledWriterTest(DatabaseTest):
     def test_acknowledged_writes_survive_fifty_kills(self):
-        rng, epochs = random.Random(20), {"hot": 0}
-        self.table(), self.sink()
+        rng = random.Random(20)
+        epochs = {"hot": 0}
+        self.table()
+        self.sink()
         self.plain().execute("CREATE TABLE work (id TEXT, value TEXT)")
         next_worker = self.start_worker(0)
         for seed in range(50):
@@ -21,10 +24,12 @@ class KilledWriterTest(DatabaseTest):
             pipe.send("go")
             reports = [self.receive(pipe) for _ in range(rng.randint(1, 40))]
             self.kill_worker(process)
-            while reports[-1]:
-                reports.append(self.receive(pipe))
-            self.assert_reports_are_stored(reports[:-1], epochs)
-        self.kill_worker(next_worker[0])
+            self.assertNotIn(None, reports)
+            while report := self.receive(pipe):
+                reports.append(report)
+            self.assert_reports_are_stored(reports, epochs)
+        unused_process, _ = next_worker
+        self.kill_worker(unused_process)
 
     def start_worker(self, seed):
         pipe, worker_pipe = QUICK.Pipe()
@@ -52,20 +57,26 @@ class KilledWriterTest(DatabaseTest):
     def assert_reports_are_stored(self, reports, epochs):
         """Assert that every reported change is stored, and that no epoch has decreased."""
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
-        leased = {row[0]: row for row in self.stored()}
-        sunk = {row[0]: row for row in self.sunk()}
+        lease_rows = {row.resource: row for row in map(LeaseRow._make, self.stored())}
+        sink_rows = {row.resource: row for row in map(SinkRow._make, self.sunk())}
         for name, epoch in epochs.items():
-            self.assertGreaterEqual(leased[name][2] if name in leased else 0, epoch)
-        completed = [(name, row[4]) for name, row in leased.items() if row[4] is not None]
-        self.assertEqual(self.stored("SELECT * FROM work ORDER BY id"), completed)  # C27: with it
-        for result, name, *rest in reports:
-            if result == "claimed":
-                self.assertGreaterEqual(leased[name][2], rest[0])
-            elif result == "written":
-                self.assertGreaterEqual(sunk[name][1:3], (rest[0], rest[0]))
-                if sunk[name][1] == rest[0]:
-                    self.assertEqual(sunk[name][4], rest[1])
-            else:
-                self.assertIs(result, True)
-                self.assertEqual(leased[name][4], rest[0])
-        epochs.update({name: row[2] for name, row in leased.items()})
+            self.assertGreaterEqual(lease_rows[name].epoch if name in lease_rows else 0, epoch)
+        # The worker inserts into `work` in the transaction that records the result.
+        completed = [
+            (name, row.result) for name, row in lease_rows.items() if row.result is not None
+        ]
+        self.assertEqual(self.stored("SELECT * FROM work ORDER BY id"), completed)
+        for report in reports:
+            match report:
+                case ("claimed", name, epoch):
+                    self.assertGreaterEqual(lease_rows[name].epoch, epoch)
+                case ("written", name, epoch, value):
+                    row = sink_rows[name]
+                    self.assertGreaterEqual((row.fence, row.epoch), (epoch, epoch))
+                    if row.fence == epoch:
+                        self.assertEqual(row.value, value)
+                case (True, name, result):  # the return value of `complete`
+                    self.assertEqual(lease_rows[name].result, result)
+                case _:
+                    self.fail(f"unexpected report: {report!r}")
+        epochs.update({name: row.epoch for name, row in lease_rows.items()})

@@ -5,7 +5,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from leases import reconcile
+from leases import LeaseRow, reconcile
 from tests.core.helpers import (
     MultiprocessTestCase,
 )
@@ -23,16 +23,19 @@ class OnlineBackupTest(MultiprocessTestCase):
         exec(program, {})
 
     def test_backup_of_an_open_database_has_all_completed_work(self):
-        table, sink = self.table(), self.sink()
+        table = self.table()
+        sink = self.sink()
         for number in range(50):
             lease = table.claim(f"{number}", "A", now=0, ttl=10)
             sink.write(f"{number}", 1, "done")
             self.assertTrue(table.complete(lease, "done", now=0))
-        copies = self.folder / "copy.db", self.folder / "copied.db"
+        manual_backup = self.folder / "copy.db"  # the name that the manual's example uses
+        api_backup = self.folder / "copied.db"
         self.run_backup_example_from_manual()
-        with closing(sqlite3.connect(copies[1])) as destination:
+        with closing(sqlite3.connect(api_backup)) as destination:
             self.plain().backup(destination)
-        for self.path in copies:
+        for backup in (manual_backup, api_backup):
+            self.path = backup
             self.assertEqual(reconcile(self.table(), self.sink()), [])
-            self.assertEqual({row[4] for row in self.stored()}, {"done"})
+            self.assertEqual({LeaseRow(*row).result for row in self.stored()}, {"done"})
             self.assertEqual(len(self.stored()), 50)

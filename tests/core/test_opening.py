@@ -25,7 +25,7 @@ class OpeningTest(DatabaseTest):
 
     def test_special_characters_in_the_path_are_literal(self):
         for name in ("a b", "a#b", "a?mode=memory", "a%20b", "file:x", "é", ":memory:", "'"):
-            if os.name == "nt" and {*name} & {*"?:"}:  # reserved characters
+            if os.name == "nt" and ("?" in name or ":" in name):  # reserved characters
                 continue
             path = self.folder / name
             with self.subTest(name), LeaseTable(path) as table:
@@ -103,7 +103,8 @@ class OpeningTest(DatabaseTest):
                 LeaseTable(path)
 
     def test_write_to_a_read_only_database_raises(self):
-        table, sink = self.table(), self.sink()
+        table = self.table()
+        sink = self.sink()
         lease = table.claim("r", "A", now=0, ttl=10)
         for store in (table, sink):
             store._db.query("PRAGMA query_only = ON")  # unlike chmod, this also affects root
@@ -120,9 +121,8 @@ class OpeningTest(DatabaseTest):
         try:
             LeaseTable(self.path)
         except sqlite3.OperationalError as error:  # the traceback keeps the object alive
-            self.assertEqual(
-                (os.listdir(self.folder), "columns" in str(error)), (["leases.db"], True)
-            )
+            self.assertIn("columns", str(error))
+            self.assertEqual(os.listdir(self.folder), ["leases.db"])
         else:
             self.fail("opening should have failed")
 

@@ -52,6 +52,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
 
     def setUp(self):
         super().setUp()
+        # Every OFD call packs a `struct flock`, so this imitates a kernel that rejects them.
         patched = mock.patch("struct.pack", side_effect=OSError(errno.EINVAL, ""))
         patched.start()
         self.addCleanup(patched.stop)
@@ -93,7 +94,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
     def test_block_rolls_back_after_a_concurrent_commit(self):
         """No WAL is deleted in this case, so only the new commit reveals the lost lock."""
         errors = None, LookupError(), sqlite3.OperationalError("caused by an outdated snapshot")
-        for mode, error in itertools.product(("WAL", "DELETE"), errors):
+        for mode, error in itertools.product(JOURNAL_MODES, errors):
             name = f"{mode} {error!r}"
             self.table().close()
             self.stored(f"PRAGMA journal_mode = {mode}")
@@ -151,7 +152,7 @@ class FreeBsdModelTest(NoOfdLocksTest):
     """No OFD locks, and no directory that lists the open descriptors."""
 
     def setUp(self):
-        MultiprocessTestCase.setUp(self)
+        MultiprocessTestCase.setUp(self)  # without the base class's patch
         listdir = os.listdir
 
         def limited(path):

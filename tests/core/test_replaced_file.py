@@ -7,8 +7,8 @@ import unittest
 from contextlib import closing
 from functools import partial
 
-from leases import LeaseTable
-from tests.support.core import DatabaseTest, Time, lease, waiting, writing
+from leases import Lease, LeaseTable
+from tests.support.core import DatabaseTest, Time, waiting, writing
 
 
 class ReplacedFileTest(DatabaseTest):
@@ -18,15 +18,19 @@ class ReplacedFileTest(DatabaseTest):
             with closing(sqlite3.connect(aside)) as copied:
                 self.plain().backup(copied)
             aside.replace(self.path)
+        elif how == "moved":
+            self.path.replace(aside)
         else:
-            self.path.replace(aside) if how == "moved" else self.path.unlink()
+            self.path.unlink()
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
     def test_every_write_fails_and_changes_neither_file(self):
+        # The eighth call only enters a block, and the file is checked when a block commits.
         for how, number in itertools.product(("removed", "moved", "replaced"), range(7)):
             self.setUp()
             with self.subTest(how, call=number):
-                table, sink = self.table(), self.sink()
+                table = self.table()
+                sink = self.sink()
                 granted = table.claim("r", "A", now=0, ttl=10)
                 old = self.plain()
                 before = [
@@ -45,7 +49,8 @@ class ReplacedFileTest(DatabaseTest):
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
     def test_move_during_a_wait_for_the_lock_is_detected(self):
-        table, other = self.table(), self.plain()
+        table = self.table()
+        other = self.plain()
         other.execute("BEGIN IMMEDIATE")
 
         def move_and_unlock():
@@ -62,7 +67,9 @@ class ReplacedFileTest(DatabaseTest):
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
     def test_move_during_a_block_rolls_it_back(self):
-        table, sink, old = self.table(), self.sink(), self.plain()
+        table = self.table()
+        sink = self.sink()
+        old = self.plain()
         granted = table.claim("r", "A", now=0, ttl=10)
         for block in (partial(sink.transaction, "r", 1), partial(table.guard, granted, now=0)):
             with self.assertRaisesRegex(sqlite3.OperationalError, "moved"):
@@ -77,13 +84,12 @@ class ReplacedFileTest(DatabaseTest):
 
     def test_link_to_the_same_file_is_not_a_replacement(self):
         table = self.table()
-        hard, soft = self.folder / "hard.db", self.folder / "soft.db"
+        hard = self.folder / "hard.db"
+        soft = self.folder / "soft.db"
         hard.hardlink_to(self.path)
         soft.symlink_to(self.path)
         with LeaseTable(soft) as other:
-            self.assertEqual(
-                other.claim("s", "A", now=0, ttl=1), lease(resource="s")._replace(deadline=1)
-            )
+            self.assertEqual(other.claim("s", "A", now=0, ttl=1), Lease("s", "A", 1, 1))
             self.path.unlink()
             hard.rename(self.path)
             self.assertIsNotNone(table.claim("t", "A", now=0, ttl=1))

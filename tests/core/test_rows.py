@@ -9,7 +9,8 @@ from tests.support.core import DatabaseTest
 
 class RowReadingTest(DatabaseTest):
     def test_no_lock_is_held_during_iteration(self):
-        table, other = self.table(), self.plain()
+        table = self.table()
+        other = self.plain()
         for name in "abc":
             table.claim(name, "A", now=0, ttl=1)
         seen = []
@@ -44,7 +45,9 @@ class RowReadingTest(DatabaseTest):
             self.assertEqual([row.resource for row in table.rows()], names)
 
     def test_iteration_uses_bounded_memory(self):
-        table, sink, row_count = self.table(), self.sink(), 20_000
+        table = self.table()
+        sink = self.sink()
+        row_count = 20_000
         for name, row in (("lease", "'A', 1, 10, NULL"), ("sink", "1, 1, 0, 'v'")):
             self.plain().execute(
                 f"WITH RECURSIVE c (n) AS (SELECT 1 UNION SELECT n + 1 FROM c LIMIT {row_count}) "
@@ -59,8 +62,10 @@ class RowReadingTest(DatabaseTest):
 
     def test_multi_megabyte_names_and_values_round_trip(self):
         size = 3_000_000
-        name, value = "n" * size, "v" * size
-        table, sink = self.table(), self.sink()
+        name = "n" * size
+        value = "v" * size
+        table = self.table()
+        sink = self.sink()
         lease = table.claim(name, "A", now=0, ttl=10)
         self.assertIsNone(table.claim(name, "B", now=9, ttl=10))
         self.assertEqual(table.claim(name[1:], "B", now=0, ttl=10).epoch, 1)

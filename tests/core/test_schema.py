@@ -2,7 +2,34 @@
 
 import sqlite3
 
-from tests.support.core import TOP, DatabaseTest
+from leases import LeaseRow, SinkRow
+from tests.support.core import DatabaseTest
+
+LARGEST = 2**63 - 1
+VALID_ROWS = {
+    "lease": LeaseRow("r", owner="A", epoch=1, deadline=0, result=None),
+    "sink": SinkRow("r", fence=2, epoch=1, seq=0, value="v"),
+}
+NOT_NULL_COLUMNS = {
+    "lease": ("resource", "owner", "epoch", "deadline"),
+    "sink": ("resource", "fence", "epoch", "seq"),
+}
+# Changes that each make the valid row violate a CHECK constraint.
+CHECK_VIOLATIONS = {
+    "lease": [
+        *({"epoch": epoch} for epoch in (0, -1, 1.5, "x", b"1", LARGEST + 1.0)),
+        *({"deadline": deadline} for deadline in (-1, 0.5, "x", b"1")),
+    ],
+    "sink": [
+        *({"fence": fence} for fence in (1.5, "x", b"1")),
+        *({"fence": fence, "epoch": 0, "value": None} for fence in (0, 0.5)),
+        *({"epoch": epoch} for epoch in (3, -1, 1.5)),
+        *({"fence": "x", "epoch": epoch} for epoch in ("a", b"1")),
+        *({"seq": seq} for seq in (-1, 0.5, "x", b"1")),
+        {"value": None},
+        {"epoch": 0},
+    ],
+}
 
 
 class TableSchemaTest(DatabaseTest):
@@ -42,36 +69,22 @@ class TableSchemaTest(DatabaseTest):
         sql = dict(self.stored("SELECT name, sql FROM sqlite_master WHERE type = 'table'"))
         self.assertIn("WITHOUT ROWID", sql["lease"])
         self.assertNotIn("WITHOUT ROWID", sql["sink"])
-        check, null = "CHECK constraint", "NOT NULL constraint failed: "
-        good = {"lease": ["r", "A", 1, 0, None], "sink": ["r", 2, 1, 0, "v"]}
-        wrong = [
-            ("lease", {0: None}, f"{null}lease.resource"),
-            ("lease", {1: None}, f"{null}lease.owner"),
-            ("lease", {2: None}, f"{null}lease.epoch"),
-            *(("lease", {2: epoch}, check) for epoch in (0, -1, 1.5, "x", b"1", TOP + 1.0)),
-            ("lease", {3: None}, f"{null}lease.deadline"),
-            *(("lease", {3: deadline}, check) for deadline in (-1, 0.5, "x", b"1")),
-            ("sink", {0: None}, f"{null}sink.resource"),
-            ("sink", {1: None}, f"{null}sink.fence"),
-            *(("sink", {1: fence}, check) for fence in (1.5, "x", b"1")),
-            *(("sink", {1: fence, 2: 0, 4: None}, check) for fence in (0, 0.5)),
-            ("sink", {2: None}, f"{null}sink.epoch"),
-            *(("sink", {2: epoch}, check) for epoch in (3, -1, 1.5)),
-            *(("sink", {1: "x", 2: epoch}, check) for epoch in ("a", b"1")),
-            ("sink", {3: None}, f"{null}sink.seq"),
-            *(("sink", {3: seq}, check) for seq in (-1, 0.5, "x", b"1")),
-            ("sink", {4: None}, check),
-            ("sink", {2: 0}, check),
-        ]
-        for table, changed, cause in wrong:
-            row = {**dict(enumerate(good[table])), **changed}
-            with self.subTest(table, changed=changed):
-                with self.assertRaisesRegex(sqlite3.IntegrityError, cause):
-                    plain.execute(f"INSERT INTO {table} VALUES (?, ?, ?, ?, ?)", [*row.values()])
-        for table, kept in good.items():
-            plain.execute(f"INSERT INTO {table} VALUES (?, ?, ?, ?, ?)", kept)
+        for table, valid_row in VALID_ROWS.items():
+            insert = f"INSERT INTO {table} VALUES (?, ?, ?, ?, ?)"
+            for column in NOT_NULL_COLUMNS[table]:
+                message = f"NOT NULL constraint failed: {table}.{column}"
+                with self.subTest(table, column=column):
+                    with self.assertRaisesRegex(sqlite3.IntegrityError, message):
+                        plain.execute(insert, valid_row._replace(**{column: None}))
+            for changes in CHECK_VIOLATIONS[table]:
+                with self.subTest(table, changes=changes):
+                    with self.assertRaisesRegex(sqlite3.IntegrityError, "CHECK constraint"):
+                        plain.execute(insert, valid_row._replace(**changes))
+            plain.execute(insert, valid_row)
             with self.assertRaisesRegex(sqlite3.IntegrityError, f"{table}.resource"):
-                plain.execute(f"INSERT INTO {table} VALUES (?, ?, ?, ?, ?)", kept)
-        self.assertEqual(self.stored() + self.sunk(), [*map(tuple, good.values())])
-        plain.execute("INSERT INTO lease VALUES ('', '', ?, ?, '')", (TOP, TOP))
-        plain.execute("INSERT INTO sink VALUES ('', 1, 0, 0, NULL), ('s', ?, ?, ?, '')", (TOP,) * 3)
+                plain.execute(insert, valid_row)
+        self.assertEqual(self.stored() + self.sunk(), list(VALID_ROWS.values()))
+        # The extreme values are accepted.
+        plain.execute("INSERT INTO lease VALUES ('', '', ?, ?, '')", (LARGEST, LARGEST))
+        plain.execute("INSERT INTO sink VALUES ('', 1, 0, 0, NULL)")
+        plain.execute("INSERT INTO sink VALUES ('s', ?, ?, ?, '')", (LARGEST, LARGEST, LARGEST))

@@ -5,6 +5,7 @@ from contextlib import closing
 
 from leases import Lease
 from tests.core.helpers import (
+    SYNCHRONOUS_EXTRA,
     MultiprocessTestCase,
 )
 
@@ -43,7 +44,8 @@ class ConnectionSettingsTest(MultiprocessTestCase):
         with closing(self.plain()) as plain:
             plain.execute("CREATE TABLE parent (id PRIMARY KEY)")
             plain.execute("CREATE TABLE child (parent REFERENCES parent)")
-        table, sink = self.table(foreign_keys=True), self.sink(foreign_keys=True)
+        table = self.table(foreign_keys=True)
+        sink = self.sink(foreign_keys=True)
         lease = table.claim("r", "A", now=0, ttl=10)
         for block in (sink.transaction("r", 1), table.guard(lease, now=0)):
             with self.assertRaises(sqlite3.IntegrityError), block as connection:
@@ -59,5 +61,7 @@ class ConnectionSettingsTest(MultiprocessTestCase):
         lease = table.claim("r", "A", now=0, ttl=10)
         self.assertIsNotNone(table.renew(lease, now=0, ttl=20))  # not synced
         with table.together() as connection:
-            self.assertEqual(connection.execute("PRAGMA synchronous").fetchone(), (3,))
+            self.assertEqual(
+                connection.execute("PRAGMA synchronous").fetchone(), (SYNCHRONOUS_EXTRA,)
+            )
             self.assertEqual(connection.execute("PRAGMA journal_mode").fetchone(), ("wal",))

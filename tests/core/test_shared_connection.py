@@ -3,6 +3,7 @@
 import sqlite3
 
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, take_over
+from tests.core.helpers import SYNCHRONOUS_EXTRA, SYNCHRONOUS_NORMAL
 from tests.support.core import DatabaseTest, Time, waiting
 
 
@@ -74,9 +75,9 @@ class SharedConnectionTest(DatabaseTest):
     def test_only_renewals_skip_the_disk_sync(self):
         lease = self.leases.claim("r", "A", now=0, ttl=10)
         calls = [
-            (lambda: self.leases.renew(lease, now=0, ttl=20), 1),
-            (lambda: self.leases.claim("s", "A", now=0, ttl=20), 3),
-            (lambda: self.shared_sink.write("r", 1, "v"), 3),
+            (lambda: self.leases.renew(lease, now=0, ttl=20), SYNCHRONOUS_NORMAL),
+            (lambda: self.leases.claim("s", "A", now=0, ttl=20), SYNCHRONOUS_EXTRA),
+            (lambda: self.shared_sink.write("r", 1, "v"), SYNCHRONOUS_EXTRA),
         ]
         for call, level in calls:
             call()

@@ -74,7 +74,8 @@ class TogetherTest(DatabaseTest):
             for _ in range(2):
                 with table.together() as connection:
                     self.assertEqual(connection.execute("SELECT 'a'").fetchone(), ("a",))
-                    connection.row_factory, connection.text_factory = sqlite3.Row, bytes
+                    connection.row_factory = sqlite3.Row
+                    connection.text_factory = bytes
 
     def test_block_can_continue_after_a_failed_call(self):
         self.plain().execute(

@@ -8,7 +8,57 @@ import unittest
 from functools import partial
 
 from leases import SinkRow
+from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
+
+TRANSACTION_ENDINGS = {
+    "commit()": lambda connection: connection.commit(),
+    "rollback()": lambda connection: connection.rollback(),
+    "executescript()": lambda connection: connection.executescript("SELECT 1;"),
+    "with connection": lambda connection: connection.__exit__(None, None, None),
+    "isolation_level = None": lambda connection: setattr(connection, "isolation_level", None),
+    "isolation_level = DEFERRED": lambda connection: setattr(
+        connection, "isolation_level", "DEFERRED"
+    ),
+    "COMMIT": lambda connection: connection.execute("COMMIT"),
+    "commented": lambda connection: connection.execute("/* a */ -- b\n commit transaction"),
+    "END": lambda connection: connection.execute("END"),
+    "ROLLBACK": lambda connection: connection.execute("ROLLBACK"),
+    "BEGIN": lambda connection: connection.execute("BEGIN"),
+    "SAVEPOINT": lambda connection: connection.execute("SAVEPOINT s"),
+    "RELEASE": lambda connection: connection.execute("RELEASE s"),
+    "cursor": lambda connection: connection.cursor().execute("COMMIT"),
+}
+if sys.version_info >= (3, 12):
+    TRANSACTION_ENDINGS["autocommit = True"] = lambda connection: setattr(
+        connection, "autocommit", True
+    )
+    TRANSACTION_ENDINGS["autocommit = False"] = lambda connection: setattr(
+        connection, "autocommit", False
+    )
+
+FORBIDDEN_STATEMENTS = (
+    "DELETE FROM sink",
+    "UPDATE sink SET fence = 1",
+    "REPLACE INTO SINK VALUES ('r',9,0,0,NULL)",
+    "DELETE FROM main.lease",
+    "DROP TABLE lease",
+    "DROP TABLE Sink",
+    "DROP INDEX by_owner",
+    "ALTER TABLE sink RENAME TO s",
+    "ALTER TABLE lease ADD COLUMN more",
+    "CREATE INDEX i ON lease (owner)",
+    "CREATE TEMP TABLE sink (x)",
+    "CREATE TEMP VIEW lease AS SELECT 1",
+    "CREATE TRIGGER t AFTER UPDATE ON sink BEGIN SELECT 1; END",
+    "CREATE TEMP TRIGGER t AFTER INSERT ON main.lease BEGIN SELECT 1; END",
+    "INSERT INTO tampering VALUES (1)",
+    "PRAGMA writable_schema = ON",
+    "PRAGMA query_only = 1",
+    "PRAGMA locking_mode = EXCLUSIVE",
+    "PRAGMA busy_timeout = 5",
+    "PRAGMA ignore_check_constraints(1)",
+)
 
 
 class SinkTransactionTest(DatabaseTest):
@@ -79,38 +129,10 @@ class SinkTransactionTest(DatabaseTest):
         self.assertEqual(self.sunk() + self.stored("SELECT * FROM part"), [])
         self.assert_usable(self.fenced_sink)
 
-    TRANSACTION_ENDINGS = {
-        "commit()": lambda connection: connection.commit(),
-        "rollback()": lambda connection: connection.rollback(),
-        "executescript()": lambda connection: connection.executescript("SELECT 1;"),
-        "with connection": lambda connection: connection.__exit__(None, None, None),
-        "isolation_level = None": lambda connection: setattr(connection, "isolation_level", None),
-        "isolation_level = DEFERRED": lambda connection: setattr(
-            connection, "isolation_level", "DEFERRED"
-        ),
-        "COMMIT": lambda connection: connection.execute("COMMIT"),
-        "commented": lambda connection: connection.execute("/* a */ -- b\n commit transaction"),
-        "END": lambda connection: connection.execute("END"),
-        "ROLLBACK": lambda connection: connection.execute("ROLLBACK"),
-        "BEGIN": lambda connection: connection.execute("BEGIN"),
-        "SAVEPOINT": lambda connection: connection.execute("SAVEPOINT s"),
-        "RELEASE": lambda connection: connection.execute("RELEASE s"),
-        "cursor": lambda connection: connection.cursor().execute("COMMIT"),
-    }
-    if sys.version_info >= (3, 12):
-        TRANSACTION_ENDINGS["autocommit = True"] = lambda connection: setattr(
-            connection, "autocommit", True
-        )
-        TRANSACTION_ENDINGS["autocommit = False"] = lambda connection: setattr(
-            connection, "autocommit", False
-        )
-
     def test_block_cannot_end_its_own_transaction(self):
-        for (name, end), is_caught in itertools.product(
-            self.TRANSACTION_ENDINGS.items(), (False, True)
-        ):
+        for (name, end), is_caught in itertools.product(TRANSACTION_ENDINGS.items(), (False, True)):
             with self.subTest(name, is_caught=is_caught):
-                error_handler = contextlib.suppress(*[sqlite3.Error] * is_caught)
+                error_handler = suppress_if(is_caught, sqlite3.Error)
                 with (
                     self.assertRaises(sqlite3.Error),
                     self.fenced_sink.transaction("r", 2) as connection,
@@ -118,9 +140,8 @@ class SinkTransactionTest(DatabaseTest):
                     self.insert(connection)
                     with error_handler:
                         end(connection)
-                        self.assertNotIn(
-                            "COMMIT", name.upper().split("(")[0].split(), "not refused"
-                        )
+                        # Some endings are only detected when the block exits, but not these.
+                        self.assertNotIn(name, ("commit()", "COMMIT"), "the commit was not denied")
                     with contextlib.suppress(sqlite3.Error):
                         self.insert(connection, 2)
                 self.assertEqual(self.work_rows(), [])
@@ -165,29 +186,6 @@ class SinkTransactionTest(DatabaseTest):
             self.assertEqual(self.work_rows() + self.sunk(), [])
         self.assert_usable(self.fenced_sink)
 
-    FORBIDDEN_STATEMENTS = (
-        "DELETE FROM sink",
-        "UPDATE sink SET fence = 1",
-        "REPLACE INTO SINK VALUES ('r',9,0,0,NULL)",
-        "DELETE FROM main.lease",
-        "DROP TABLE lease",
-        "DROP TABLE Sink",
-        "DROP INDEX by_owner",
-        "ALTER TABLE sink RENAME TO s",
-        "ALTER TABLE lease ADD COLUMN more",
-        "CREATE INDEX i ON lease (owner)",
-        "CREATE TEMP TABLE sink (x)",
-        "CREATE TEMP VIEW lease AS SELECT 1",
-        "CREATE TRIGGER t AFTER UPDATE ON sink BEGIN SELECT 1; END",
-        "CREATE TEMP TRIGGER t AFTER INSERT ON main.lease BEGIN SELECT 1; END",
-        "INSERT INTO tampering VALUES (1)",
-        "PRAGMA writable_schema = ON",
-        "PRAGMA query_only = 1",
-        "PRAGMA locking_mode = EXCLUSIVE",
-        "PRAGMA busy_timeout = 5",
-        "PRAGMA ignore_check_constraints(1)",
-    )
-
     def test_block_cannot_modify_library_tables_or_connection_settings(self):
         table = self.table()
         lease = table.claim("r", "A", now=0, ttl=10)
@@ -202,11 +200,11 @@ class SinkTransactionTest(DatabaseTest):
             self.sunk(),
         )
         for sql, is_caught, block in itertools.product(
-            self.FORBIDDEN_STATEMENTS,
+            FORBIDDEN_STATEMENTS,
             (False, True),
             (partial(self.fenced_sink.transaction, "r", 2), partial(table.guard, lease, now=0)),
         ):
-            error_handler = contextlib.suppress(*[sqlite3.DatabaseError] * is_caught)
+            error_handler = suppress_if(is_caught, sqlite3.DatabaseError)
             with self.subTest(sql, is_caught=is_caught):
                 with self.assertRaises(sqlite3.DatabaseError), block() as connection:
                     self.insert(connection)
@@ -268,7 +266,9 @@ class SinkTransactionTest(DatabaseTest):
         self.assert_usable(self.fenced_sink)
 
     def test_trace_and_progress_callbacks_are_removed_after_the_block(self):
-        table, sink, traced = self.table(), self.sink(), []
+        table = self.table()
+        sink = self.sink()
+        traced = []
         lease = table.claim("r", "A", now=0, ttl=10)
         for block in (partial(sink.transaction, "r", 1), partial(table.guard, lease, now=0)):
             with block() as connection:
@@ -281,7 +281,8 @@ class SinkTransactionTest(DatabaseTest):
 
     @unittest.skipIf(sys.version_info < (3, 11), "Python 3.10 cannot remove an authorizer")
     def test_outside_blocks_sqlite_asks_no_authorizer(self):
-        sink, asked = self.sink(), []
+        sink = self.sink()
+        asked = []
         with sink.transaction("r", 1):
             pass
         sys.setprofile(lambda frame, event, _: asked.append(frame.f_code.co_name))

@@ -25,7 +25,8 @@ class AutomaticCheckpointWalTest(DatabaseTest):
         return os.path.getsize(f"{self.path}-wal")
 
     def test_wal_shrinks_after_a_long_reader_finishes(self):
-        sink, reader = self.sink(), self.plain()
+        sink = self.sink()
+        reader = self.plain()
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM sink").fetchall()
         sizes = [self.write(sink, 400_000) for _ in range(50)]
