@@ -4,9 +4,10 @@ import contextlib
 import itertools
 import sqlite3
 import sys
-import unittest
 from functools import partial
+from unittest import mock
 
+import leases
 from leases import SinkRow
 from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
@@ -279,16 +280,14 @@ class SinkTransactionTest(DatabaseTest):
             self.assertEqual((sink.seal("r", 1), traced), ("replay", []))
         self.assert_usable(table, sink)
 
-    @unittest.skipIf(sys.version_info < (3, 11), "Python 3.10 cannot remove an authorizer")
-    def test_outside_blocks_sqlite_asks_no_authorizer(self):
-        sink = self.sink()
-        asked = []
-        with sink.transaction("r", 1):
-            pass
-        sys.setprofile(lambda frame, event, _: asked.append(frame.f_code.co_name))
-        try:
-            sink.write("r", 1, "v")
-        finally:
-            sys.setprofile(None)
-        self.assertEqual({"authorize", "<lambda>"} & {*asked} - {"write"}, set())
-        self.assertIn("write", asked)
+    def test_block_does_not_invalidate_prepared_statements(self):
+        """SQLite calls the authorizer only when it compiles a statement."""
+        sink = self.fenced_sink
+        with mock.patch.object(leases, "_is_forbidden", return_value=False) as is_forbidden:
+            with sink.transaction("r", 1) as connection:
+                self.insert(connection, 1)
+            is_forbidden.assert_called()
+            is_forbidden.reset_mock()
+            with sink.transaction("r", 2) as connection:
+                self.insert(connection, 2)
+            is_forbidden.assert_not_called()
