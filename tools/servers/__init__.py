@@ -1,0 +1,45 @@
+"""Run a command or a test against a temporary server on the loopback interface.
+
+    python3 -m tools.servers postgres -- python3 test_leases.py --store examples/postgres_leases.py
+
+This starts PostgreSQL with an empty database and runs the command with libpq's environment
+variables set. It then stops the server, deletes its data and exits with the command's status.
+`--help` lists the other servers. Tests use the context managers `postgres()`, `etcd()`, `redis()`
+and `zookeeper()`, whose objects can also kill, restart and restore a server.
+
+The server programs must be on PATH; PostgreSQL's are also found under /usr/lib/postgresql. The
+Debian packages are postgresql, etcd-server, etcd-client, redis-server and zookeeper.
+
+Each server listens on a free port of 127.0.0.1 and requires no authentication. Durability settings
+keep their defaults, because the tests measure what a crash loses. If this process receives SIGKILL,
+the server keeps running and its temporary directory is left behind.
+"""
+
+from __future__ import annotations
+
+from tools.servers.base import Server
+from tools.servers.cli import KINDS, main
+from tools.servers.etcd_server import Etcd, etcd
+from tools.servers.network import LOOPBACK
+from tools.servers.postgres_server import Postgres, postgres
+from tools.servers.processes import ServerError, program, wait_for
+from tools.servers.redis_server import Redis, redis
+from tools.servers.zookeeper_server import ZooKeeper, zookeeper
+
+__all__ = [
+    "KINDS",
+    "LOOPBACK",
+    "Etcd",
+    "Postgres",
+    "Redis",
+    "Server",
+    "ServerError",
+    "ZooKeeper",
+    "etcd",
+    "main",
+    "postgres",
+    "program",
+    "redis",
+    "wait_for",
+    "zookeeper",
+]
