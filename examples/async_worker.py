@@ -1,0 +1,18 @@
+# /// script
+# requires-python = ">=3.10"
+# dependencies = []
+# ///
+"""Launch the chaos harness in tests/chaos/async_worker.py. `--help` describes it.
+
+For code to copy, see asyncio_queue.py, or tests/chaos/async_jobs.py if you use only leases.py.
+"""
+
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+
+from tests.chaos.async_worker import main
+
+if __name__ == "__main__":
+    sys.exit(main())
