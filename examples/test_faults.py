@@ -5,7 +5,7 @@
 # ///
 """Run the server fault-injection tests: python3 examples/test_faults.py [--majority]
 
-The tests, which are in tests/integration/, start their own PostgreSQL and etcd servers, kill them while
+The tests in tests/integration/ start their own PostgreSQL and etcd servers, kill them while
 workers compete for leases, and restore old backups. With --majority, they also kill a majority of
 an etcd cluster. Other options are passed to unittest.
 """

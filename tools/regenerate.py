@@ -1,4 +1,6 @@
-"""Regenerate the recorded results and what depends on them: python3 -m tools.regenerate
+"""Regenerate the recorded results and the files that depend on them.
+
+    python3 -m tools.regenerate
 
 This writes results.json, the interactive demo, the picture and the tables in the documentation.
 """
@@ -21,48 +23,51 @@ from tests.support.core import HERE
 RESULTS = HERE / "results.json"
 
 
-def blocks() -> dict[str, dict[str, str]]:
-    """Make what stands between marks in the documents, by file and name, from what is here."""
-    document = json.loads(RESULTS.read_text(encoding="utf-8"))
+def experiment_blocks() -> dict[str, dict[str, str]]:
+    """Return the experiment's generated Markdown blocks, by page and then by marker name."""
+    results = json.loads(RESULTS.read_text(encoding="utf-8"))
     return {
         "docs/concepts/leases-and-fencing.md": {
-            "story": block(printed(show_story, document["scenarios"])),
+            "story": code_block(printed(show_story, results["scenarios"])),
         },
         "docs/concepts/model-checker.md": {
-            "tables": block(printed(show_tables, document)),
+            "tables": code_block(printed(show_tables, results)),
         },
         "experiment/README.md": {"modules": drawn()},
         "docs/reference/experiment.md": {
-            "scenarios": block(printed(show_table, overview(document["scenarios"]))),
+            "scenarios": code_block(printed(show_table, overview(results["scenarios"]))),
         },
     }
 
 
-def block(told: str) -> str:
-    """Make of what is printed a block that stays as it is."""
-    return "```text\n" + told.strip("\n") + "\n```"
+def code_block(output: str) -> str:
+    """Wrap a program's output in a fenced Markdown block."""
+    return "```text\n" + output.strip("\n") + "\n```"
 
 
 def main() -> int:
-    """Write all of it, and name what has changed."""
-    from benchmarks.tables import blocks as measured  # the tests stand without that folder
+    """Regenerate all files, print what changed, and return the exit status."""
+    # The tests import this module, and must not depend on benchmarks/.
+    from benchmarks.tables import blocks as benchmark_blocks
 
     before = RESULTS.read_bytes()
     if status := run_experiment.main(["--output", str(RESULTS), "--quiet"]):
         return status
-    changed = ["results.json"] * (RESULTS.read_bytes() != before)
-    archive = json.loads(RESULTS.read_text(encoding="utf-8"))
-    for name, new in (
-        ("schedules.html", make(archive, str)),
-        ("stale-write.svg", picture(archive)),
+    changed = []
+    if RESULTS.read_bytes() != before:
+        changed.append("results.json")
+    results = json.loads(RESULTS.read_text(encoding="utf-8"))
+    for name, content in (
+        ("schedules.html", make(results, str)),
+        ("stale-write.svg", picture(results)),
     ):
         page = HERE / "docs" / name
-        if unpacked(page.read_text(encoding="utf-8")) != unpacked(new):
-            page.write_text(new, encoding="utf-8")
+        if unpacked(page.read_text(encoding="utf-8")) != unpacked(content):
+            page.write_text(content, encoding="utf-8")
             changed.append(f"docs/{name}")
-    figures = json.loads((HERE / "benchmarks" / "measured.json").read_text(encoding="utf-8"))
-    changed += put(blocks() | measured(figures))
-    print(*changed or ["no changes"], sep="\n")
+    measurements = json.loads((HERE / "benchmarks" / "measured.json").read_text(encoding="utf-8"))
+    changed += put(experiment_blocks() | benchmark_blocks(measurements))
+    print("\n".join(changed) if changed else "no changes")
     return subprocess.run([sys.executable, HERE / "field" / "table.py"]).returncode
 
 

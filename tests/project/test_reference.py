@@ -36,7 +36,7 @@ class ReferenceTest(CommandTest):
         leasekit.add("a", db=self.db)
         sections = re.findall(r"(?s)## Table `(\w+)`(.*?)(?=##)", read_page("reference/schemas.md"))
         actual = {
-            table: [column[1] for column in self.stored(f"PRAGMA table_info({table})")]
+            table: [name for _id, name, *_ in self.stored(f"PRAGMA table_info({table})")]
             for (table,) in self.stored("SELECT name FROM sqlite_master WHERE type = 'table'")
         }
         self.assertEqual({table: first_column(text) for table, text in sections}, actual)

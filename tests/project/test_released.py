@@ -1,4 +1,4 @@
-"""Pin what was released: its files open whole, also in it again, and its programs work."""
+"""Check compatibility with the databases, workers and documented programs of earlier releases."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ RELEASES = ("7e46e8c", "9fd2f36")
 # This release corrupts SQLite files under contention, so it must never race against another.
 UNSAFE_RELEASE = "9ff756d"
 
-# What a worker of any release does, beside the others on one database: each job once, whoever gets
-# it. It has the file open twice, renews, gives back, and uses blocks.
+# A worker that runs on every release and competes with others for 60 jobs. It opens two
+# connections to the database, and exercises renewal, release and guarded transactions.
 WORKER = """
 import sys
 from functools import partial
 from leases import FencedSink, LeaseTable, heartbeat, take_over
 path, owner = sys.argv[1:]
-opens = partial(LeaseTable, path, timeout=60)
-with opens() as leases, FencedSink(path, timeout=60) as sink:
+open_leases = partial(LeaseTable, path, timeout=60)
+with open_leases() as leases, FencedSink(path, timeout=60) as sink:
     print("ready", flush=True)
     sys.stdin.readline()
     for number in range(60):
@@ -45,7 +45,7 @@ with opens() as leases, FencedSink(path, timeout=60) as sink:
             lease = take_over(leases, sink, name, owner, now=1, ttl=10)
             if lease is None:
                 continue
-        with heartbeat(opens, lease, ttl=10, clock=lambda: 1) as beat:
+        with heartbeat(open_leases, lease, ttl=10, clock=lambda: 1) as beat:
             assert leases.renew(lease, now=2, ttl=20).deadline == 22
             assert sink.write(name, lease.epoch, owner) == "written", name
             with leases.guard(lease, now=2) as connection:
@@ -63,8 +63,8 @@ add("report/sunday")
 asyncio.run(reports(write))
 """
 
-# What the first release makes, word for word. It opens no table with other columns.
-TABLES = """
+# The exact schema of the first release, which refuses to open tables with other columns.
+RELEASED_SCHEMA = """
 CREATE TABLE lease (
     resource TEXT NOT NULL PRIMARY KEY,
     owner TEXT NOT NULL,
@@ -80,25 +80,25 @@ CREATE TABLE sink (
     value TEXT CHECK ((value IS NULL) = (epoch = 0))
 );
 """
-ROWS = """
+SAMPLE_ROWS = """
 INSERT INTO lease VALUES ('done', 'A', 2, 20, 'new'), ('open', 'A', 7, 10, NULL);
 INSERT INTO sink VALUES ('done', 2, 2, 0, 'new'), ('open', 7, 0, 0, NULL);
 """
 
 
 def schema(path: Path) -> list[str]:
-    with closing(sqlite3.connect(path)) as plain:
-        made = plain.execute("SELECT sql FROM sqlite_master WHERE sql > '' ORDER BY 1")
-        return [sql.rstrip() for (sql,) in made]
+    with closing(sqlite3.connect(path)) as connection:
+        statements = connection.execute("SELECT sql FROM sqlite_master WHERE sql > '' ORDER BY 1")
+        return [sql.rstrip() for (sql,) in statements]
 
 
-class ReleasedTest(DatabaseTest):
-    def test_a_released_file_opens_whole(self) -> None:
+class ReleasedFormatTest(DatabaseTest):
+    def test_released_database_keeps_its_data_and_schema(self) -> None:
         for mode in ("wal", "delete"):
             self.path = self.folder / f"{mode}.db"
-            with closing(sqlite3.connect(self.path)) as plain:
-                plain.execute(f"PRAGMA journal_mode = {mode}")
-                plain.executescript(TABLES + ROWS)
+            with closing(sqlite3.connect(self.path)) as connection:
+                connection.execute(f"PRAGMA journal_mode = {mode}")
+                connection.executescript(RELEASED_SCHEMA + SAMPLE_ROWS)
             before = schema(self.path)
             with self.table() as table, self.sink() as sink:
                 self.assertIsNone(table.claim("done", "B", now=99, ttl=10))
@@ -112,15 +112,15 @@ class ReleasedTest(DatabaseTest):
             self.assertEqual(self.sunk()[0], ("done", 2, 2, 0, "new"))
             self.assertEqual(schema(self.path), before)
 
-    def test_a_new_file_is_one_that_the_release_opens(self) -> None:
+    def test_new_database_has_the_released_schema(self) -> None:
         self.table().close()
         self.sink().close()
         released = self.folder / "released.db"
-        with closing(sqlite3.connect(released)) as plain:
-            plain.executescript(TABLES)
+        with closing(sqlite3.connect(released)) as connection:
+            connection.executescript(RELEASED_SCHEMA)
         self.assertEqual(schema(self.path), schema(released))
 
-    def test_a_copy_of_a_released_store_finds_its_names(self) -> None:
+    def test_validators_imported_by_released_stores_still_exist(self) -> None:
         """`examples/postgres_leases.py` was meant to be copied, and imports these."""
         store = types.ModuleType("store")
         names = "_check_int, _check_name, _check_seconds, _check_text, _deadline, _held, _outcome"
@@ -130,35 +130,44 @@ class ReleasedTest(DatabaseTest):
 
 
 def released(test: unittest.TestCase, revision: str) -> Path:
-    """Return a folder with what a release was, from the project's history."""
+    """Extract a release from the Git history into a temporary directory, and return its path."""
     folder = tempfile.TemporaryDirectory(prefix="leases-test-")
     test.addCleanup(folder.cleanup)
     command = ["git", "-C", str(HERE), "archive", "--format=zip", revision]
     try:
-        done = subprocess.run(command, check=True, capture_output=True, timeout=FOREVER)
+        result = subprocess.run(command, check=True, capture_output=True, timeout=FOREVER)
     except (OSError, subprocess.CalledProcessError):
         test.skipTest("the Git history is missing")
-    with zipfile.ZipFile(io.BytesIO(done.stdout)) as archive:
+    with zipfile.ZipFile(io.BytesIO(result.stdout)) as archive:
         archive.extractall(folder.name)
     return Path(folder.name)
 
 
-class SideBySideTest(DatabaseTest):
-    """Nobody upgrades all workers at once."""
+class MixedReleasesTest(DatabaseTest):
+    """Workers of different releases share a database, as they do during a rolling upgrade."""
 
-    def start(self, library: Path, owner: str) -> Any:
-        """Start a worker with a library; it waits for a line."""
+    def start(self, library: Path, owner: str) -> subprocess.Popen[str]:
+        """Start a worker that imports leases.py from `library` and waits for a line on stdin."""
         command = [sys.executable, "-c", WORKER, str(self.path), owner]
-        pipes: Any = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
         environment = {**os.environ, "PYTHONPATH": str(library)}
-        return subprocess.Popen(command, **pipes, text=True, env=environment, cwd=library)
+        return subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            env=environment,
+            cwd=library,
+        )
 
     def test_workers_of_all_releases_do_each_job_once(self) -> None:
         libraries = [*(released(self, revision) for revision in RELEASES), HERE, HERE]
         with self.table(), self.sink():
             self.plain().execute("CREATE TABLE done (name PRIMARY KEY, owner)")
         with ExitStack() as stack:
-            workers = [self.start(*each) for each in zip(libraries, "ABCD", strict=True)]
+            workers = [
+                self.start(library, owner) for library, owner in zip(libraries, "ABCD", strict=True)
+            ]
             for worker in workers:
                 stack.enter_context(worker)
                 self.assertEqual(worker.stdout.readline(), "ready\n")
@@ -168,9 +177,12 @@ class SideBySideTest(DatabaseTest):
                 self.assertEqual(worker.communicate(timeout=FOREVER), ("", ""))
         done = dict(self.stored("SELECT name, owner FROM done"))
         self.assertEqual(len(done), 60)
-        self.assertEqual({row[0]: row[4] for row in self.stored()}, done)
-        self.assertEqual({row[0]: row[4] for row in self.sunk()}, done)
-        self.assertEqual([row[2] for row in self.stored()], [row[1] for row in self.sunk()])
+        self.assertEqual(dict(self.stored("SELECT resource, result FROM lease")), done)
+        self.assertEqual(dict(self.stored("SELECT resource, value FROM sink")), done)
+        self.assertEqual(
+            self.stored("SELECT epoch FROM lease ORDER BY resource"),
+            self.stored("SELECT fence FROM sink ORDER BY resource"),
+        )
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
     def test_the_unsafe_release_and_this_one_can_use_a_file_in_turn(self):
@@ -181,33 +193,36 @@ class SideBySideTest(DatabaseTest):
             for library, owner in zip(libraries, "AB", strict=True):
                 with self.start(library, owner) as worker:
                     self.assertEqual(worker.communicate("\n", FOREVER), ("ready\n", ""))
-            self.assertEqual([row[4] for row in self.stored()], ["A"] * 60)
+            self.assertEqual(self.stored("SELECT result FROM lease"), [("A",)] * 60)
             self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
 
 class ReleasedProgramsTest(DatabaseTest):
-    """What the manual of a release shows works with today's library."""
+    """The functions in the first release's README work with the current library."""
 
-    def test_the_functions_of_the_first_manual_answer_as_they_did(self) -> None:
+    def test_first_readme_functions_return_the_same_results(self) -> None:
         manual = released(self, RELEASES[0]) / "README.md"
         blocks = code_blocks(manual, "python")
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
         self.path = self.folder / "jobs.db"
-        program: dict[str, Any] = {}
+        namespace: dict[str, Any] = {}
         for block in blocks:
-            exec(block, program)
-        self.assertEqual(program["run_once"]("a", "A", lambda lease: "whole"), "done")
-        self.assertEqual(program["run_once"]("a", "B", lambda lease: "whole"), "taken or done")
+            exec(block, namespace)
+        self.assertEqual(namespace["run_once"]("a", "A", lambda lease: "whole"), "done")
+        self.assertEqual(namespace["run_once"]("a", "B", lambda lease: "whole"), "taken or done")
         steps = [lambda: "half", lambda: "whole"]
-        self.assertEqual(program["work_long"]("b", "A", steps), "done")
+        self.assertEqual(namespace["work_long"]("b", "A", steps), "done")
         with LeaseTable("jobs.db") as leases, FencedSink("jobs.db") as sink:
             self.plain().execute("CREATE TABLE delivery (id, amount)")
-            lease = leases.claim("c", "A", now=program["now"](), ttl=30_000)
-            program["finish"](leases, lease, [(1, 100)])
-            program["pay"](sink, lease, "operation", 7)
-            self.assertEqual(program["publish"](sink, lease, self.folder, "text"), "written")
-        self.assertEqual({row[4] for row in self.stored()}, {"whole", "delivered"})
+            lease = leases.claim("c", "A", now=namespace["now"](), ttl=30_000)
+            namespace["finish"](leases, lease, [(1, 100)])
+            namespace["pay"](sink, lease, "operation", 7)
+            self.assertEqual(namespace["publish"](sink, lease, self.folder, "text"), "written")
+        self.assertEqual(
+            {result for (result,) in self.stored("SELECT result FROM lease")},
+            {"whole", "delivered"},
+        )
         self.assertEqual(self.stored("SELECT * FROM delivery"), [(1, 100)])
         self.assertEqual(self.stored("SELECT * FROM payment"), [("operation", 7)])
 
