@@ -12,72 +12,124 @@ import json
 import os
 import sqlite3
 import sys
+from contextlib import closing
 from typing import Any
 
-Row = dict[str, Any]
-FREE: Row = {"owner": "", "epoch": 0, "deadline": 0, "result": None}
-EMPTY: Row = {"fence": 0, "epoch": 0, "seq": 0, "value": None}
+JsonObject = dict[str, Any]
+
+MAX_INTEGER = 2**63 - 1
+INITIAL_ROWS: dict[str, JsonObject] = {
+    "leases": {"owner": "", "epoch": 0, "deadline": 0, "result": None},
+    "sink": {"fence": 0, "epoch": 0, "seq": 0, "value": None},
+}
+
+CREATE_TABLE = "CREATE TABLE IF NOT EXISTS kept (store, name, row, PRIMARY KEY (store, name))"
+SELECT_ALL = "SELECT row FROM kept WHERE store = ? ORDER BY name"
+SELECT_ROW = "SELECT row FROM kept WHERE store = ? AND name = ?"
+REPLACE_ROW = "REPLACE INTO kept VALUES (?, ?, ?)"
 
 
-def ask_leases(row: Row, call: str, epoch: int = 0, now: int = 0, ttl: int = 0, **more: Any) -> Any:
+def lease_of(row: JsonObject) -> JsonObject:
+    """Return the lease that a row of the lease table represents."""
+    return {field: row[field] for field in ("resource", "owner", "epoch", "deadline")}
+
+
+def apply_lease_call(row: JsonObject, call: str, arguments: JsonObject) -> JsonObject | bool | None:
     """Apply a lease table call to `row` in place, and return the result of the call."""
-    lease, is_open, is_over = more.get("lease", row), row["result"] is None, now >= row["deadline"]
-    is_ours = (lease["owner"], lease["epoch"]) == (row["owner"], row["epoch"])
-    is_held = is_ours and is_open and not is_over
-    if now + ttl >= 2**63:
+    now = arguments.get("now", 0)
+    deadline = now + arguments.get("ttl", 0)
+    if deadline > MAX_INTEGER:
         raise ValueError("now + ttl is too large")
+
+    lease = arguments.get("lease")
+    is_latest = (
+        lease is not None and lease["owner"] == row["owner"] and lease["epoch"] == row["epoch"]
+    )
+    is_done = row["result"] is not None
+    is_expired = now >= row["deadline"]
+    is_held = is_latest and not is_done and not is_expired
+
     match call:
-        case "claim" if is_open and is_over:
-            if (epoch := max(row["epoch"], more["above"]) + 1) >= 2**63:
+        case "claim" if is_expired and not is_done:
+            epoch = max(row["epoch"], arguments["above"]) + 1
+            if epoch > MAX_INTEGER:
                 raise OverflowError("the epoch has reached its maximum, 2**63 - 1")
-            row |= {"owner": more["owner"], "epoch": epoch, "deadline": now + ttl}
+            row.update(owner=arguments["owner"], epoch=epoch, deadline=deadline)
+            return lease_of(row)
         case "renew" if is_held:
-            row["deadline"] = max(row["deadline"], now + ttl)
+            row["deadline"] = max(row["deadline"], deadline)
+            return lease_of(row)
+        case "claim" | "renew":
+            return None
         case "complete" if is_held:
-            row["result"] = more["result"]
+            row["result"] = arguments["result"]
+            return True
         case "complete":  # idempotent, so that a caller can retry after a lost reply
-            return is_ours and row["result"] == more["result"]
+            return is_latest and row["result"] == arguments["result"]
         case "release" if is_held:
             row["deadline"] = 0
-        case "advance" if is_open and epoch > row["epoch"]:
-            row |= {"epoch": epoch, "deadline": 0}
+            return True
+        case "advance" if not is_done and arguments["epoch"] > row["epoch"]:
+            row.update(epoch=arguments["epoch"], deadline=0)
+            return True
         case _:
-            return None if ttl else False
-    return {name: row[name] for name in ("resource", "owner", "epoch", "deadline")} if ttl else True
+            return False
 
 
-def ask_sink(row: Row, call: str, resource: str, epoch: int, value: str = "", seq: int = 0) -> str:
-    """Apply a sink call to `row` in place, and return the outcome."""
+def apply_sink_call(row: JsonObject, call: str, arguments: JsonObject) -> str:
+    """Apply a write or a seal to `row` in place, and return the outcome."""
+    epoch = arguments["epoch"]
     if call == "write":  # BUG (deliberate): the epoch is not compared with the fence
-        row |= {"fence": epoch, "epoch": epoch, "seq": seq, "value": value}
+        row.update(fence=epoch, epoch=epoch, seq=arguments.get("seq", 0), value=arguments["value"])
         return "written"
-    before, row["fence"] = row["fence"], max(row["fence"], epoch)
-    return "sealed" if epoch > before else "replay" if epoch == before else "stale"
+    if epoch < row["fence"]:
+        return "stale"
+    if epoch == row["fence"]:
+        return "replay"
+    row["fence"] = epoch
+    return "sealed"
 
 
-place = os.environ["LEASES_LOCATION"] + "/rows"
-database = sqlite3.connect(place, timeout=15, isolation_level=None)
-database.execute("PRAGMA synchronous = OFF")  # survives SIGKILL, but not a power failure
-database.execute("CREATE TABLE IF NOT EXISTS kept (store, name, row, PRIMARY KEY (store, name))")
-for line in sys.stdin:
-    asked = json.loads(line)
-    store, call, given = asked["store"], asked["call"], asked["arguments"]
-    rules, new = (ask_leases, FREE) if store == "leases" else (ask_sink, EMPTY)
-    name = given.get("resource") or given.get("lease", {}).get("resource", "")
-    with database:  # one transaction makes the read and the write atomic
-        database.execute("BEGIN IMMEDIATE")
-        read = "SELECT row FROM kept WHERE store = ? AND name BETWEEN ? AND ? ORDER BY name"
-        found = database.execute(read, (store, name, name or "\U0010ffff")).fetchall()
-        rows = [json.loads(row) for (row,) in found]
-        if call in ("get", "rows"):
-            reply = {"answer": rows if call == "rows" else rows[0] if rows else None}
-        else:
-            row = rows[0] if rows else {"resource": name, **new}
-            try:
-                reply = {"answer": rules(row, call, **given)}
-            except (OverflowError, ValueError) as error:
-                reply = {"error": type(error).__name__, "message": str(error)}
-            if row["epoch"] or row.get("fence"):
-                write = "REPLACE INTO kept VALUES (?, ?, ?)"
-                database.execute(write, (store, name, json.dumps(row)))
-    print(json.dumps({"id": asked["id"], **reply}), flush=True)
+def execute(database: sqlite3.Connection, store: str, call: str, arguments: JsonObject) -> object:
+    """Load the row that a call refers to, apply the call, save the row, and return the result."""
+    if call == "rows":
+        return [json.loads(text) for (text,) in database.execute(SELECT_ALL, (store,))]
+
+    resource = arguments["lease"]["resource"] if "lease" in arguments else arguments["resource"]
+    stored = database.execute(SELECT_ROW, (store, resource)).fetchone()
+    row = json.loads(stored[0]) if stored else {"resource": resource, **INITIAL_ROWS[store]}
+    if call == "get":
+        return row if stored else None
+
+    before = dict(row)
+    apply_call = apply_lease_call if store == "leases" else apply_sink_call
+    result = apply_call(row, call, arguments)
+    if row != before:
+        database.execute(REPLACE_ROW, (store, resource, json.dumps(row)))
+    return result
+
+
+def handle(database: sqlite3.Connection, request: JsonObject) -> JsonObject:
+    """Execute a request and return its reply."""
+    try:
+        with database:  # one transaction makes the read and the write atomic
+            database.execute("BEGIN IMMEDIATE")
+            result = execute(database, request["store"], request["call"], request["arguments"])
+    except (OverflowError, ValueError) as error:
+        return {"id": request["id"], "error": type(error).__name__, "message": str(error)}
+    return {"id": request["id"], "answer": result}
+
+
+def main() -> None:
+    """Reply to requests until stdin is closed."""
+    path = os.path.join(os.environ["LEASES_LOCATION"], "rows")
+    with closing(sqlite3.connect(path, timeout=15, isolation_level=None)) as database:
+        database.execute("PRAGMA synchronous = OFF")  # survives SIGKILL, but not a power failure
+        database.execute(CREATE_TABLE)
+        for line in sys.stdin:
+            reply = handle(database, json.loads(line))
+            print(json.dumps(reply), flush=True)
+
+
+if __name__ == "__main__":
+    main()
