@@ -1,0 +1,202 @@
+"""Run the example programs as examples/README.md shows them, and check their effects."""
+
+import asyncio
+import gzip
+import io
+import os
+import shutil
+import sys
+import unittest
+from contextlib import redirect_stdout
+from unittest import mock
+
+from examples import asyncio_queue, cron_job
+from leasekit import add, cancel, hold, status
+from tests.project.documentation import code_blocks
+from tests.support.commands import ROOT, CommandTest
+
+README = "examples/README.md"
+
+
+class ExampleProgramTest(CommandTest):
+    """Runs documented commands in a copy of the checkout, with no packages installed."""
+
+    def setUp(self):
+        super().setUp()
+        self.checkout = self.folder / "checkout"
+        for name in "examples", "leasekit", "docs/guides":
+            shutil.copytree(ROOT / name, self.checkout / name)
+        shutil.copy(ROOT / "leases.py", self.checkout)
+        self.target = self.folder / "new directory"
+        self.db = self.target / "jobs.db"
+        del self.environment["LEASES_DB"]
+
+    def run_example(self, name):
+        """Run the README's command, with `self.target` in place of its directory in /tmp."""
+        commands = "".join(code_blocks(README, "sh")).splitlines()
+        (command,) = (line for line in commands if line.startswith(f"python3 -m examples.{name}"))
+        _python, *arguments = command.split()
+        arguments = [str(self.target) if arg.startswith("/tmp/") else arg for arg in arguments]
+        before = set(self.checkout.rglob("*"))
+        # Ignore PYTHONPATH and site-packages, and write no bytecode.
+        result = self.leases(*arguments, program=(sys.executable, "-ESB"), cwd=self.checkout)
+        self.assertEqual(set(self.checkout.rglob("*")), before)
+        return result
+
+    def output_of(self, name):
+        exit_status, stdout, stderr = self.run_example(name)
+        self.assertEqual((exit_status, stderr), (0, ""))
+        return stdout
+
+    def test_stale_write_is_rejected_using_only_leases_py(self):
+        shutil.rmtree(self.checkout / "leasekit")
+        output = self.output_of("stale_write")
+        self.assertIn("A writes: stale\nstored: report by B\n", output)
+        self.assertIn(output, code_blocks(README, "text"))
+
+    def test_cron_job_publishes_a_report_and_records_it_as_done(self):
+        output = self.output_of("cron_job")
+        report = (self.target / "report.txt").read_text()
+        self.assertRegex(report, r"\A\d{4}-\d\d-\d\d: \d+ bytes free\n\Z")
+        day, _, _ = report.partition(":")
+        self.assertEqual(output, f"report/{day}: published\n")
+        (job,) = status(f"report/{day}", db=self.db).jobs
+        self.assertEqual(job.state, "done")
+
+    def test_queue_compresses_each_file_once(self):
+        source = self.checkout / "docs" / "guides"
+        self.output_of("job_queue")
+        (source / "new.txt").write_bytes(b"added later")
+        self.assertEqual(self.output_of("job_queue"), "jobs added: 1\ncompressing new.txt\n")
+        self.assertEqual(
+            {path.stem: gzip.decompress(path.read_bytes()) for path in self.target.glob("*.gz")},
+            {path.name: path.read_bytes() for path in source.iterdir()},
+        )
+
+    def test_queue_retries_and_reports_a_failing_job(self):
+        self.target.mkdir()
+        add("deleted.txt", db=self.db)
+        exit_status, stdout, stderr = self.run_example("job_queue")
+        self.assertEqual((exit_status, stderr.splitlines()[-1]), (1, "given up: deleted.txt"))
+        self.assertEqual(stdout.count("compressing deleted.txt"), 2)
+        self.assertFalse((self.target / "deleted.txt.gz").exists())
+        self.assertTrue((self.target / "library.md.gz").exists())
+
+    def test_asyncio_queue_saves_each_page_once(self):
+        self.output_of("asyncio_queue")
+        self.assertEqual(
+            {path.name: path.read_text() for path in self.target.glob("*.html")},
+            {f"page-{number}.html": f"<h1>page-{number}</h1>\n" for number in range(10)},
+        )
+        self.assertEqual(self.output_of("asyncio_queue"), "")
+
+
+class CronExampleTest(CommandTest):
+    """Passes the day explicitly, so that midnight cannot affect the tests."""
+
+    def setUp(self):
+        super().setUp()
+        self.report = self.folder / "report.txt"
+
+    def publish(self, day):
+        with redirect_stdout(io.StringIO()) as stdout:
+            cron_job.publish_report(self.folder, day)
+        return stdout.getvalue()
+
+    def test_report_is_replaced_once_per_day(self):
+        self.publish("monday")
+        self.report.write_text("unchanged")
+        self.assertEqual(self.publish("monday"), "report/monday: already done\n")
+        self.assertEqual(self.report.read_text(), "unchanged")
+        self.publish("tuesday")
+        self.assertIn("tuesday", self.report.read_text())
+
+    def test_overlapping_run_publishes_nothing(self):
+        with hold("report/monday", db=self.db):
+            self.assertEqual(self.publish("monday"), "report/monday: running elsewhere\n")
+        self.assertFalse(self.report.exists())
+
+    def test_run_that_loses_its_lease_fails_without_publishing(self):
+        def cancel_during_work(directory):
+            cancel("report/monday", db=self.db)
+            return mock.Mock(free=0)
+
+        with mock.patch.object(cron_job, "shutil", disk_usage=cancel_during_work):
+            self.assertRaisesRegex(SystemExit, "lease was lost", self.publish, "monday")
+        self.assertFalse(self.report.exists())
+
+
+class AsyncioExampleTest(CommandTest):
+    def test_five_pages_are_fetched_concurrently(self):
+        started = []
+        five_started = asyncio.Event()
+
+        async def fetch(page):
+            started.append(page)
+            if len(started) == 5:
+                five_started.set()
+            await five_started.wait()
+            return page
+
+        with mock.patch.object(asyncio_queue, "fetch", fetch), redirect_stdout(io.StringIO()):
+            failed = asyncio.run(asyncio.wait_for(asyncio_queue.save_pages(self.folder), 30))
+        self.assertEqual(failed, [])
+
+
+class ExampleNamesTest(unittest.TestCase):
+    def test_no_example_shadows_a_standard_module(self):
+        names = {path.stem for path in ROOT.glob("examples/*.py")}
+        self.assertEqual(names & sys.stdlib_module_names, set())
+
+
+@unittest.skipUnless(os.name == "posix", "the harnesses and servers require POSIX")
+class ReleasedPathsTest(CommandTest):
+    """The paths that released manuals name work from any directory, without installation."""
+
+    def python(self, *arguments, **options):
+        return self.leases(*arguments, program=(sys.executable, "-ESB"), **options)
+
+    def test_launchers_run_the_chaos_harnesses(self):
+        short_job = "--seed=13"  # the seed determines how long the job takes
+        for name, options in (
+            ("worker_pool.py", ["--store", ROOT / "leases.py", "--unfenced"]),
+            ("async_worker.py", []),
+        ):
+            with self.subTest(name):
+                exit_status, stdout, stderr = self.python(
+                    ROOT / "examples" / name, "--workers=1", "--jobs=1", short_job, *options
+                )
+                self.assertEqual((exit_status, stderr), (0, ""))
+                self.assertIn("jobs done: 1 of 1\n", stdout)
+
+    def test_launcher_passes_on_the_exit_status(self):
+        self.assertEqual(
+            self.python(ROOT / "examples/worker_pool.py", "--chaos", "--seconds=1", "--store=gone"),
+            (2, "", "worker_pool.py: ModuleNotFoundError: No module named 'gone'\n"),
+        )
+
+    def test_serve_exports_the_objects_of_tools_servers(self):
+        names = (
+            "Etcd Postgres Redis Server ServerError ZooKeeper etcd postgres program redis "
+            "wait_for zookeeper KINDS LOOPBACK main"
+        )
+        program = (
+            "import sys, serve\n"
+            "from tools import servers\n"
+            "for name in sys.argv[1:]:\n"
+            "    assert getattr(serve, name) is getattr(servers, name), name"
+        )
+        result = self.python("-c", program, *names.split(), cwd=ROOT / "examples")
+        self.assertEqual(result, (0, "", ""))
+
+    def test_both_server_commands_report_a_missing_program(self):
+        self.environment["PATH"] = str(self.folder)
+        message = "redis-server is not installed (Debian package: redis-server)\n"
+        self.assertEqual(
+            self.python(ROOT / "examples/serve.py", "redis", "--", "true"),
+            (2, "", f"serve.py: {message}"),
+        )
+        self.assertEqual(
+            self.python("-m", "tools.servers", "redis", "--", "true", cwd=ROOT),
+            (2, "", f"python3 -m tools.servers: {message}"),
+        )
