@@ -25,7 +25,8 @@ class ExampleProgramTest(CommandTest):
         super().setUp()
         self.checkout = self.folder / "checkout"
         for name in "examples", "leasekit", "docs/guides":
-            shutil.copytree(ROOT / name, self.checkout / name)
+            # The default, copy2, calls CopyFile2, which Wine 8 does not implement.
+            shutil.copytree(ROOT / name, self.checkout / name, copy_function=shutil.copy)
         shutil.copy(ROOT / "leases.py", self.checkout)
         self.target = self.folder / "new directory"
         self.db = self.target / "jobs.db"
