@@ -15,110 +15,119 @@ from experiment.adapters.jsonl import ProtocolError, Skipped
 from experiment.adapters.stores import fresh, load_store, read_document
 from leases import Lease, LeasesError
 from run_experiment import store_document
-from tests.conformance.oracle import BOTH, Oracle
-from tests.conformance.sequences import Program, line_of
+from tests.conformance.oracle import DATABASES, Oracle
+from tests.conformance.sequences import Program, render_step
 
-TABLE = {"leases": "lease", "sink": "sink"}
+TABLE_NAMES = {"leases": "lease", "sink": "sink"}
 ALL_ROWS = """SELECT 0, * FROM lease UNION ALL SELECT 1, * FROM beside.sink
 UNION ALL SELECT 2, *, 0, 0, 0 FROM main.document
 UNION ALL SELECT 3, *, 0, 0, 0 FROM beside.document"""  # in one statement, for there are many calls
 
 
-def block(context: Any, swap: Any, resource: str, value: str, *more: Callable[[], object]) -> Any:
-    """Put a document in place of another in a block, and do more; return all the answers."""
+def block(
+    context: Any, swap: Any, resource: str, value: str, *actions: Callable[[], object]
+) -> Any:
+    """In a transaction block, replace a document and run `actions`. Return all their results."""
     with context as connection:
-        return [swap(connection, resource, value), *(do() for do in more)]
+        return [swap(connection, resource, value), *(action() for action in actions)]
 
 
-def before_seal(sink: Any, do: Callable[[], object]) -> Any:
-    """Return a sink in which something happens before each seal."""
+def before_seal(sink: Any, action: Callable[[], object]) -> Any:
+    """Return a proxy for `sink` that calls `action` before each seal."""
 
     def seal(resource: str, epoch: int) -> Any:
-        """Do it, then seal."""
-        do()
+        action()
         return sink.seal(resource, epoch)
 
     return SimpleNamespace(get=sink.get, seal=seal)
 
 
 class Crash(Exception):
-    """A worker's own failure inside a block."""
+    """A simulated failure of application code."""
 
 
 def crash() -> None:
-    """Fail, as a worker's own code may."""
     raise Crash
 
 
-SHARED = {"Lease": Lease, "block": block, "before_seal": before_seal, "crash": crash}
+SHARED_NAMES = {"Lease": Lease, "block": block, "before_seal": before_seal, "crash": crash}
 
 
-class Real:
-    """A store in two new places, as the lines name it: two workers with objects of their own."""
+class StoreHarness:
+    """The store under test, opened separately by workers A and B in new locations.
+
+    Calls are evaluated in `namespace`, which has the same names as the oracle's.
+    """
 
     def __init__(self, store: Any = leases) -> None:
-        self.ending, self.store = ExitStack(), store
+        self.cleanup, self.store = ExitStack(), store
         self.workers = {name: SimpleNamespace(leases=None, sink=None) for name in "AB"}
         functions = (self.swap, self.copy, self.put_back, self.reopen)
-        self.names: dict[str, Any] = {
-            **SHARED,
+        self.namespace: dict[str, Any] = {
+            **SHARED_NAMES,
             **self.workers,
             **{one.__name__: one for one in functions},
             "take_over": leases.take_over,
             "reconcile": leases.reconcile,
         }
         try:
-            self.places = dict(zip(BOTH, self.ending.enter_context(fresh(self.store)), strict=True))
-            self.ending.callback(self.close_workers)
+            self.locations = dict(
+                zip(DATABASES, self.cleanup.enter_context(fresh(self.store)), strict=True)
+            )
+            self.cleanup.callback(self.close_workers)
             self.reopen()
             if self.store is leases:
-                self.copies = {name: self.enter(sqlite3.connect(":memory:")) for name in BOTH}
-                self.plain = {name: self.enter(connected(self.places[name])) for name in BOTH}
-                self.plain["leases"].execute("ATTACH ? AS beside", (self.places["sink"],))
-                self.copy(*BOTH)
+                self.backups = {
+                    name: self.close_on_exit(sqlite3.connect(":memory:")) for name in DATABASES
+                }
+                self.connections = {
+                    name: self.close_on_exit(connect(self.locations[name])) for name in DATABASES
+                }
+                self.connections["leases"].execute("ATTACH ? AS beside", (self.locations["sink"],))
+                self.copy(*DATABASES)
             else:
                 self.readers = [
-                    self.enter(opens(place))
-                    for opens, place in zip(self.classes(), self.places.values(), strict=True)
+                    self.close_on_exit(table_class(location))
+                    for table_class, location in zip(
+                        self.classes(), self.locations.values(), strict=True
+                    )
                 ]
         except BaseException:
-            self.ending.close()
+            self.cleanup.close()
             raise
 
-    def enter(self, opened: Any) -> Any:
-        """Close it at the end."""
-        return self.ending.enter_context(closing(opened))
+    def close_on_exit(self, opened: Any) -> Any:
+        return self.cleanup.enter_context(closing(opened))
 
-    def __enter__(self) -> Real:
+    def __enter__(self) -> StoreHarness:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.ending.close()
+        self.cleanup.close()
 
     def classes(self) -> tuple[Any, Any]:
-        """Return what opens a lease table, and what opens a sink."""
+        """Return the store's classes in the order of `DATABASES`."""
         return self.store.LeaseTable, self.store.FencedSink
 
     def close_workers(self) -> None:
-        """Close what the workers have open."""
         for worker in self.workers.values():
-            for name in BOTH:
+            for name in DATABASES:
                 if opened := getattr(worker, name):
                     opened.close()
 
     def reopen(self) -> None:
-        """Close what the workers have open, and open it anew."""
+        """Give each worker a newly opened lease table and sink."""
         self.close_workers()
         for worker in self.workers.values():
-            for name, opens in zip(BOTH, self.classes(), strict=True):
-                opened = opens(self.places[name])
-                if self.store is leases:  # the answers are the same, and the disk is spared
+            for name, table_class in zip(DATABASES, self.classes(), strict=True):
+                opened = table_class(self.locations[name])
+                if self.store is leases:  # skip fsync, which does not affect the results
                     opened._db.query("PRAGMA synchronous = OFF")
-                    opened._db._is_durable = True  # as far as it knows
+                    opened._db._is_durable = True  # so that the library does not turn it back on
                 setattr(worker, name, opened)
 
     def swap(self, connection: Any, resource: str, value: str) -> str | None:
-        """Put a document in place of another, and return that one."""
+        """Replace a document and return its previous value."""
         create, store = store_document(value, resource)
         connection.execute(create)
         found: list[Any] = connection.execute(read_document(resource)).fetchall()
@@ -126,112 +135,114 @@ class Real:
         return found[0][0] if found else None
 
     def copy(self, *names: str) -> None:
-        """Keep a copy of these databases."""
+        """Back up the named databases."""
         for name in names:
-            self.plain[name].backup(self.copies[name])
+            self.connections[name].backup(self.backups[name])
 
     def put_back(self, *names: str) -> None:
-        """Put back what was kept of these databases."""
+        """Restore the named databases from their backups."""
         for name in names:
-            self.copies[name].backup(self.plain[name])
+            self.backups[name].backup(self.connections[name])
 
     def tables(self) -> list[Any]:
-        """Read the rows of both tables, SQLite's by a plain connection and with the documents."""
+        """Return the lease rows and sink rows and, for SQLite, the documents of both databases."""
         if self.store is not leases:
-            return [read(opened) for opened in self.readers]
+            return [read_rows(opened) for opened in self.readers]
         found: list[list[Any]] = [[], [], [], []]
-        for table, *row in self.plain["leases"].execute(ALL_ROWS):
+        for table, *row in self.connections["leases"].execute(ALL_ROWS):
             found[table].append(tuple(row if table < 2 else row[:2]))
         return [sorted(rows) for rows in found]
 
-    def empty(self) -> bool:
-        """Remove all rows, if that is faster than new places are; return whether it was done."""
+    def reset(self) -> bool:
+        """Delete all rows, which is faster than a new harness. Return False if unsupported."""
         if self.store is leases:
-            for name, table in TABLE.items():
-                self.plain[name].execute(f"DELETE FROM {table}")
-                self.plain[name].execute("DELETE FROM document")
-            self.copy(*BOTH)
+            for name, table in TABLE_NAMES.items():
+                self.connections[name].execute(f"DELETE FROM {table}")
+                self.connections[name].execute("DELETE FROM document")
+            self.copy(*DATABASES)
         return self.store is leases
 
 
 def named(store: str) -> dict[str, Any]:
-    """Return the names that a printed program uses, in new places that go as the process ends."""
-    real = Real(load_store(store))
-    atexit.register(real.ending.close)
-    return real.names
+    """Return the namespace for a printed counterexample. Its databases are removed at exit."""
+    harness = StoreHarness(load_store(store))
+    atexit.register(harness.cleanup.close)
+    return harness.namespace
 
 
-def connected(place: str) -> sqlite3.Connection:
-    """Open a connection that knows nothing of the library."""
-    connection = sqlite3.connect(place, isolation_level=None, timeout=0)
+def connect(location: str) -> sqlite3.Connection:
+    """Open a direct SQLite connection and create the document table."""
+    connection = sqlite3.connect(location, isolation_level=None, timeout=0)
     connection.execute("PRAGMA synchronous = OFF")
     connection.execute(store_document("")[0])
     return connection
 
 
 @lru_cache(2**14)
-def compiled(line: str) -> CodeType:
-    """Compile a line once."""
+def compile_call(line: str) -> CodeType:
     return compile(line, "program", "eval")
 
 
-def read(opened: Any) -> list[Any] | None:
-    """Read all rows, if there is such a call."""
+def read_rows(opened: Any) -> list[Any] | None:
+    """Return all rows, or None if the store does not implement `rows`."""
     try:
         return [tuple(row) for row in opened.rows()]
     except Skipped:
         return None
 
 
-def told(line: str, names: dict[str, Any]) -> str:
-    """Make a call, and return its answer or its error as it is written."""
+def evaluate(line: str, names: dict[str, Any]) -> str:
+    """Run a call and describe its return value or exception, in a form that can be compared."""
     try:
-        return repr(eval(compiled(line), names))
+        return repr(eval(compile_call(line), names))
     except (ProtocolError, Skipped):
-        raise  # which is no answer
+        raise  # from the adapter, not from the store
     except (LeasesError, Crash) as error:
         return f"raises {error!r}"
     except (ValueError, OverflowError, RuntimeError) as error:
         return f"raises {type(error).__name__}"
-    except Exception as error:  # no call of a program may end so
+    except Exception as error:  # never expected, so include the message
         return f"raises {type(error).__name__}: {' '.join(str(error).split())}"
 
 
 class Difference(NamedTuple):
-    """Where a store and the oracle part: the lines up to there, and what was said or left."""
+    """The calls up to a mismatch, the store's results, and the oracle's result for the last."""
 
     lines: list[str]
-    answers: list[str]
+    results: list[str]
     expected: str
 
 
-def asked() -> Oracle:
-    """Return an oracle on which the lines can be made."""
+def new_oracle() -> Oracle:
+    """Return an oracle whose namespace also has the helpers that programs call."""
     oracle = Oracle()
-    oracle.names |= SHARED
+    oracle.namespace |= SHARED_NAMES
     return oracle
 
 
-def difference(
-    program: Program, real: Real, tell: Callable[[str, str], object] = lambda *_: None
+def first_difference(
+    program: Program, harness: StoreHarness, on_call: Callable[[str, str], object] = lambda *_: None
 ) -> Difference | None:
-    """Make a program's calls on both; return the first difference, in an answer or in a table."""
-    oracle, made, answers = asked(), list[str](), list[str]()
+    """Run a program on the store and the oracle, comparing results and rows after each call.
+
+    `on_call` receives the name and the expected result of each call.
+    """
+    oracle, lines, results = new_oracle(), list[str](), list[str]()
     for step in program:
-        line = line_of(step, oracle)
+        line = render_step(step, oracle)
         try:
-            answers.append(told(line, real.names))
-        except Skipped:  # some variant of a call
+            results.append(evaluate(line, harness.namespace))
+        except Skipped:  # the store lacks this variant of the call
             continue
-        made.append(line)
-        expected = told(line, oracle.names)
-        tell(step.call, expected)
-        if answers[-1] != expected:
-            return Difference(made, answers, expected)
-        left = real.tables()
+        lines.append(line)
+        expected = evaluate(line, oracle.namespace)
+        on_call(step.call, expected)
+        if results[-1] != expected:
+            return Difference(lines, results, expected)
+        left = harness.tables()
         both = zip(left, oracle.tables(), strict=False)  # no others are read
-        right = [None if read is None else rows for read, rows in both]
+        right = [None if read_rows is None else rows for read_rows, rows in both]
         if left != right:
-            answers[-1] += f", with stored rows {left}"
-            return Difference(made, answers, f"{expected}, with stored rows {right}")
+            results[-1] += f", with stored rows {left}"
+            return Difference(lines, results, f"{expected}, with stored rows {right}")
     return None

@@ -45,7 +45,7 @@ CONTRACT: tuple[type[ContractTest], ...] = (
 )
 
 
-ABOUT_PYTHON = (ArgumentsTest, SignaturesTest, HeartbeatTest, WaitingTest, KilledTest)
+PYTHON_ONLY = (ArgumentsTest, SignaturesTest, HeartbeatTest, WaitingTest, KilledTest)
 
 
 def contract(store: Any, name: str = "", only: str = "") -> unittest.TestSuite:
@@ -59,16 +59,16 @@ def contract(store: Any, name: str = "", only: str = "") -> unittest.TestSuite:
     Returns:
         The tests that apply to the store.
     """
-    suite, lacks, cases = unittest.TestSuite(), lacking(store), CONTRACT
-    reasons = {case: lacks[case.needs] for case in CONTRACT if case.needs in lacks}
+    suite, unsupported, cases = unittest.TestSuite(), lacking(store), CONTRACT
+    skip_reasons = {case: unsupported[case.needs] for case in CONTRACT if case.needs in unsupported}
     if store is process:
         cases = (*CONTRACT, OverlapTest)
-        reasons |= dict.fromkeys(ABOUT_PYTHON, "applies only to Python stores")
+        skip_reasons |= dict.fromkeys(PYTHON_ONLY, "applies only to Python stores")
     for case in cases:
         if only not in ("", case.__name__):
             continue
-        if case in reasons:
-            print(f"skipped: {case.__name__} ({reasons[case]})")
+        if case in skip_reasons:
+            print(f"skipped: {case.__name__} ({skip_reasons[case]})")
             continue
         bound = type(case.__name__, (case,), {"store": store, "name": name})
         suite.addTests(unittest.defaultTestLoader.loadTestsFromTestCase(bound))

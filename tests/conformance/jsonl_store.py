@@ -1,4 +1,4 @@
-"""Serve leases.py, or a faulty variant from tests/conformance/broken_stores.py, over the JSON protocol.
+"""Serve leases.py, or a faulty variant from broken_stores.py, over the JSON protocol.
 
 The first argument names the variant, such as `FirstWins`, or is `none` for the unmodified library.
 Further arguments name what to report as skipped: a store (`sink`), a call (`leases.complete`) or
@@ -19,12 +19,12 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspa
 import leases
 
 
-def answered(opened: Any, call: str, asked: dict[str, Any]) -> dict[str, Any]:
-    """Make a call; return what is to be said of it."""
-    if "lease" in asked:
-        asked["lease"] = leases.Lease(**asked["lease"])
+def dispatch(table: Any, call: str, request: dict[str, Any]) -> dict[str, Any]:
+    """Call a method and return the response, without its ID."""
+    if "lease" in request:
+        request["lease"] = leases.Lease(**request["lease"])
     try:
-        answer = getattr(opened, call)(**asked)
+        answer = getattr(table, call)(**request)
     except (OverflowError, ValueError) as error:
         return {"error": type(error).__name__, "message": str(error)}
     except sqlite3.OperationalError as error:
@@ -35,28 +35,32 @@ def answered(opened: Any, call: str, asked: dict[str, Any]) -> dict[str, Any]:
 
 
 def main(name: str, *skipped: str) -> None:
-    """Answer until nothing more is asked."""
-    kinds: dict[str, Any] = {"LeaseTable": leases.LeaseTable, "FencedSink": leases.FencedSink}
-    if name != "none":  # or it starts faster without them
-        broken: Any = importlib.import_module("tests.conformance.broken_stores")
-        bug = getattr(broken, name)
-        kinds[broken.replaced(bug)] = bug
-    folder = os.environ["LEASES_LOCATION"]
+    """Serve requests until standard input is closed."""
+    classes: dict[str, Any] = {"LeaseTable": leases.LeaseTable, "FencedSink": leases.FencedSink}
+    if name != "none":  # imported only if needed, to start faster
+        broken_stores: Any = importlib.import_module("tests.conformance.broken_stores")
+        mutant = getattr(broken_stores, name)
+        classes[broken_stores.replaced(mutant)] = mutant
+    directory = os.environ["LEASES_LOCATION"]
     with (
-        kinds["LeaseTable"](f"{folder}/leases.db") as table,
-        kinds["FencedSink"](f"{folder}/sink.db") as sink,
+        classes["LeaseTable"](f"{directory}/leases.db") as table,
+        classes["FencedSink"](f"{directory}/sink.db") as sink,
     ):
         for line in sys.stdin:
-            asked = json.loads(line)
-            store, call = asked["store"], asked["call"]
-            given = {name for name in ("above", "seq") if asked["arguments"].get(name)}
-            if {store, f"{store}.{call}", *given} & {*skipped}:
-                told = {"skipped": "not | here"}
+            request = json.loads(line)
+            store, call = request["store"], request["call"]
+            optional_arguments = {
+                name for name in ("above", "seq") if request["arguments"].get(name)
+            }
+            if {store, f"{store}.{call}", *optional_arguments} & {*skipped}:
+                response = {"skipped": "not | here"}
             else:
-                told = answered(table if store == "leases" else sink, call, asked["arguments"])
-            if "noise" in skipped and asked["id"] == 20:
+                response = dispatch(
+                    table if store == "leases" else sink, call, request["arguments"]
+                )
+            if "noise" in skipped and request["id"] == 20:
                 print("a log line")
-            print(json.dumps({"id": asked["id"], **told}), flush=True)
+            print(json.dumps({"id": request["id"], **response}), flush=True)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from leases import Lease, LeaseRow, SinkRow
-from tests.conformance.oracle import BOTH, TOP, Oracle
+from tests.conformance.oracle import DATABASES, MAX_INT, Oracle
 
 CALLS = {
     "claim": (
@@ -67,7 +67,10 @@ CALLS = {
 
 
 class Step(NamedTuple):
-    """A call, and a small number for each choice: 0 is the plainest, and what shrinking tries."""
+    """A call, and for each argument an index into the choices in `render_step`.
+
+    Index 0 is the simplest choice, so shrinking lowers the indexes.
+    """
 
     call: str
     variant: int = 0
@@ -80,49 +83,62 @@ class Step(NamedTuple):
 
 
 BOUNDS = Step("", variant=12, resource=2, worker=2, epoch=7, tick=9, ttl=5, value=3)
-PLAIN = ("worker", "epoch", "tick", "ttl")  # half of the time 0, and the last choices are rare
-OFTEN = {"claim": 6, "renew": 6, "write": 4, "guard": 4, "complete": 2, "release": 2, "seal": 2}
+BIASED_FIELDS = (
+    "worker",
+    "epoch",
+    "tick",
+    "ttl",
+)  # half of the time 0, and the last choices are rare
+CALL_WEIGHTS = {
+    "claim": 6,
+    "renew": 6,
+    "write": 4,
+    "guard": 4,
+    "complete": 2,
+    "release": 2,
+    "seal": 2,
+}
 Program = list[Step]
 
 
-def drawn(random: Random, calls: list[str]) -> Program:
+def random_program(random: Random, calls: list[str]) -> Program:
     """Return a random program of these calls."""
-    program, weights = Program(), [OFTEN.get(call, 1) for call in calls]
+    program, weights = Program(), [CALL_WEIGHTS.get(call, 1) for call in calls]
     for call in random.choices(calls, weights, k=random.randint(2, 40)):
         numbers = dict[str, int]()
         for name, bound in zip(Step._fields[1:], map(int, BOUNDS[1:]), strict=True):
             numbers[name] = random.randrange(bound)
-            if name in PLAIN:
+            if name in BIASED_FIELDS:
                 numbers[name] = random.choice((0, min(numbers[name], random.randrange(bound))))
         program.append(Step(call, **numbers))
     return program
 
 
-def line_of(step: Step, oracle: Oracle) -> str:
-    """Return the line that a step stands for, while the oracle holds what it holds."""
+def render_step(step: Step, oracle: Oracle) -> str:
+    """Return a step as Python source, with arguments relative to the oracle's current state."""
     resource = "rs"[step.resource]
-    leased, fenced = (oracle.databases[name].rows.get(resource) for name in BOTH)
+    leased, fenced = (oracle.databases[name].rows.get(resource) for name in DATABASES)
     row = leased or LeaseRow(resource, "", 0, 0, None)
     holder, last, deadline = row.owner, row.epoch, row.deadline
     fence = (fenced or SinkRow(resource, 0, 0, 0, None)).fence
     worker = ((holder or "A") + "AB".replace(holder or "A", ""))[step.worker]
-    epochs = last, last - 1, last + 1, fence, fence + 1, fence - 1, TOP
-    ticks = deadline - 1, deadline, 0, deadline + 1, 1, 2, 3, 5, TOP
-    tick = within(0, ticks[step.tick])
-    return spelled(
+    epochs = last, last - 1, last + 1, fence, fence + 1, fence - 1, MAX_INT
+    ticks = deadline - 1, deadline, 0, deadline + 1, 1, 2, 3, 5, MAX_INT
+    tick = clamp(0, ticks[step.tick])
+    return render_call(
         CALLS[step.call][step.variant % len(CALLS[step.call])],
         resource=resource,
         worker=worker,
-        epoch=within(1, epochs[step.epoch]),
+        epoch=clamp(1, epochs[step.epoch]),
         tick=tick,
-        ttl=(2, 1, 3, 10, within(1, TOP - tick))[step.ttl],
+        ttl=(2, 1, 3, 10, clamp(1, MAX_INT - tick))[step.ttl],
         value=("x", "y", "")[step.value],
         deadline=deadline,
-        after=max(last, fence) + 1,
+        next_epoch=max(last, fence) + 1,
     )
 
 
-def spelled(
+def render_call(
     call: str,
     *,
     resource: str,
@@ -132,9 +148,9 @@ def spelled(
     ttl: int,
     value: str,
     deadline: int,
-    after: int,
+    next_epoch: int,
 ) -> str:
-    """Return a call written out; `after` is the epoch that a takeover would get."""
+    """Fill in a template from `CALLS`. `next_epoch` is the epoch that a takeover would get."""
     lease, now = Lease(resource, worker, epoch, deadline), f"now={tick}"
     leases, seal = f"{worker}.leases", f"lambda: {worker}.sink.seal({resource!r}"
     return call.format(
@@ -147,38 +163,41 @@ def spelled(
         now=now,
         ttl=f"ttl={ttl}",
         value=repr(value),
-        same=f"{seal}, {within(1, after)})",
-        newer=f"{seal}, {within(1, after + 1)})",
+        same=f"{seal}, {clamp(1, next_epoch)})",
+        newer=f"{seal}, {clamp(1, next_epoch + 1)})",
         completing=f"lambda: {leases}.complete({lease!r}, 'x', {now})",
         too_late=f"lambda: {leases}.complete({lease!r}, 'x', now={deadline})",
         another=f"lambda: {leases}.release({lease!r}, {now})",
     )
 
 
-def lines(calls: str, **choices: Any) -> list[str]:
-    """Return these calls written out in all their variants, with all these choices."""
+def enumerate_calls(calls: str, **choices: Any) -> list[str]:
+    """Render every variant of the space-separated `calls` with every combination of arguments.
+
+    Each keyword gives the values to use for the `render_call` parameter of that name.
+    """
     every: dict[str, Any] = {"resource": "r", "worker": "AB", "epoch": (1, 2), "tick": (0, 2)}
-    every |= {"ttl": (2,), "value": "x", "deadline": (2,), "after": (2,), **choices}
+    every |= {"ttl": (2,), "value": "x", "deadline": (2,), "next_epoch": (2,), **choices}
     chosen = [dict(zip(every, one, strict=True)) for one in itertools.product(*every.values())]
     variants = [variant for call in calls.split() for variant in CALLS[call]]
-    return [*dict.fromkeys(spelled(one, **some) for one in variants for some in chosen)]
+    return [*dict.fromkeys(render_call(one, **some) for one in variants for some in chosen)]
 
 
-def within(least: int, number: int) -> int:
-    """Return the nearest number that a call takes."""
-    return min(max(number, least), TOP)
+def clamp(minimum: int, number: int) -> int:
+    """Limit a number to the valid range of an argument."""
+    return min(max(number, minimum), MAX_INT)
 
 
 def shrink(program: Program, fails: Callable[[Program], bool]) -> Program:
-    """Return a program that fails too, of fewer calls with smaller numbers, as far as it goes."""
+    """Minimize a failing program until no step can be removed and no index lowered."""
 
     @cache
-    def known(program: tuple[Step, ...]) -> bool:
-        """Try each program once: the last round has nothing new."""
+    def cached_fails(program: tuple[Step, ...]) -> bool:
+        """Run each candidate only once, since the last round repeats earlier ones."""
         return fails([*program])
 
     def failing(program: Program) -> bool:
-        return known(tuple(program))
+        return cached_fails(tuple(program))
 
     before = Program()
     while program != before:
@@ -188,7 +207,7 @@ def shrink(program: Program, fails: Callable[[Program], bool]) -> Program:
 
 
 def with_fewer_calls(program: Program, fails: Callable[[Program], bool]) -> Program:
-    """Take calls away, half of them at first and in the end one by one, while it fails."""
+    """Remove ever smaller runs of steps, keeping each removal after which the program fails."""
     size = len(program)
     while size := size // 2:
         start = 0
@@ -202,11 +221,11 @@ def with_fewer_calls(program: Program, fails: Callable[[Program], bool]) -> Prog
 
 
 def with_smaller_numbers(program: Program, fails: Callable[[Program], bool]) -> Program:
-    """Put the smallest number in each place with which it fails."""
-    for at, name in itertools.product(range(len(program)), Step._fields[1:]):
-        for smaller in range(getattr(program[at], name)):
+    """Lower each index to the smallest value with which the program still fails."""
+    for index, name in itertools.product(range(len(program)), Step._fields[1:]):
+        for smaller in range(getattr(program[index], name)):
             changed: dict[str, Any] = {name: smaller}
-            simpler = [*program[:at], program[at]._replace(**changed), *program[at + 1 :]]
+            simpler = [*program[:index], program[index]._replace(**changed), *program[index + 1 :]]
             if fails(simpler):
                 program = simpler
                 break

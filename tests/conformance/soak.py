@@ -15,11 +15,11 @@ from experiment.adapters.jsonl import last_said
 from experiment.adapters.stores import load_store
 from experiment.checker.capabilities import lacking
 from experiment.report.terminal import progress
-from tests.conformance.comparison import Difference, Real, difference
-from tests.conformance.sequences import CALLS, Program, drawn, shrink
+from tests.conformance.comparison import Difference, StoreHarness, first_difference
+from tests.conformance.sequences import CALLS, Program, random_program, shrink
 
-MINUTE = 60
-MADE_OF = {  # what the calls consist of that are none of a store's own
+LOG_INTERVAL_SECONDS = 60
+REQUIRED_OPERATIONS = {  # the store operations that each composite call uses
     "take_over": "sink.get claim above seal release",
     "reconcile": "leases.rows sink.rows advance seal",
     "get": "leases.get sink.get",
@@ -27,80 +27,91 @@ MADE_OF = {  # what the calls consist of that are none of a store's own
 }
 
 
-def calls_of(store: Any) -> list[str]:
-    """Return the calls that a store can make."""
-    lacks = {*lacking(store)}
-    return [call for call in CALLS if not lacks & {call, *MADE_OF.get(call, "").split()}]
+def supported_calls(store: Any) -> list[str]:
+    """Return the names in `CALLS` that a store supports."""
+    unsupported = {*lacking(store)}
+    return [
+        call
+        for call in CALLS
+        if not unsupported & {call, *REQUIRED_OPERATIONS.get(call, "").split()}
+    ]
 
 
 def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time.monotonic) -> int:
-    """Run programs until the time is up or one differs; return the exit status.
+    """Run random programs until the time is up or one fails. Return the exit status.
 
-    Each program has a seed of its own, the one after the last one's, so that the seed of a program
-    that differs brings back this very one, as the first.
+    The programs use consecutive seeds, so a run with the seed of a failure starts with that
+    program.
     """
     store = load_store(name)
     for call, reason in lacking(store).items():
         print(f"skipped: {call} ({reason})")
     print(f"seed {seed}", flush=True)
-    began, shown, programs, calls = clock(), 0.0, 0, 0
-    with ExitStack() as ending:
-        real = ending.enter_context(Real(store))
-        while (lasted := clock() - began) < seconds:
-            program = drawn(Random(seed + programs), calls_of(store))
-            if programs and not real.empty():
-                ending.close()
-                real = ending.enter_context(Real(store))
-            found = difference(program, real)
-            if found:
+    started, last_logged, programs, calls = clock(), 0.0, 0, 0
+    with ExitStack() as cleanup:
+        harness = cleanup.enter_context(StoreHarness(store))
+        while (elapsed := clock() - started) < seconds:
+            program = random_program(Random(seed + programs), supported_calls(store))
+            if programs and not harness.reset():
+                cleanup.close()
+                harness = cleanup.enter_context(StoreHarness(store))
+            difference = first_difference(program, harness)
+            if difference:
                 progress("")
-                report(name, seed + programs, program, found)
+                report(name, seed + programs, program, difference)
                 return 1
             programs, calls = programs + 1, calls + len(program)
-            told = f"{programs} sequences, {calls} calls in {lasted:.0f} s"
-            progress(told)
-            if lasted - shown >= MINUTE:
-                shown = lasted
+            summary = f"{programs} sequences, {calls} calls in {elapsed:.0f} s"
+            progress(summary)
+            if elapsed - last_logged >= LOG_INTERVAL_SECONDS:
+                last_logged = elapsed
                 progress("")
-                print(told, flush=True)
+                print(summary, flush=True)
     progress("")
     print(
-        f"{programs} sequences, {calls} calls in {lasted:.1f} s, "
-        f"{programs / lasted:.1f} sequences and {calls / lasted:.0f} calls per second: passed"
+        f"{programs} sequences, {calls} calls in {elapsed:.1f} s, "
+        f"{programs / elapsed:.1f} sequences and {calls / elapsed:.0f} calls per second: passed"
     )
     return 0
 
 
-def report(name: str, seed: int, program: Program, found: Difference) -> None:
-    """Shrink a program that differs, each try in new places, and print it to be run again."""
+def report(name: str, seed: int, program: Program, difference: Difference) -> None:
+    """Minimize a failing program and print how to reproduce it."""
     store = load_store(name)
 
-    def again(program: Program) -> Difference | None:
-        """Try it in new places."""
-        with Real(store) as real:
-            return difference(program, real)
+    def rerun(program: Program) -> Difference | None:
+        """Run the program on a fresh store."""
+        with StoreHarness(store) as harness:
+            return first_difference(program, harness)
 
-    print(f"seed {seed}: the store differs from the reference model at call {len(found.lines)}")
-    if again(program):
-        program = shrink(program[: len(found.lines)], lambda program: again(program) is not None)
-        found = again(program) or found
+    print(
+        f"seed {seed}: the store differs from the reference model at call {len(difference.lines)}"
+    )
+    if rerun(program):
+        program = shrink(
+            program[: len(difference.lines)], lambda program: rerun(program) is not None
+        )
+        difference = rerun(program) or difference
         print(f"minimized counterexample (length {len(program)}):\n")
     else:
         print("the failure did not recur on a fresh store, so the sequence was not minimized:\n")
-    print(written(name, found))
+    print(format_reproducer(name, difference))
     print(*last_said(), sep="\n")
-    more = f" --store {name}" if name else ""
+    store_option = f" --store {name}" if name else ""
     if name == process.__name__:
-        more = f" --process {shlex.quote(os.environ['LEASES_PROCESS'])}"
-    print(f"\nto reproduce: python3 test_leases.py --soak 1 --seed {seed}{more}")
+        store_option = f" --process {shlex.quote(os.environ['LEASES_PROCESS'])}"
+    print(f"\nto reproduce: python3 test_leases.py --soak 1 --seed {seed}{store_option}")
 
 
-def written(name: str, found: Difference) -> str:
-    """Return a program that differs as Python to be run again, with what each call answered."""
-    start = f"from tests.conformance.comparison import named; globals().update(named({name!r}))"
+def format_reproducer(name: str, difference: Difference) -> str:
+    """Return a counterexample as a Python script, with each call's result in a comment."""
+    setup = f"from tests.conformance.comparison import named; globals().update(named({name!r}))"
     if name == process.__name__:
-        start = (
-            f"import os; os.environ['LEASES_PROCESS'] = {os.environ['LEASES_PROCESS']!r}\n{start}"
+        setup = (
+            f"import os; os.environ['LEASES_PROCESS'] = {os.environ['LEASES_PROCESS']!r}\n{setup}"
         )
-    lines = [f"{line}  # {answer}" for line, answer in zip(found.lines, found.answers, strict=True)]
-    return "\n".join([start, *lines, f"# expected: {found.expected}"])
+    lines = [
+        f"{line}  # {result}"
+        for line, result in zip(difference.lines, difference.results, strict=True)
+    ]
+    return "\n".join([setup, *lines, f"# expected: {difference.expected}"])

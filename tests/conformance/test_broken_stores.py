@@ -20,9 +20,9 @@ from experiment.adapters.stores import load_store
 from leases import FencedSink, LeaseTable
 from tests.conformance.broken_stores import (
     FirstWins,
-    ForgetsTheEpoch,
-    OwnerOnlyHeartbeat,
-    ReleaseAtNow,
+    ReleaseDeletesRow,
+    ReleaseSetsDeadlineToNow,
+    RenewIgnoresEpoch,
     RevivesExpired,
     SealLeavesNoRow,
     StrictlyHigher,
@@ -35,30 +35,30 @@ RESULTS = HERE / "results.json"
 
 
 class BrokenStoreTest(unittest.TestCase):
-    """The contract catches each broken store: by one test's name, by steps and by programs."""
+    """Each mutant fails a specific contract test and both model-based tests."""
 
-    CAUGHT: ClassVar[dict[Any, str]] = {
+    DETECTED_BY: ClassVar[dict[Any, str]] = {
         FirstWins: "SinkTest.test_write_outcome_depends_on_epoch_then_value",
         StrictlyHigher: "SealTest.test_seal_rejects_older_epochs_and_does_not_count_as_a_write",
         SealLeavesNoRow: "SealTest.test_seal_returns_sealed_only_if_it_raised_the_fence",
-        ForgetsTheEpoch: "ClaimTest.test_epoch_and_fence_survive_release_expiry_and_restart",
-        OwnerOnlyHeartbeat: "ClaimTest.test_same_owner_gets_a_new_epoch",
+        ReleaseDeletesRow: "ClaimTest.test_epoch_and_fence_survive_release_expiry_and_restart",
+        RenewIgnoresEpoch: "ClaimTest.test_same_owner_gets_a_new_epoch",
         RevivesExpired: "ClaimTest.test_lease_expires_at_its_deadline",
-        ReleaseAtNow: "ReleaseTest.test_released_resource_can_be_claimed_at_any_time",
+        ReleaseSetsDeadlineToNow: "ReleaseTest.test_released_resource_can_be_claimed_at_any_time",
     }
 
     def tearDown(self) -> None:
-        with warnings.catch_warnings():  # what a failure has left open is no other test's affair
+        with warnings.catch_warnings():  # finalize leaked objects now, not in a later test
             warnings.simplefilter("ignore", ResourceWarning)
             gc.collect()
 
-    def failing(self, names: list[str], **broken: Any) -> set[str]:
-        """Put these tests of the contract to a store with broken parts in it; name what fails."""
-        kinds = {"LeaseTable": LeaseTable, "FencedSink": FencedSink, **broken}
+    def failed_tests(self, names: list[str], **broken: Any) -> set[str]:
+        """Run the named tests on a store with these attributes replaced; return those that fail."""
+        classes = {"LeaseTable": LeaseTable, "FencedSink": FencedSink, **broken}
         result = unittest.TestResult()
         for name in names:
             case, _, test = name.partition(".")
-            store = {"store": types.SimpleNamespace(**kinds)}
+            store = {"store": types.SimpleNamespace(**classes)}
             bound = type(case, (getattr(test_leases, case),), store)
             bound(test).run(result)
         self.assertEqual(result.testsRun, len(names))
@@ -67,29 +67,29 @@ class BrokenStoreTest(unittest.TestCase):
             for test, _ in (*result.failures, *result.errors)
         }
 
-    def test_each_broken_store_is_caught_by_its_test(self) -> None:
-        for broken, name in self.CAUGHT.items():
+    def test_contract_detects_each_mutant(self) -> None:
+        for broken, name in self.DETECTED_BY.items():
             part = replaced(broken)
             table = "lease_table" if part == "LeaseTable" else "sink"
-            wanted = [name, f"StepsTest.test_each_call_on_each_row_of_the_{table}"]
-            wanted += ["ProgramsTest.test_random_programs_agree_with_the_oracle"]
+            expected = [name, f"StepsTest.test_each_call_on_each_row_of_the_{table}"]
+            expected += ["ProgramsTest.test_random_programs_agree_with_the_oracle"]
             with self.subTest(broken.__name__):
-                self.assertEqual(self.failing(wanted, **{part: broken}), {*wanted})
-                self.assertEqual(self.failing([name]), set())
+                self.assertEqual(self.failed_tests(expected, **{part: broken}), {*expected})
+                self.assertEqual(self.failed_tests([name]), set())
 
-    def test_each_is_caught_behind_a_process_too(self) -> None:
-        kinds = {"LeaseTable": process.LeaseTable, "FencedSink": process.FencedSink}
-        caught = [(broken.__name__, name) for broken, name in self.CAUGHT.items()]
+    def test_contract_detects_each_mutant_over_the_json_protocol(self) -> None:
+        classes = {"LeaseTable": process.LeaseTable, "FencedSink": process.FencedSink}
+        caught = [(broken.__name__, name) for broken, name in self.DETECTED_BY.items()]
         for broken, name in (("none", caught[0][1]), *caught):
             with self.subTest(broken), behind(f"{ANSWERING} {broken}"):
-                found = self.failing([name], **kinds, fresh=process.fresh)
+                found = self.failed_tests([name], **classes, fresh=process.fresh)
                 self.assertEqual(found, {name} if broken != "none" else set())
 
-    def module(self, broken: str) -> str:
-        """Write a store with this class in it to a file that any process can import."""
-        folder = tempfile.TemporaryDirectory(prefix="leases-test-")
-        self.addCleanup(folder.cleanup)
-        path = Path(folder.name, "broken.py")
+    def write_store_module(self, broken: str) -> str:
+        """Write a store module that uses the named mutant, and return its path."""
+        directory = tempfile.TemporaryDirectory(prefix="leases-test-")
+        self.addCleanup(directory.cleanup)
+        path = Path(directory.name, "broken.py")
         path.write_text(
             f"import sys\n\nsys.path.insert(0, {str(HERE)!r})\n"
             "from leases import FencedSink, LeaseTable\n"
@@ -99,13 +99,13 @@ class BrokenStoreTest(unittest.TestCase):
         return str(path)
 
     @unittest.skipUnless(hasattr(os, "mkfifo"), "this platform has no named pipes")
-    def test_a_check_and_a_write_in_two_transactions_are_caught(self) -> None:
+    def test_contract_detects_a_non_atomic_write(self) -> None:
         """The bug appears only if another process writes between the check and the write."""
-        name = self.module("TwoTransactions")
+        name = self.write_store_module("TwoTransactions")
         store = load_store(name)
-        with store.FencedSink(Path(name).with_name("sink.db")) as alone:
-            answers = [alone.write("r", epoch, "v") for epoch in (12, 8)]
-        self.assertEqual(answers, ["written", "stale"])
+        with store.FencedSink(Path(name).with_name("sink.db")) as sink:
+            outcomes = [sink.write("r", epoch, "v") for epoch in (12, 8)]
+        self.assertEqual(outcomes, ["written", "stale"])
         for bound in ({"store": store, "name": name}, {"store": process}, {}):
             case = type("Contending", (test_leases.ProcessTest,), bound)
             result = unittest.TestResult()
@@ -114,22 +114,24 @@ class BrokenStoreTest(unittest.TestCase):
             self.assertEqual(len(result.failures), len(bound) > 0, result.errors)
             self.assertEqual(result.errors, [])
 
-    def test_a_store_that_cannot_be_opened_is_named_in_one_line(self) -> None:
+    def test_missing_store_is_reported_in_one_line(self) -> None:
         for script in ("test_leases.py", "run_experiment.py"):
             command = [sys.executable, str(HERE / script), "--store", "no/such/store.py"]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
-            self.assertEqual((done.returncode, len(done.stderr.splitlines())), (2, 1), done.stderr)
-            self.assertIn("no/such/store.py", done.stderr)
+            result = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
+            self.assertEqual(
+                (result.returncode, len(result.stderr.splitlines())), (2, 1), result.stderr
+            )
+            self.assertIn("no/such/store.py", result.stderr)
 
-    def test_the_experiment_catches_broken_stores_too(self) -> None:
+    def test_experiment_detects_mutants(self) -> None:
         for broken, scenario in (
             ("FirstWins", "fenced"),
             ("StrictlyHigher", "sealed"),
             ("RevivesExpired", "renewal"),
         ):
             command = [sys.executable, str(HERE / "run_experiment.py"), scenario, "--quiet"]
-            command += ["--store", self.module(broken), "--check", str(RESULTS)]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
+            command += ["--store", self.write_store_module(broken), "--check", str(RESULTS)]
+            result = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
             with self.subTest(broken):
-                self.assertEqual(done.returncode, 1, done.stderr)
-                self.assertIn(f"first at scenarios.{scenario}", done.stdout)
+                self.assertEqual(result.returncode, 1, result.stderr)
+                self.assertIn(f"first at scenarios.{scenario}", result.stdout)

@@ -6,30 +6,33 @@ import itertools
 import random
 from typing import Any
 
-from tests.conformance.comparison import Real, asked, difference, told
-from tests.conformance.sequences import drawn, lines
-from tests.conformance.soak import calls_of
+from tests.conformance.comparison import StoreHarness, evaluate, first_difference, new_oracle
+from tests.conformance.sequences import enumerate_calls, random_program
+from tests.conformance.soak import supported_calls
 from tests.support.core import ContractTest
 
 
 class StepsTest(ContractTest):
-    """Make each call on each row that is reached by the calls before, and ask the oracle.
+    """Every call on every reachable row matches the oracle.
 
-    A call is one transaction and depends on its arguments and its row alone, so each pair of them
-    is made once, on a resource of its own.
+    A call is one transaction that depends only on its arguments and its row, so it is enough to
+    test each (row, call) pair once. Each pair gets its own resource.
     """
 
-    def steps(self, calls: list[str], depth: int, opened: str) -> tuple[int, int]:
+    def explore(self, calls: list[str], depth: int, opened: str) -> tuple[int, int]:
         paths: dict[Any, list[str]] = {None: []}
-        newest, count, oracle = [None], 0, asked()
-        with Real(self.store) as real:
+        newest, count, oracle = [None], 0, new_oracle()
+        with StoreHarness(self.store) as harness:
             for _ in range(depth):
                 before, newest = newest, []
                 for reached, call in itertools.product(before, calls):
                     resource, count = f"step {count}", count + 1
                     for one in (*paths[reached], call, f"A.{opened}.get('r')"):
                         line = one.replace("'r'", repr(resource))
-                        expected, answer = told(line, oracle.names), told(line, real.names)
+                        expected, answer = (
+                            evaluate(line, oracle.namespace),
+                            evaluate(line, harness.namespace),
+                        )
                         self.assertEqual(answer, expected, f"{line}, testing {call} on {reached}")
                     row = oracle.databases[opened].rows.get(resource)
                     left = row and row[1:]
@@ -39,20 +42,26 @@ class StepsTest(ContractTest):
         return len(calls), count
 
     def test_each_call_on_each_row_of_the_lease_table(self) -> None:
-        calls = lines("claim", ttl=(2,)) + lines("renew complete release", tick=(1, 2), ttl=(3,))
-        calls += lines("advance", worker="A")
-        self.assertEqual(self.steps(calls, 3, "leases"), (38, 1254))
+        calls = enumerate_calls("claim", ttl=(2,)) + enumerate_calls(
+            "renew complete release", tick=(1, 2), ttl=(3,)
+        )
+        calls += enumerate_calls("advance", worker="A")
+        self.assertEqual(self.explore(calls, 3, "leases"), (38, 1254))
 
     def test_each_call_on_each_row_of_the_sink(self) -> None:
-        calls = lines("write", worker="A", value="xy") + lines("seal", worker="A", epoch=(1, 2, 3))
-        self.assertEqual(self.steps(calls, 3, "sink"), (15, 510))
+        calls = enumerate_calls("write", worker="A", value="xy") + enumerate_calls(
+            "seal", worker="A", epoch=(1, 2, 3)
+        )
+        self.assertEqual(self.explore(calls, 3, "sink"), (15, 510))
 
 
 class ProgramsTest(ContractTest):
-    """Make random programs of calls, each in places of its own; `--soak` makes more."""
+    """Random programs match the oracle, each on a fresh store. `--soak` runs more of them."""
 
     def test_random_programs_agree_with_the_oracle(self) -> None:
         for seed in range(10):
-            with Real(self.store) as real:
-                found = difference(drawn(random.Random(seed), calls_of(self.store)), real)
-                self.assertIsNone(found, f"mismatch with the reference model (seed {seed})")
+            with StoreHarness(self.store) as harness:
+                difference = first_difference(
+                    random_program(random.Random(seed), supported_calls(self.store)), harness
+                )
+                self.assertIsNone(difference, f"mismatch with the reference model (seed {seed})")

@@ -6,11 +6,13 @@ import sqlite3
 from contextlib import closing
 from unittest import mock
 
-from tests.support.core import BothTest, DatabaseTest
+from tests.support.core import DatabaseTest, TableAndSinkTest
 
 
-class MendedTest(BothTest):
-    def test_what_is_done_and_right_costs_no_transaction(self) -> None:
+class MendedTest(TableAndSinkTest):
+    """`reconcile` visits every resource in order and avoids unnecessary writes."""
+
+    def test_consistent_completed_resource_is_not_written(self) -> None:
         for name, written in (("right", 1), ("newer", 2), ("behind", 0)):
             held = self.leases.claim(name, "A", now=0, ttl=10)
             if written:
@@ -20,47 +22,47 @@ class MendedTest(BothTest):
             mock.patch.object(self.leases, "advance", wraps=self.leases.advance) as advance,
             mock.patch.object(self.fenced, "seal", wraps=self.fenced.seal) as seal,
         ):
-            found = self.mend()
+            findings = self.reconcile()
         behind = [("behind", "fence", 0, 1), ("behind", "value", 0, 1)]
-        self.assertEqual(found, [*behind, ("newer", "value", 2, 1)])
+        self.assertEqual(findings, [*behind, ("newer", "value", 2, 1)])
         self.assertEqual(
             (advance.call_args_list, seal.call_args_list), ([], [mock.call("behind", 1)])
         )
 
-    def test_many_resources_are_mended_in_order(self) -> None:
+    def test_many_resources_are_reconciled_in_order(self) -> None:
         names = [f"r{number:03}" for number in range(250)]
         for name in names[::2]:
             self.fenced.seal(name, 5)
         for name in names[1::2]:
             self.leases.claim(name, "A", now=0, ttl=1)
-        self.assertEqual([found[0] for found in self.mend()], names)
+        self.assertEqual([findings[0] for findings in self.reconcile()], names)
         self.assertEqual([row.resource for row in self.leases.rows()], names)
 
 
-class ReconcileFilesTest(BothTest, DatabaseTest):
-    """Reconciling after SQLite's own backup was put back."""
+class SQLiteReconcileTest(TableAndSinkTest, DatabaseTest):
+    """`reconcile` after restoring a SQLite backup."""
 
-    def test_after_it_an_older_lease_table_repeats_no_epoch(self) -> None:
-        handed = self.restored_epochs(10)
-        self.assertEqual(len(handed), len({*handed}))
+    def test_no_epoch_is_granted_twice_after_a_restore(self) -> None:
+        epochs = self.restored_epochs(10)
+        self.assertEqual(len(epochs), len({*epochs}))
 
-    def test_the_same_backup_twice_needs_a_larger_margin(self) -> None:
-        handed = self.restored_epochs(10, 10)
-        self.assertLess(len({*handed}), len(handed))
+    def test_restoring_the_same_backup_twice_needs_a_larger_margin(self) -> None:
+        epochs = self.restored_epochs(10, 10)
+        self.assertLess(len({*epochs}), len(epochs))
         self.setUp()
-        handed = self.restored_epochs(10, 30)
-        self.assertEqual(len(handed), len({*handed}))
+        epochs = self.restored_epochs(10, 30)
+        self.assertEqual(len(epochs), len({*epochs}))
 
     def restored_epochs(self, *margins: int) -> list[int]:
-        """Put one backup of both back before each margin; give the epochs handed out."""
-        handed = [self.leases.claim("r", "A", now=0, ttl=10).epoch]
+        """Restore the same backup and reconcile once per margin. Return all epochs granted."""
+        epochs = [self.leases.claim("r", "A", now=0, ttl=10).epoch]
         with closing(sqlite3.connect(":memory:")) as backup:
             self.plain().backup(backup)
-            handed.append(self.leases.claim("r", "B", now=10, ttl=10).epoch)
+            epochs.append(self.leases.claim("r", "B", now=10, ttl=10).epoch)
             for margin in margins:
                 backup.backup(self.plain())
-                self.mend(margin)
-                handed += [
+                self.reconcile(margin)
+                epochs += [
                     self.leases.claim("r", f"{n}", now=n * 10, ttl=10).epoch for n in range(5)
                 ]
-        return handed
+        return epochs

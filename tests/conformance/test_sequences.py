@@ -23,78 +23,92 @@ import leases
 from experiment.adapters.stores import memory
 from experiment.checker.capabilities import lacking
 from leases import FencedSink, LeaseTable
-from tests.conformance import broken_stores as broken
-from tests.conformance import soak as soaking
+from tests.conformance import broken_stores, soak
 from tests.conformance.broken_stores import replaced
-from tests.conformance.comparison import TABLE, Difference, Real, asked, difference, told
-from tests.conformance.oracle import BOTH, tables_in
-from tests.conformance.sequences import CALLS, Program, Step, drawn, lines, shrink
-from tests.conformance.soak import calls_of, soak, written
-from tests.support import main as starting
-from tests.support import runner as running
-from tests.support.core import HERE, CommandedTest
+from tests.conformance.comparison import (
+    TABLE_NAMES,
+    Difference,
+    StoreHarness,
+    evaluate,
+    first_difference,
+    new_oracle,
+)
+from tests.conformance.oracle import DATABASES, tables_in
+from tests.conformance.sequences import (
+    CALLS,
+    Program,
+    Step,
+    enumerate_calls,
+    random_program,
+    shrink,
+)
+from tests.conformance.soak import format_reproducer, supported_calls
+from tests.support import main, runner
+from tests.support.core import HERE, ScriptTest
 from tests.support.spawned import FOREVER
 
 State = tuple[Any, ...]
-WORKERS, RESOURCES = {"A": "B", "B": "A"}, {"r": "s", "s": "r"}
-EVERYTHING = (
+SWAP_WORKERS, SWAP_RESOURCES = {"A": "B", "B": "A"}, {"r": "s", "s": "r"}
+WRITING_CALLS = (
     "claim renew complete release advance write seal take_over reconcile guard together transaction"
 )
 
 
 class AllSequencesTest(unittest.TestCase):
-    """Make each call on each state that calls before it lead to, and ask the oracle.
+    """Every call in every reachable state matches the oracle.
 
-    What a call answers and leaves depends on the databases alone, so that this is all sequences
-    up to a length. That nothing else is remembered, the random ones below would show.
+    A call's result and effect depend only on the databases, so this covers all sequences up to a
+    given length. `RandomProgramsTest` would detect any other hidden state.
     """
 
     def explore(self, calls: list[str], depth: int) -> tuple[int, int, int]:
-        """Return how many calls there are, to how many states they led, and how many were made.
+        """Search breadth-first. Return the numbers of distinct calls, states and calls executed.
 
-        States that differ in nothing but names count once.
+        States that differ only in the names of workers or resources count once.
         """
-        oracle = asked()
+        oracle = new_oracle()
         held, made, states = oracle.state(), 0, 1
         seen, newest = {held}, [held]
-        with Real() as real:
+        with StoreHarness() as harness:
             for _ in range(depth):
                 before, newest = newest, []
                 for state, line in itertools.product(before, calls):
-                    put(real, held, state)
-                    oracle.put(state)
+                    load_state(harness, held, state)
+                    oracle.set_state(state)
                     made += 1
-                    found, expected = (told(line, one.names) for one in (real, oracle))
-                    held, left = oracle.state(), real.tables()
-                    if (found, left) != (expected, tables_in(held)):
-                        self.fail(f"{line} at {state}: {found}, {left}, not {expected}, {held}")
+                    found, expected = (evaluate(line, one.namespace) for one in (harness, oracle))
+                    held, allocated = oracle.state(), harness.tables()
+                    if (found, allocated) != (expected, tables_in(held)):
+                        self.fail(
+                            f"{line} at {state}: {found}, {allocated}, not {expected}, {held}"
+                        )
                     if held not in seen:
-                        seen.update(alike(held))
+                        seen.update(symmetric_states(held))
                         newest.append(held)
                         states += 1
         return len(calls), states, made
 
-    def test_all_pairs_of_calls_agree(self) -> None:
-        calls = lines(f"{EVERYTHING} get rows copy put_back", resource="rs")
+    def test_all_pairs_of_calls_match(self) -> None:
+        calls = enumerate_calls(f"{WRITING_CALLS} get rows copy put_back", resource="rs")
         self.assertEqual(self.explore(calls, 2), (282, 637, 7050))
 
-    def test_all_sequences_of_five_of_the_lease_tables_calls_agree(self) -> None:
+    def test_all_sequences_of_five_lease_table_calls_match(self) -> None:
         calls = "claim renew complete release advance guard together"
-        found = self.explore(lines(calls, tick=(0, 1, 2), ttl=(1, 2)), 5)
+        found = self.explore(enumerate_calls(calls, tick=(0, 1, 2), ttl=(1, 2)), 5)
         self.assertEqual(found, (168, 60, 10080))
 
-    def test_all_sequences_of_the_sinks_calls_agree_however_long(self) -> None:
-        calls = lines("write seal transaction", worker="A", epoch=(1, 2, 3), value="xy")
+    def test_sink_sequences_of_any_length_match(self) -> None:
+        calls = enumerate_calls("write seal transaction", worker="A", epoch=(1, 2, 3), value="xy")
         self.assertEqual(self.explore(calls, 9), (33, 118, 33 * 118))
 
-    def test_all_sequences_of_three_with_restored_copies_agree(self) -> None:
+    def test_all_sequences_of_three_calls_with_restores_match(self) -> None:
         calls = "claim write take_over reconcile complete copy put_back"
-        self.assertEqual(self.explore(lines(calls, epoch=(1,)), 3), (46, 670, 4646))
+        self.assertEqual(self.explore(enumerate_calls(calls, epoch=(1,)), 3), (46, 670, 4646))
 
 
-def alike(state: State) -> Iterator[State]:
-    """Yield a state, and those that it is with the workers, the resources or both exchanged."""
-    for names in {}, WORKERS, RESOURCES, WORKERS | RESOURCES:
+def symmetric_states(state: State) -> Iterator[State]:
+    """Yield a state and its variants with the workers, the resources or both swapped."""
+    for names in {}, SWAP_WORKERS, SWAP_RESOURCES, SWAP_WORKERS | SWAP_RESOURCES:
         yield tuple(
             tuple(
                 tuple(sorted(tuple(names.get(field, field) for field in row) for row in rows))
@@ -104,31 +118,31 @@ def alike(state: State) -> Iterator[State]:
         )
 
 
-def put(real: Real, held: State, state: State) -> None:
+def load_state(harness: StoreHarness, held: State, state: State) -> None:
     """Write into the databases and their copies where they differ from a state."""
     if held[2:] != state[2:]:
-        for name, now, kept in zip(BOTH, held, state[2:], strict=False):
-            put_one(real, name, now, kept)
-            real.copy(name)
+        for name, now, kept in zip(DATABASES, held, state[2:], strict=False):
+            load_database(harness, name, now, kept)
+            harness.copy(name)
         held = state[2:]
-    for name, now, then in zip(BOTH, held, state, strict=False):
-        put_one(real, name, now, then)
+    for name, now, then in zip(DATABASES, held, state, strict=False):
+        load_database(harness, name, now, then)
 
 
-def put_one(real: Real, name: str, now: Any, then: Any) -> None:
+def load_database(harness: StoreHarness, name: str, now: Any, then: Any) -> None:
     """Write one database's rows and documents, by a plain connection."""
-    for table, old, rows in zip((TABLE[name], "document"), now, then, strict=True):
+    for table, old, rows in zip((TABLE_NAMES[name], "document"), now, then, strict=True):
         if old != rows:
-            real.plain[name].execute(f"DELETE FROM {table}")
+            harness.connections[name].execute(f"DELETE FROM {table}")
             for row in rows:
                 values = ", ".join("?" * len(row))
-                real.plain[name].execute(f"INSERT INTO {table} VALUES ({values})", row)
+                harness.connections[name].execute(f"INSERT INTO {table} VALUES ({values})", row)
 
 
 class RandomProgramsTest(unittest.TestCase):
-    """Programs of random calls, of which `--soak` makes as many as you like."""
+    """A fixed sample of the random programs that `--soak` runs."""
 
-    ANSWERS: ClassVar[dict[str, tuple[str, ...]]] = {
+    OUTCOMES: ClassVar[dict[str, tuple[str, ...]]] = {
         "claim": ("Lease", "None", "raises OverflowError", "raises ValueError"),
         "renew": ("Lease", "None", "raises ValueError"),
         "complete": ("True", "False"),
@@ -144,116 +158,129 @@ class RandomProgramsTest(unittest.TestCase):
         "rows": (r"epoch=.*epoch=.*fence=.*fence=",),
     }
 
-    def test_two_hundred_programs_agree_and_meet_every_answer(self) -> None:
-        met: dict[str, set[str]] = {call: set() for call in CALLS}
-        with Real() as real:
+    def test_random_programs_match_and_cover_every_outcome(self) -> None:
+        seen: dict[str, set[str]] = {call: set() for call in CALLS}
+        with StoreHarness() as harness:
             for seed in range(200):
-                found = differing(seed, real, lambda call, answer: met[call].add(answer))
+                found = run_seed(seed, harness, lambda call, outcome: seen[call].add(outcome))
                 self.assertIsNone(found, seed)
-        for call, answers in self.ANSWERS.items():
-            for answer in answers:
-                self.assertRegex("\n".join(met[call]), answer, call)
+        for call, outcomes in self.OUTCOMES.items():
+            for outcome in outcomes:
+                self.assertRegex("\n".join(seen[call]), outcome, call)
 
-    def test_a_seed_gives_one_program(self) -> None:
-        self.assertEqual(drawn(Random(7), [*CALLS]), drawn(Random(7), [*CALLS]))
-        self.assertNotEqual(drawn(Random(7), [*CALLS]), drawn(Random(8), [*CALLS]))
-
-
-def differing(seed: int, real: Real, *tell: Any) -> Difference | None:
-    """Run the program of a seed where there is nothing yet."""
-    real.empty()
-    return difference(drawn(Random(seed), [*CALLS]), real, *tell)
+    def test_seed_determines_the_program(self) -> None:
+        self.assertEqual(random_program(Random(7), [*CALLS]), random_program(Random(7), [*CALLS]))
+        self.assertNotEqual(
+            random_program(Random(7), [*CALLS]), random_program(Random(8), [*CALLS])
+        )
 
 
-def planted(bug: Any) -> Any:
-    """Put one of the broken stores or protocols in the place of the library's."""
-    return mock.patch.object(leases, replaced(bug), bug)
+def run_seed(seed: int, harness: StoreHarness, *on_call: Any) -> Difference | None:
+    """Run the program for a seed on empty databases."""
+    harness.reset()
+    return first_difference(random_program(Random(seed), [*CALLS]), harness, *on_call)
 
 
-# What one object keeps in mind shows only where each try begins with new ones.
-REMEMBERING = (broken.RemembersItsRows, broken.OutlivesARestore, broken.OpensEmpty)
-APART = (*REMEMBERING, broken.TwoTransactions)  # the last shows where two processes write
+def patch_library(mutant: Any) -> Any:
+    """Return a patch that installs a mutant in `leases`."""
+    return mock.patch.object(leases, replaced(mutant), mutant)
 
 
-# Each bug shows in one of the first programs, which spares a second of looking for it.
+# These bugs depend on an object's lifetime, so each attempt needs a new harness.
+STATEFUL_MUTANTS = (
+    broken_stores.CachesRows,
+    broken_stores.CachesHighestFence,
+    broken_stores.OpenDeletesRows,
+)
+TESTED_SEPARATELY = (
+    *STATEFUL_MUTANTS,
+    broken_stores.TwoTransactions,
+)  # the last needs two processes
+
+
+# Seeds that are known to detect the mutants come first, which saves about a second.
 SEEDS = 42, 102, 38, 79, 87, 117, 36, 34, 10, *range(100)
 
 
-class PlantedTest(unittest.TestCase):
-    """A mistake in the library is found, and told in a few lines that anybody can run."""
+class MutantDetectionTest(unittest.TestCase):
+    """A bug in the library is detected and reported as a short, runnable counterexample."""
 
-    def test_random_programs_find_each_bug_and_shrink_to_three_calls(self) -> None:
-        for bug in itertools.chain(*broken.BUGS.values()):
-            if bug in APART:
+    def test_each_mutant_is_detected_and_minimized_to_three_calls(self) -> None:
+        for mutant in itertools.chain(*broken_stores.MUTANTS.values()):
+            if mutant in TESTED_SEPARATELY:
                 continue
-            with self.subTest(bug.__name__), planted(bug), Real() as real:
-                seed = next((seed for seed in SEEDS if differing(seed, real)), None)
+            with self.subTest(mutant.__name__), patch_library(mutant), StoreHarness() as harness:
+                seed = next((seed for seed in SEEDS if run_seed(seed, harness)), None)
                 self.assertIsNotNone(seed, "the oracle does not detect this mutant")
-                program = self.shrunk(drawn(Random(seed), [*CALLS]), real)
+                program = self.minimize(random_program(Random(seed), [*CALLS]), harness)
                 self.assertLessEqual(len(program), 3)
-                real.empty()
-                self.assert_replayed(difference(program, real))
+                harness.reset()
+                self.assert_reproducible(first_difference(program, harness))
 
-    def shrunk(self, program: Program, real: Real) -> Program:
+    def minimize(self, program: Program, harness: StoreHarness) -> Program:
         def fails(program: Program) -> bool:
-            real.empty()
-            return difference(program, real) is not None
+            harness.reset()
+            return first_difference(program, harness) is not None
 
         self.assertTrue(fails(program))
         return shrink(program, fails)
 
-    def test_rows_and_the_arguments_of_errors_are_compared_too(self) -> None:
-        for bug, step, answer in (
-            (broken.ForgetsTheEpoch, Step("release"), "True, with stored rows [[], []"),
-            (broken.LosesWithoutEvidence, Step("guard", worker=1), "raises LeaseLost('r', 1, 0)"),
+    def test_stored_rows_and_exception_arguments_are_compared(self) -> None:
+        for mutant, step, outcome in (
+            (broken_stores.ReleaseDeletesRow, Step("release"), "True, with stored rows [[], []"),
+            (
+                broken_stores.LeaseLostOmitsEpoch,
+                Step("guard", worker=1),
+                "raises LeaseLost('r', 1, 0)",
+            ),
         ):
-            with planted(bug), Real() as real:
-                found = difference([Step("claim"), step], real)
-                self.assertTrue(found and found.answers[-1].startswith(answer), found)
+            with patch_library(mutant), StoreHarness() as harness:
+                found = first_difference([Step("claim"), step], harness)
+                self.assertTrue(found and found.results[-1].startswith(outcome), found)
 
-    def test_a_bug_in_what_an_object_remembers_is_found(self) -> None:
+    def test_stateful_mutants_are_detected(self) -> None:
         """The bug depends on cached state, so each attempt needs a fresh store."""
-        for bug in REMEMBERING:
-            with self.subTest(bug.__name__), planted(bug):
-                self.find_in_new_places()
+        for mutant in STATEFUL_MUTANTS:
+            with self.subTest(mutant.__name__), patch_library(mutant):
+                self.assert_detected_on_fresh_stores()
 
-    def find_in_new_places(self) -> None:
+    def assert_detected_on_fresh_stores(self) -> None:
         def fails(program: Program) -> bool:
-            with Real() as real:
-                return difference(program, real) is not None
+            with StoreHarness() as harness:
+                return first_difference(program, harness) is not None
 
-        programs = (drawn(Random(seed), [*CALLS]) for seed in range(100))
+        programs = (random_program(Random(seed), [*CALLS]) for seed in range(100))
         program = shrink(next(filter(fails, programs)), fails)
         self.assertLessEqual(len(program), 4)
-        with Real() as real:
-            self.assert_replayed(difference(program, real))
+        with StoreHarness() as harness:
+            self.assert_reproducible(first_difference(program, harness))
 
-    def assert_replayed(self, found: Difference | None) -> None:
-        """What is printed is Python, and gives again the answers that stand beside the calls."""
+    def assert_reproducible(self, found: Difference | None) -> None:
+        """Assert that the printed script runs and returns the results in its comments."""
         if found is None:
             self.fail("the failure did not recur")
-        start, *calls, oracle = written("", found).splitlines()
+        start, *calls, oracle = format_reproducer("", found).splitlines()
         names = dict[str, Any]()
-        with contextlib.ExitStack() as ending:
-            with mock.patch.object(atexit, "register", ending.callback):
+        with contextlib.ExitStack() as cleanup:
+            with mock.patch.object(atexit, "register", cleanup.callback):
                 exec(start, names)
             for line in calls:
-                call, _, answer = line.partition("  # ")
-                self.assertEqual(told(call, names), answer.partition(", with stored rows ")[0])
-        self.assertNotEqual(answer, oracle.removeprefix("# expected: "))
+                call, _, outcome = line.partition("  # ")
+                self.assertEqual(evaluate(call, names), outcome.partition(", with stored rows ")[0])
+        self.assertNotEqual(outcome, oracle.removeprefix("# expected: "))
 
-    def test_all_pairs_of_calls_find_bugs_that_two_calls_show(self) -> None:
-        for bug, call in (
-            (broken.RenewShortens, "renew"),
-            (broken.CommitsWhatFailed, "crash"),
-            (broken.never_seals, "take_over"),
+    def test_exhaustive_pairs_detect_two_call_bugs(self) -> None:
+        for mutant, call in (
+            (broken_stores.RenewShortens, "renew"),
+            (broken_stores.CommitsFailedBlock, "crash"),
+            (broken_stores.never_seals, "take_over"),
         ):
-            with self.subTest(call), planted(bug):
+            with self.subTest(call), patch_library(mutant):
                 with self.assertRaisesRegex(AssertionError, call):
-                    AllSequencesTest().test_all_pairs_of_calls_agree()
+                    AllSequencesTest().test_all_pairs_of_calls_match()
 
-    def test_a_shrunk_program_fails_and_no_smaller_one_does(self) -> None:
-        noise = drawn(Random(3), ["seal", "get"])
+    def test_shrink_returns_a_minimal_failing_program(self) -> None:
+        noise = random_program(Random(3), ["seal", "get"])
         program = [*noise, Step("claim", 1, 1, 1, 4, 3, 2, 2), *noise, Step("write", value=2)]
 
         def fails(program: Program) -> bool:
@@ -265,41 +292,41 @@ class PlantedTest(unittest.TestCase):
         self.assertEqual(shrink(program, fails), [Step("claim", tick=2), Step("write")])
 
 
-class TrialsTest(unittest.TestCase):
-    """What a program is tried on."""
+class HarnessTest(unittest.TestCase):
+    """Error handling in comparison.py."""
 
-    def test_an_unexpected_error_is_given_in_full(self) -> None:
-        self.assertEqual(told("1 + None", {})[:18], "raises TypeError: ")
+    def test_unexpected_error_includes_its_message(self) -> None:
+        self.assertEqual(evaluate("1 + None", {})[:18], "raises TypeError: ")
 
-    def test_a_store_that_cannot_be_opened_leaves_no_places_behind(self) -> None:
-        left, closed = [], list[str]()
+    def test_failure_to_open_a_store_cleans_up(self) -> None:
+        allocated, closed = [], list[str]()
 
         @contextlib.contextmanager
         def fresh() -> Any:
-            left.append("places")
+            allocated.append("places")
             yield "one", "two"
-            left.pop()
+            allocated.pop()
 
-        def opened(place: str) -> Any:
-            return mock.Mock(close=lambda: closed.append(place))
+        def open_table(location: str) -> Any:
+            return mock.Mock(close=lambda: closed.append(location))
 
-        store: Any = types.SimpleNamespace(fresh=fresh, LeaseTable=opened, FencedSink=None)
-        with self.assertRaises(TypeError), Real(store):
+        store: Any = types.SimpleNamespace(fresh=fresh, LeaseTable=open_table, FencedSink=None)
+        with self.assertRaises(TypeError), StoreHarness(store):
             self.fail("opening should have failed")
-        self.assertEqual((left, closed), ([], ["one"]))
+        self.assertEqual((allocated, closed), ([], ["one"]))
 
 
-class SoakTest(CommandedTest):
-    """The command that runs random programs for as long as you like."""
+class SoakTest(ScriptTest):
+    """The --soak option."""
 
-    def soaked(self, store: str, seconds: int, seed: int) -> tuple[int, str]:
-        """Soak by a clock that goes on by a second with each look."""
+    def run_soak(self, store: str, seconds: int, seed: int) -> tuple[int, str]:
+        """Soak with a clock that advances one second per reading. Return the status and output."""
         with contextlib.redirect_stdout(io.StringIO()) as printed:
-            status = soak(store, seconds, seed, clock=itertools.count().__next__)
+            status = soak.soak(store, seconds, seed, clock=itertools.count().__next__)
         return status, printed.getvalue()
 
-    def test_it_reports_how_many_programs_agreed_and_how_fast(self) -> None:
-        status, printed = self.soaked("", 70, 5)
+    def test_progress_and_throughput_are_reported(self) -> None:
+        status, printed = self.run_soak("", 70, 5)
         self.assertEqual(status, 0)
         self.assertRegex(
             printed,
@@ -308,72 +335,72 @@ class SoakTest(CommandedTest):
             r"1.0 sequences and \d+ calls per second: passed\n\Z",
         )
 
-    def test_the_seed_of_a_difference_repeats_it(self) -> None:
-        with planted(broken.RenewShortens):
-            status, printed = self.soaked("", 100, 35)
+    def test_printed_seed_reproduces_the_failure(self) -> None:
+        with patch_library(broken_stores.RenewShortens):
+            status, printed = self.run_soak("", 100, 35)
             self.assertEqual(status, 1)
             self.assertIn("minimized counterexample (length 2):", printed)
             seed = re.search(r"--soak 1 --seed (\d+)\n\Z", printed)
-            again = self.soaked("", 2, int(seed[1]) if seed else -1)
+            again = self.run_soak("", 2, int(seed[1]) if seed else -1)
         self.assertEqual(again[1].splitlines()[1:], printed.splitlines()[1:])
 
-    def test_a_difference_that_does_not_repeat_is_not_shrunk(self) -> None:
+    def test_unreproducible_failure_is_not_minimized(self) -> None:
         found = Difference(["one", "two"], ["1", "2"], "3")
-        with mock.patch.object(soaking, "difference", side_effect=[None, found, None]):
-            status, printed = self.soaked("", 100, 0)
+        with mock.patch.object(soak, "first_difference", side_effect=[None, found, None]):
+            status, printed = self.run_soak("", 100, 0)
         self.assertEqual(status, 1)
         self.assertIn("on a fresh store, so the sequence was not minimized:\n", printed)
         self.assertIn("\none  # 1\ntwo  # 2\n# expected: 3\n", printed)
 
-    def test_each_program_has_new_places_on_another_store(self) -> None:
+    def test_custom_store_is_recreated_for_each_program(self) -> None:
         other: Any = types.SimpleNamespace(LeaseTable=LeaseTable, FencedSink=FencedSink)
-        with mock.patch.object(soaking, "load_store", lambda _: other):
-            status, printed = self.soaked("other", 5, 0)
+        with mock.patch.object(soak, "load_store", lambda _: other):
+            status, printed = self.run_soak("other", 5, 0)
         self.assertEqual(status, 0, printed)
         self.assertIn(f"skipped: put_back ({lacking(other)['put_back']})\n", printed)
         self.assertIn("4 sequences, ", printed)
 
-    def test_what_a_store_leaves_out_is_named(self) -> None:
+    def test_unsupported_calls_are_excluded(self) -> None:
         bare: Any = types.SimpleNamespace(LeaseTable=object, FencedSink=object)
         self.assertEqual([*lacking(bare)], ["copy", "put_back", "guard", "together", "transaction"])
-        self.assertEqual(calls_of(leases), [*CALLS])
-        self.assertEqual(len(calls_of(bare)), len(CALLS) - 5)
+        self.assertEqual(supported_calls(leases), [*CALLS])
+        self.assertEqual(len(supported_calls(bare)), len(CALLS) - 5)
 
-    def test_temporary_folders_are_in_memory_where_there_is_room(self) -> None:
+    def test_ram_disk_is_used_if_it_has_enough_space(self) -> None:
         with tempfile.TemporaryDirectory() as writable:
-            for place, free, found in (
+            for location, free, found in (
                 (writable, 2**30 + 1, writable),
                 (writable, 2**30, None),
                 (f"{writable}/none", 2**40, None),
             ):
                 with mock.patch.object(shutil, "disk_usage", return_value=mock.Mock(free=free)):
-                    self.assertEqual(memory(place), found)
-        for there, chosen, taken in (
+                    self.assertEqual(memory(location), found)
+        for ram_disk, environment, expected in (
             ("memory", {}, "memory"),
             (None, {}, None),
             ("memory", {"TMPDIR": "mine"}, "mine"),
         ):
             with (
-                mock.patch.object(running, "memory", return_value=there),
-                mock.patch.dict(os.environ, chosen, clear=True),
+                mock.patch.object(runner, "memory", return_value=ram_disk),
+                mock.patch.dict(os.environ, environment, clear=True),
             ):
-                running.spare_the_disk()
-                self.assertEqual(os.environ.get("TMPDIR"), taken)
+                runner.use_ram_disk()
+                self.assertEqual(os.environ.get("TMPDIR"), expected)
         with (
-            mock.patch.object(starting, "spare_the_disk") as spared,
-            mock.patch.object(starting, "soak", return_value=0),
+            mock.patch.object(main, "use_ram_disk") as use_ram_disk,
+            mock.patch.object(main, "soak", return_value=0),
         ):
-            self.commanded("--soak", "1")
-        spared.assert_called_once_with()
+            self.run_script("--soak", "1")
+        use_ram_disk.assert_called_once_with()
 
-    def test_its_exit_status_is_that_of_the_other_commands(self) -> None:
-        with mock.patch.object(starting, "soak", side_effect=[0, 1, KeyboardInterrupt]) as asked:
-            statuses = [self.commanded("--soak", "2.5", "--seed", "-7")[0] for _ in range(3)]
+    def test_exit_status_reports_success_failure_or_interrupt(self) -> None:
+        with mock.patch.object(main, "soak", side_effect=[0, 1, KeyboardInterrupt]) as fake_soak:
+            statuses = [self.run_script("--soak", "2.5", "--seed", "-7")[0] for _ in range(3)]
         self.assertEqual(statuses, [0, 1, 130])
-        self.assertEqual(asked.call_args.args, ("", 2.5, -7))
+        self.assertEqual(fake_soak.call_args.args, ("", 2.5, -7))
 
-    def test_wrong_options_to_the_suite_are_refused_in_one_line(self) -> None:
-        for wrong, cause in (
+    def test_invalid_options_are_reported_in_one_line(self) -> None:
+        for arguments, cause in (
             ("--soak x", "'x'"),
             ("--soak 0", "more than 0"),
             ("--soak nan", "more than 0"),
@@ -382,12 +409,12 @@ class SoakTest(CommandedTest):
             ("--seed 1", "requires --soak"),
             ("--soak 1 --store no/such/store.py", "no/such/store.py"),
         ):
-            status, printed, error = self.commanded(*wrong.split())
-            self.assertEqual((status, printed, len(error.splitlines())), (2, "", 1), wrong)
+            status, printed, error = self.run_script(*arguments.split())
+            self.assertEqual((status, printed, len(error.splitlines())), (2, "", 1), arguments)
             self.assertIn(cause, error)
 
-    def test_it_runs_as_a_user_starts_it(self) -> None:
+    def test_soak_runs_from_the_command_line(self) -> None:
         command = [sys.executable, str(HERE / "test_leases.py"), "--soak", "0.1"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
-        self.assertRegex(done.stdout, r"\Aseed \d+\n\d+ sequences, .* per second: passed\n\Z")
+        result = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
+        self.assertEqual((result.returncode, result.stderr), (0, ""))
+        self.assertRegex(result.stdout, r"\Aseed \d+\n\d+ sequences, .* per second: passed\n\Z")

@@ -20,16 +20,16 @@ from leases import (
     reconcile,
     take_over,
 )
-from tests.support.core import ContractTest, StandingClock, lease
+from tests.support.core import ContractTest, SteppedClock, lease
 
 
 class SignaturesTest(ContractTest):
-    def test_ticks_and_names_of_the_calls_are_keywords(self) -> None:
-        table, sink, more = self.table(), self.sink(), (9, StandingClock())
+    def test_times_and_options_are_keyword_only(self) -> None:
+        table, sink, more = self.table(), self.sink(), (9, SteppedClock())
         call: Any
         for call, arguments in (
             (table.claim, ("r", "A", 0, 1)),
-            (self.store.LeaseTable, (self.places[0], 1)),
+            (self.store.LeaseTable, (self.locations[0], 1)),
             (take_over, (table, sink, "r", "A", 0, 1)),
             (reconcile, (table, sink, 1)),
             (heartbeat, (self.table, lease(), *more)),
@@ -37,33 +37,33 @@ class SignaturesTest(ContractTest):
             self.assertRaisesRegex(TypeError, "positional", call, *arguments)
         self.assertEqual(self.stored(), [])
 
-    def test_a_timeout_is_finite_and_not_negative(self) -> None:
-        kinds = (self.store.LeaseTable, self.store.FencedSink)
-        for kind, place in zip(kinds, self.places, strict=True):
-            for wrong in (True, "1", None, b"1"):
+    def test_timeout_must_be_finite_and_not_negative(self) -> None:
+        classes = (self.store.LeaseTable, self.store.FencedSink)
+        for table_class, location in zip(classes, self.locations, strict=True):
+            for invalid in (True, "1", None, b"1"):
                 with self.assertRaisesRegex(TypeError, "timeout"):
-                    kind(place, timeout=wrong)
+                    table_class(location, timeout=invalid)
             for value in (-1, -0.1, float("nan"), float("inf"), float("-inf")):
                 with self.assertRaisesRegex(ValueError, "timeout"):
-                    kind(place, timeout=value)
+                    table_class(location, timeout=value)
             for value in (0, 0.0, 3, 10**400):
-                kind(place, timeout=value).close()
+                table_class(location, timeout=value).close()
 
-    def test_of_a_deadline_the_number_is_named_that_is_wrong(self) -> None:
-        for now, ttl, wrong in (-1, 5, "now"), (5, 0, "ttl"), (leases.LARGEST, 1, r"now \+ ttl"):
-            with self.assertRaisesRegex(ValueError, f"^{wrong} must"):
+    def test_deadline_error_names_the_invalid_argument(self) -> None:
+        for now, ttl, invalid in (-1, 5, "now"), (5, 0, "ttl"), (leases.LARGEST, 1, r"now \+ ttl"):
+            with self.assertRaisesRegex(ValueError, f"^{invalid} must"):
                 leases.deadline_after(now, ttl)
 
-    def test_the_protocols_ask_for_what_the_library_offers(self) -> None:
-        for protocol, offered in ((leases.Leases, LeaseTable), (leases.Sink, FencedSink)):
-            calls = [name for name in vars(protocol) if not name.startswith("_")]
-            self.assertGreaterEqual(len(calls), 4)
-            for name in calls:
-                both = (inspect.signature(getattr(one, name)) for one in (protocol, offered))
+    def test_protocols_match_the_sqlite_classes(self) -> None:
+        for protocol, implementation in ((leases.Leases, LeaseTable), (leases.Sink, FencedSink)):
+            methods = [name for name in vars(protocol) if not name.startswith("_")]
+            self.assertGreaterEqual(len(methods), 4)
+            for name in methods:
+                both = (inspect.signature(getattr(one, name)) for one in (protocol, implementation))
                 asked, given = (signature.parameters for signature in both)
-                self.assertEqual(asked, given, name)  # mypy looks at what they return
+                self.assertEqual(asked, given, name)  # mypy checks the return types
 
-    def test_errors_share_a_base_and_carry_their_evidence(self) -> None:
+    def test_exceptions_share_a_base_class_and_keep_their_fields_when_pickled(self) -> None:
         error = pickle.loads(pickle.dumps(Fenced(resource="r", epoch=1, fence=2)))
         self.assertIsInstance(error, LeasesError)
         self.assertEqual((error.resource, error.epoch, error.fence), ("r", 1, 2))
@@ -73,9 +73,9 @@ class SignaturesTest(ContractTest):
         self.assertEqual((lost.resource, lost.epoch, lost.current), ("r", 1, 2))
         self.assertRegex(str(lost), r"'r'.*1.*2")
         self.assertRegex(str(LeaseLost("r", 300, int("300"))), "'r'.* 300 has ended")
-        self.assertRegex(str(LeaseLost("r", 3, 2)), "'r'.* 3 is not held.* 2")  # one of no claim
+        self.assertRegex(str(LeaseLost("r", 3, 2)), "'r'.* 3 is not held.* 2")  # never granted
 
-    def test_values_are_tuples_that_can_be_sent(self) -> None:
+    def test_records_are_picklable_named_tuples(self) -> None:
         for value in (lease(), LeaseRow("r", "A", 1, 2, None), SinkRow("r", 1, 1, 0, "v")):
             self.assertEqual(pickle.loads(pickle.dumps(value)), value)
         self.assertEqual(Lease._fields, ("resource", "owner", "epoch", "deadline"))

@@ -1,4 +1,4 @@
-"""Pin how the tests are put to a store from the command line, and how soaks are."""
+"""The --store and --process options of test_leases.py."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from unittest import mock
 
 from experiment.adapters import process
 from experiment.adapters.jsonl import Speaker
-from tests.conformance import soak as soaking
+from tests.conformance import soak
 from tests.conformance.sequences import CALLS
-from tests.support import main as starting
-from tests.support.core import ANSWERING, HERE, CommandedTest, behind
+from tests.support import main
+from tests.support.core import ANSWERING, HERE, ScriptTest, behind
 
 
-def collect() -> None:
-    """Remove what a run has left that ended in its midst, without Python's warning of it."""
+def clean_up_aborted_run() -> None:
+    """Stop leftover store processes and finalize leaked objects without a ResourceWarning."""
     for speaker in [*Speaker.running]:
         speaker.end()
     with warnings.catch_warnings():
@@ -27,76 +27,78 @@ def collect() -> None:
         gc.collect()
 
 
-class StoreRunsTest(CommandedTest):
-    def put(self, system: str, *arguments: str) -> tuple[int, str, str]:
-        """Put a system of tests/conformance/jsonl_store.py to the tests."""
-        return self.commanded("--process", f"{ANSWERING} {system}", *arguments)
+class StoreOptionsTest(ScriptTest):
+    def run_against(self, variant: str, *arguments: str) -> tuple[int, str, str]:
+        """Run test_leases.py against jsonl_store.py, which gets `variant` as its arguments."""
+        return self.run_script("--process", f"{ANSWERING} {variant}", *arguments)
 
-    def test_a_class_or_a_test_is_run_alone(self) -> None:
-        whole = "SealTest.test_seal_returns_sealed_only_if_it_raised_the_fence"
-        status, _, wrong = self.put("none", whole)
+    def test_single_test_can_be_selected(self) -> None:
+        name = "SealTest.test_seal_returns_sealed_only_if_it_raised_the_fence"
+        status, _, stderr = self.run_against("none", name)
         self.assertEqual(status, 0)
-        self.assertIn("Ran 1 test in", wrong)
-        self.assertIn("no contract test named 'No' applies", self.put("none", "No")[2])
+        self.assertIn("Ran 1 test in", stderr)
+        self.assertIn("no contract test named 'No' applies", self.run_against("none", "No")[2])
 
-    def test_what_asks_python_is_left_out_by_name(self) -> None:
-        status, told, wrong = self.put("none", "ArgumentsTest")
-        self.assertEqual(status, 2, wrong)  # nothing of it is left
-        self.assertRegex(told, r"\Askipped: ArgumentsTest \(applies only to Python stores\)\n\Z")
+    def test_python_only_class_is_reported_as_skipped(self) -> None:
+        status, stdout, stderr = self.run_against("none", "ArgumentsTest")
+        self.assertEqual(status, 2, stderr)  # no test remains to run
+        self.assertRegex(stdout, r"\Askipped: ArgumentsTest \(applies only to Python stores\)\n\Z")
 
-    def test_the_careless_example_fails_the_sink_tests(self) -> None:
+    def test_careless_example_fails_the_sink_tests(self) -> None:
         example = HERE / "examples" / "careless_store.py"
         command = shlex.join([sys.executable, str(example)])
         for case, failed in (("SinkTest", True), ("RenewTest", False)):
-            status, _, wrong = self.commanded("--process", command, case)
+            status, _, stderr = self.run_script("--process", command, case)
             self.assertEqual(
-                (status, "'written' != 'stale'" in wrong),
+                (status, "'written' != 'stale'" in stderr),
                 (int(failed), failed),
-                f"{example} answers so:\n{wrong}",
+                f"{example} produced:\n{stderr}",
             )
 
-    def test_who_breaks_the_protocol_ends_the_run(self) -> None:
-        gc.disable()  # only collect() may finalize what the aborted runs leave behind
+    def test_protocol_violation_aborts_the_run(self) -> None:
+        gc.disable()  # only the cleanup may finalize what the aborted runs leave behind
         self.addCleanup(gc.enable)
-        self.addCleanup(collect)
+        self.addCleanup(clean_up_aborted_run)
         for run in (("SealTest", "ClaimTest"), ("--soak", "9", "--seed", "1")):
-            status, _, wrong = self.put("none noise", *run)
-            self.assertEqual(status, 2, wrong)
+            status, _, stderr = self.run_against("none noise", *run)
+            self.assertEqual(status, 2, stderr)
             self.assertRegex(
-                wrong, r"\ntest_leases.py: .*sent .*, got a log line: |\Atest_leases.py: "
+                stderr, r"\ntest_leases.py: .*sent .*, got a log line: |\Atest_leases.py: "
             )
 
-    def test_a_soak_asks_for_what_there_is(self) -> None:
+    def test_soak_uses_only_supported_calls(self) -> None:
         with behind(f"{ANSWERING} none sink.seal"):
-            spared = {*CALLS} - {*soaking.calls_of(process)}
+            skipped = {*CALLS} - {*soak.supported_calls(process)}
         blocks = {"guard", "together", "transaction", "copy", "put_back"}
-        self.assertEqual(spared, {"seal", "take_over", "reconcile", *blocks})
-        lacks = "sink.seal leases.rows above seq"
-        status, told, _ = self.put(f"none {lacks}", "--soak", "0.2", "--seed", "1")
-        self.assertEqual(status, 0, told)
-        self.assertIn("skipped: seal (sink.seal: not | here)", told)
-        with mock.patch.object(soaking, "shrink", lambda program, _: program):  # which takes long
-            status, told, _ = self.put(f"StrictlyHigher {lacks}", "--soak", "9", "--seed", "5")
-        self.assertEqual(status, 1, told)
-        self.assertIn("Last requests and responses, by process ID:", told)
-        self.assertIn("os.environ['LEASES_PROCESS'] = ", told)
+        self.assertEqual(skipped, {"seal", "take_over", "reconcile", *blocks})
+        unsupported = "sink.seal leases.rows above seq"
+        status, stdout, _ = self.run_against(f"none {unsupported}", "--soak", "0.2", "--seed", "1")
+        self.assertEqual(status, 0, stdout)
+        self.assertIn("skipped: seal (sink.seal: not | here)", stdout)
+        with mock.patch.object(soak, "shrink", lambda program, _: program):  # it is slow
+            status, stdout, _ = self.run_against(
+                f"StrictlyHigher {unsupported}", "--soak", "9", "--seed", "5"
+            )
+        self.assertEqual(status, 1, stdout)
+        self.assertIn("Last requests and responses, by process ID:", stdout)
+        self.assertIn("os.environ['LEASES_PROCESS'] = ", stdout)
         self.assertRegex(
-            told, r"reproduce: python3 test_leases.py --soak 1 --seed \d+ --process '.*"
+            stdout, r"reproduce: python3 test_leases.py --soak 1 --seed \d+ --process '.*"
         )
 
-    def test_a_bug_of_the_tests_has_its_traceback(self) -> None:
+    def test_runner_error_propagates_without_a_store(self) -> None:
         with (
-            mock.patch.object(starting, "Loader", side_effect=ValueError),
+            mock.patch.object(main, "Loader", side_effect=ValueError),
             mock.patch.object(sys, "argv", ["test_leases.py"]),
             mock.patch.dict(os.environ),
         ):
-            self.assertRaises(ValueError, starting.main)
+            self.assertRaises(ValueError, main.main)
 
-    def test_a_store_is_named_once(self) -> None:
-        status, _, wrong = self.commanded("--process", "cat", "--store", "leases")
-        self.assertEqual((status, "mutually exclusive" in wrong), (2, True), wrong)
-        status, _, wrong = self.commanded("--process", "")
-        self.assertEqual((status, "invalid command value: ''" in wrong), (2, True), wrong)
+    def test_conflicting_or_empty_store_option_is_rejected(self) -> None:
+        status, _, stderr = self.run_script("--process", "cat", "--store", "leases")
+        self.assertEqual((status, "mutually exclusive" in stderr), (2, True), stderr)
+        status, _, stderr = self.run_script("--process", "")
+        self.assertEqual((status, "invalid command value: ''" in stderr), (2, True), stderr)
 
 
 if __name__ == "__main__":

@@ -9,11 +9,11 @@ from typing import Any
 from unittest import mock
 
 from leases import FencedSink, Lease, take_over
-from tests.support.core import BothTest, DatabaseTest
+from tests.support.core import DatabaseTest, TableAndSinkTest
 
 
-class SealFailsTest(BothTest):
-    def test_an_error_of_sealing_is_raised_even_if_the_release_fails(self) -> None:
+class SealFailsTest(TableAndSinkTest):
+    def test_seal_error_is_raised_even_if_the_release_fails(self) -> None:
         broken = mock.Mock(spec=self.store.FencedSink)
         broken.get.return_value = None
         for error in (sqlite3.OperationalError("seal"), KeyboardInterrupt("seal")):
@@ -42,39 +42,39 @@ class SharedConnectionTest(DatabaseTest):
                 take_over(table, sink, **valid | {name: value})
 
 
-class TakeOverFilesTest(BothTest, DatabaseTest):
-    """Taking over where the sink's file fails, or the lease table's is put back."""
+class SQLiteTakeOverTest(TableAndSinkTest, DatabaseTest):
+    """`take_over` with the lease table and the sink in separate files."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.second = self.folder / "sink.db"
-        self.fenced = self.opened(self.second)
+        self.sink_path = self.folder / "sink.db"
+        self.fenced = self.open_sink(self.sink_path)
 
-    def opened(self, path: Path) -> Any:
+    def open_sink(self, path: Path) -> Any:
         return self.enter(FencedSink(path))
 
-    def sealed(self) -> list[Any]:
-        return self.plain(self.second).execute("SELECT * FROM sink").fetchall()
+    def sink_rows(self) -> list[Any]:
+        return self.plain(self.sink_path).execute("SELECT * FROM sink").fetchall()
 
-    def test_one_epoch_never_has_two_holders(self) -> None:
-        for rival in ("C", "B"):  # also where the other has the same name
+    def test_restore_during_takeover_does_not_give_an_epoch_two_holders(self) -> None:
+        for rival in ("C", "B"):  # the rival may have the same owner name
             with self.subTest(rival):
                 self.setUp()
-                self.one_epoch(rival)
+                self.check_restore_during_takeover(rival)
 
-    def one_epoch(self, rival: str) -> None:
+    def check_restore_during_takeover(self, rival: str) -> None:
         self.leases.claim("r", "A", now=0, ttl=10)
         with closing(sqlite3.connect(":memory:")) as backup:
             self.plain().backup(backup)
 
-            def put_back_and_lose() -> None:
+            def restore_and_let_rival_take_over() -> None:
                 backup.backup(self.plain())
-                other, sink = self.table(), self.opened(self.second)
+                other, sink = self.table(), self.open_sink(self.sink_path)
                 taken = take_over(other, sink, "r", rival, now=10, ttl=10)
                 self.assertEqual(taken, Lease("r", rival, 2, 20))
                 self.assertEqual(sink.write("r", 2, "the rival's"), "written")
 
-            with self.interposed(put_back_and_lose):
+            with self.before_seal(restore_and_let_rival_take_over):
                 self.assertIsNone(self.take("B", 10))
         self.assertEqual(self.stored(), [("r", rival, 2, 20, None)])
-        self.assertEqual(self.sealed(), [("r", 2, 2, 0, "the rival's")])
+        self.assertEqual(self.sink_rows(), [("r", 2, 2, 0, "the rival's")])

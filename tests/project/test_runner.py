@@ -11,14 +11,14 @@ from typing import Any
 from unittest import mock
 
 from tests.support.platforms import NEED_SYMLINKS, POSIX_ONLY, resolve
-from tests.support.runner import run_clean
+from tests.support.runner import run_in_worker
 
 
 def run(method: Any, **attributes: Any) -> unittest.TestResult:
     """Run a test method as a worker process does, and record it as the parent does."""
     case = type("Sample", (unittest.TestCase,), {"test": method, **attributes})
     with mock.patch(f"{__name__}.Sample", case, create=True):
-        outcome, details = pickle.loads(pickle.dumps(run_clean(f"{__name__}.Sample.test")))
+        outcome, details = pickle.loads(pickle.dumps(run_in_worker(f"{__name__}.Sample.test")))
     result = unittest.TestResult()
     getattr(result, outcome)(case("test"), *details)
     return result

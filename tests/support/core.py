@@ -22,13 +22,15 @@ from typing import Any
 from unittest import mock
 
 import leases
+import test_leases
 from leases import FencedSink, Lease, LeaseTable, reconcile, take_over
-from test_leases import TOP, ContractTest
+from test_leases import ContractTest
 from tests.support.spawned import FOREVER
 
 _Calls = Callable[[Callable[[], Any]], Any]
 
 HERE = Path(__file__).resolve().parents[2]
+TOP = test_leases.MAX_INT
 
 __all__ = ["HERE", "TOP", "ContractTest"]
 
@@ -43,10 +45,10 @@ def behind(command: str = f"{ANSWERING} none", patience: float = FOREVER) -> Any
     return mock.patch.dict(os.environ, chosen)
 
 
-class CommandedTest(unittest.TestCase):
+class ScriptTest(unittest.TestCase):
     """A test of what `python3 test_leases.py` does, in this process."""
 
-    def commanded(self, *arguments: str) -> tuple[Any, str, str]:
+    def run_script(self, *arguments: str) -> tuple[Any, str, str]:
         """Return the command's exit status, and what it prints."""
         told, wrong = io.StringIO(), io.StringIO()
         with mock.patch.object(sys, "argv", ["test_leases.py", *arguments]):
@@ -118,7 +120,7 @@ class Time:
         self.during()
 
 
-class StandingClock:
+class SteppedClock:
     """A clock that stands until the test moves it, and counts a heartbeat's looks at it."""
 
     def __init__(self) -> None:
@@ -218,7 +220,7 @@ def lease(owner: str = "A", epoch: int = 1, resource: str = "r") -> Lease:
     return Lease(resource, owner, epoch, 10)
 
 
-class BothTest(ContractTest):
+class TableAndSinkTest(ContractTest):
     """A lease table and a sink together."""
 
     def setUp(self) -> None:
@@ -228,7 +230,7 @@ class BothTest(ContractTest):
     def take(self, owner: str, now: int, ttl: int = 10) -> Lease | None:
         return take_over(self.leases, self.fenced, "r", owner, now=now, ttl=ttl)
 
-    def interposed(self, between: Callable[[], object]) -> Any:
+    def before_seal(self, between: Callable[[], object]) -> Any:
         """Let something happen between a takeover's claim and its seal."""
         seal = self.fenced.seal
 
@@ -241,5 +243,5 @@ class BothTest(ContractTest):
     def both(self, resource: str) -> tuple[Any, Any]:
         return self.leases.get(resource), self.fenced.get(resource)
 
-    def mend(self, margin: int = 10) -> list[tuple[Any, ...]]:
+    def reconcile(self, margin: int = 10) -> list[tuple[Any, ...]]:
         return [tuple(finding) for finding in reconcile(self.leases, self.fenced, margin=margin)]

@@ -11,7 +11,7 @@ import test_leases
 from experiment.adapters import process
 from experiment.adapters.stores import fresh, load_store
 from tests.conformance.soak import soak
-from tests.support.runner import Loader, StoreRunner, spare_the_disk
+from tests.support.runner import Loader, StoreRunner, use_ram_disk
 
 
 def main() -> None:
@@ -27,7 +27,7 @@ def main() -> None:
     options, rest = parser.parse_known_args()
     if {"-h", "--help"} & {*rest}:
         print(test_leases.__doc__)
-    spare_the_disk()
+    use_ram_disk()
     if options.soak is not None and (rest or not options.soak > 0):
         parser.error("--soak requires a duration of more than 0 seconds; no tests may be named")
     if options.soak is None and options.seed is not None:

@@ -59,7 +59,7 @@ class Loader(unittest.TestLoader):
         if module is not test_leases:
             return load(module)
         if not self.store:
-            return SideBySide(map(load, self.files))
+            return ParallelSuite(map(load, self.files))
         suite = contract(load_store(self.store), self.store)
         print(f"Running {suite.countTestCases()} contract tests against {self.shown}")
         return suite
@@ -74,7 +74,7 @@ class Loader(unittest.TestLoader):
                 raise ValueError(f"no contract test named {name!r} applies to this store")
             return unittest.TestSuite(found)
         if selected := [file for file in self.files if f".{name}." in f"{file.__name__}."]:
-            suite = SideBySide if len(selected) > 1 else unittest.TestSuite
+            suite = ParallelSuite if len(selected) > 1 else unittest.TestSuite
             return suite(map(super().loadTestsFromModule, selected))
         for file in self.files:
             if file.__name__.endswith(f".{head}"):
@@ -121,7 +121,7 @@ class StoreRunner(unittest.TextTestRunner):
     resultclass: Any = StoreResult
 
 
-class SideBySide(unittest.TestSuite):
+class ParallelSuite(unittest.TestSuite):
     """Tests of which each is run by whichever of four processes is free.
 
     That is more than the two cores that the suite is meant for, since some tests wait.
@@ -135,7 +135,7 @@ class SideBySide(unittest.TestSuite):
             turns[type(test).__module__] += 1
             by_turns.append((turns[type(test).__module__], test.id()))
         with bare_python(), futures.ProcessPoolExecutor(4, SPAWN, prepare) as pool:
-            came = {name: pool.submit(run_clean, name) for _, name in sorted(by_turns)}
+            came = {name: pool.submit(run_in_worker, name) for _, name in sorted(by_turns)}
             for test in tests:
                 how, found = came[test.id()].result()
                 result.startTest(test)
@@ -196,7 +196,7 @@ def forget_main() -> None:
     vars(sys.modules["__main__"]).pop("__file__", None)
 
 
-def run_clean(name: str) -> tuple[str, tuple[Any, ...]]:
+def run_in_worker(name: str) -> tuple[str, tuple[Any, ...]]:
     """Run a test, and remove what it has left, which would else go in the midst of another."""
     uncaught = list[str]()
 
@@ -242,7 +242,7 @@ def as_exc_info(report: str) -> tuple[type[AssertionError], AssertionError, None
     return AssertionError, AssertionError(report), None
 
 
-def spare_the_disk() -> None:
+def use_ram_disk() -> None:
     """Have temporary folders in memory: no test is about the disk, and all would wait for it."""
-    if "TMPDIR" not in os.environ and (place := memory()):
-        os.environ["TMPDIR"] = place
+    if "TMPDIR" not in os.environ and (location := memory()):
+        os.environ["TMPDIR"] = location

@@ -11,7 +11,7 @@ from typing import Any
 
 from experiment.adapters.stores import load_store
 from leases import FencedSink, LeaseTable
-from test_leases import CREATE, FOREVER, SPAWN
+from test_leases import CREATE_DOCUMENTS, FOREVER, SPAWN
 
 __all__ = ["FOREVER", "SPAWN"]
 
@@ -25,13 +25,13 @@ if "forkserver" in multiprocessing.get_all_start_methods():
 together: Any = None  # the barrier of a pool's processes
 
 
-def share(barrier: Any) -> None:
+def set_barrier(barrier: Any) -> None:
     """Begin as a process of a pool in which all go on together."""
     global together
     together = barrier
 
 
-def open_together(folder: str, owner: str) -> None:
+def open_new_files(folder: str, owner: str) -> None:
     """Open a fresh file together with the others, 20 times over."""
     for number in range(20):
         together.wait(FOREVER)
@@ -61,11 +61,11 @@ def work_until_killed(pipe: Connection, path: str, seed: int) -> None:
                     pipe.send((completed, name, value))
 
 
-def die(name: str, place: str) -> None:
+def write_and_crash(name: str, location: str) -> None:
     """Write, and then end as a process that is killed; in a block, if it has them."""
-    sink: Any = load_store(name).FencedSink(place)
+    sink: Any = load_store(name).FencedSink(location)
     sink.write("r", 1, "answered")
     if hasattr(sink, "transaction"):
         block = sink.transaction("r", 2)  # which ends when nobody has it any more
-        block.__enter__().execute(CREATE)
+        block.__enter__().execute(CREATE_DOCUMENTS)
     os._exit(9)
