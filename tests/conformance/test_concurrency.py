@@ -31,7 +31,7 @@ class KilledTest(ContractTest):
 
     def test_killed_worker_keeps_acknowledged_writes_and_rolls_back_its_block(self) -> None:
         worker = SPAWN.Process(
-            target=write_and_crash, args=(self.name or self.store.__name__, self.locations[1])
+            target=write_and_crash, args=(self.name or self.store.__name__, self.sink_location)
         )
         worker.start()
         worker.join(FOREVER)
@@ -92,7 +92,7 @@ class OverlapTest(ContractTest):
         half = "leases" if call is FIRST_CLAIM else "sink"
         for number in range(0, 18, 2 if answers else 4):
             name, asked = f"{answers} {number}", {**call[1], "resource": f"{answers} {number}"}
-            with process.LeaseTable(self.locations[0]) as table:
+            with process.LeaseTable(self.table_location) as table:
                 table.speaker.tell("leases", "get", {"resource": name})
                 with contextlib.suppress(Skipped):  # it has started, whatever it says
                     table.speaker.hear()
@@ -124,7 +124,7 @@ class OverlapTest(ContractTest):
             self.assertEqual(self.leases.claim(name, "B", now=10, ttl=10).epoch, 2)
 
     def test_concurrent_calls_are_linearizable(self) -> None:
-        other = self.enter(process.LeaseTable(self.locations[0]))
+        other = self.enter(process.LeaseTable(self.table_location))
         for before, one, two in (
             ([], OLD_WRITE, NEW_WRITE),
             ([], OLD_WRITE, SEAL),

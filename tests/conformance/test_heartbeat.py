@@ -30,7 +30,7 @@ class WaitingTest(ContractTest):
         """Return a heartbeat that records each renewal and calls `during` before it."""
 
         def open_table() -> Any:
-            table = self.store.LeaseTable(self.locations[0])
+            table = self.store.LeaseTable(self.table_location)
             renew, close = table.renew, table.close
 
             def recording_renew(lease: Lease, *, now: int, ttl: int) -> Any:
@@ -56,7 +56,7 @@ class WaitingTest(ContractTest):
             self.clock.move(3)
             self.clock.move(6)
         self.assertEqual(self.renewals, [3, 6])
-        self.assertEqual(self.stored(), [("r", "A", 1, 15, None)])
+        self.assertEqual(self.lease_rows(), [("r", "A", 1, 15, None)])
 
     def test_lease_is_lost_if_its_row_is_deleted(self) -> None:
         empty_table = mock.Mock()
@@ -72,7 +72,7 @@ class WaitingTest(ContractTest):
             with self.assertRaisesRegex(type(error), "no clock"), self.make_heartbeat() as beat:
                 self.clock.error = [error]
                 self.wait_for_loss(beat)
-        self.assertEqual(self.stored(), [("r", "A", 1, 9, None)])
+        self.assertEqual(self.lease_rows(), [("r", "A", 1, 9, None)])
 
     def test_block_exception_takes_precedence_over_a_clock_error(self) -> None:
         with self.assertRaises(KeyError), self.make_heartbeat() as beat:
@@ -91,27 +91,27 @@ class WaitingTest(ContractTest):
             self.clock.now = 3
             self.assertTrue(started.wait(FOREVER))
             self.clock.now = 12
-            self.assertEqual((beat.held(), self.stored()[0][3]), (False, 9))
+            self.assertEqual((beat.held(), self.lease_rows()[0].deadline), (False, 9))
             resume.set()
             self.wait_for_loss(beat)
-        self.assertEqual((self.renewals, self.stored()), ([3], [("r", "A", 1, 12, None)]))
+        self.assertEqual((self.renewals, self.lease_rows()), ([3], [("r", "A", 1, 12, None)]))
 
     def test_new_deadline_is_measured_from_the_start_of_the_renewal(self) -> None:
         with self.make_heartbeat(lambda: setattr(self.clock, "now", 12)) as beat:
             self.clock.now = 3
             self.wait_for_loss(beat)
             self.assertEqual(beat.lease.deadline, 12)
-        self.assertEqual(self.stored(), [("r", "A", 1, 12, None)])
+        self.assertEqual(self.lease_rows(), [("r", "A", 1, 12, None)])
 
     def test_lease_is_lost_if_claimed_during_a_renewal(self) -> None:
         def claim() -> None:
-            with self.store.LeaseTable(self.locations[0]) as rival:
+            with self.store.LeaseTable(self.table_location) as rival:
                 rival.claim("r", "B", now=9, ttl=9)
 
         with self.make_heartbeat(claim) as beat:
             self.clock.now = 3
             self.wait_for_loss(beat)
-        self.assertEqual(self.stored(), [("r", "B", 2, 18, None)])
+        self.assertEqual(self.lease_rows(), [("r", "B", 2, 18, None)])
 
     def test_lease_is_lost_if_superseded(self) -> None:
         for owner, result in itertools.product("0AB", (None, "theirs")):  # even by the same owner
@@ -138,7 +138,9 @@ class WaitingTest(ContractTest):
                 end()
                 self.clock.now = 3
                 self.wait_for_loss(beat)
-        self.assertEqual([row[2:4] for row in self.stored()], [(2, 0), (1, 9), (1, 0)])
+        self.assertEqual(
+            [(row.epoch, row.deadline) for row in self.lease_rows()], [(2, 0), (1, 9), (1, 0)]
+        )
 
 
 class ManualClock:

@@ -29,17 +29,19 @@ class SignaturesTest(ContractTest):
         call: Any
         for call, arguments in (
             (table.claim, ("r", "A", 0, 1)),
-            (self.store.LeaseTable, (self.locations[0], 1)),
+            (self.store.LeaseTable, (self.table_location, 1)),
             (take_over, (table, sink, "r", "A", 0, 1)),
             (reconcile, (table, sink, 1)),
             (heartbeat, (self.table, lease(), *more)),
         ):
             self.assertRaisesRegex(TypeError, "positional", call, *arguments)
-        self.assertEqual(self.stored(), [])
+        self.assertEqual(self.lease_rows(), [])
 
     def test_timeout_must_be_finite_and_not_negative(self) -> None:
-        classes = (self.store.LeaseTable, self.store.FencedSink)
-        for table_class, location in zip(classes, self.locations, strict=True):
+        for table_class, location in (
+            (self.store.LeaseTable, self.table_location),
+            (self.store.FencedSink, self.sink_location),
+        ):
             for invalid in (True, "1", None, b"1"):
                 with self.assertRaisesRegex(TypeError, "timeout"):
                     table_class(location, timeout=invalid)

@@ -15,7 +15,7 @@ class ValuesTest(ContractTest):
         outcomes = [sink.write("r", 1000, value, seq=seq) for value, seq in writes]
         self.assertEqual(outcomes, ["written", "replay", "conflict", "passed", "written"])
         self.assertEqual(sink.seal("r", 1000), "replay")
-        self.assertEqual(self.sunk(), [("r", 1000, 1000, 1001, "v")])
+        self.assertEqual(self.sink_rows(), [("r", 1000, 1000, 1001, "v")])
 
     def test_values_are_compared_as_exact_strings(self) -> None:
         sink = self.sink()
@@ -26,13 +26,13 @@ class ValuesTest(ContractTest):
         for invalid in (1, True, None, b"1", 1.0):
             with self.assertRaisesRegex(TypeError, "value"):
                 sink.write("r", 1, invalid)
-        self.assertEqual(self.sunk(), [("r", 1, 1, 0, "1")])
+        self.assertEqual(self.sink_rows(), [("r", 1, 1, 0, "1")])
 
     def test_large_value_is_stored_unchanged(self) -> None:
         sink, value = self.sink(), "é\U0001f600\r\n" * 10_000
         self.assertEqual(sink.write("r", 1, value), "written")
         self.assertEqual(sink.write("r", 1, value), "replay")
-        self.assertEqual(self.sunk(), [("r", 1, 1, 0, value)])
+        self.assertEqual(self.sink_rows(), [("r", 1, 1, 0, value)])
 
     def test_outcome_of_agrees_with_the_sink(self) -> None:
         """On SQLite, `outcome_of` only explains a rejection; other stores use it to decide."""

@@ -23,7 +23,7 @@ class SealFailsTest(TableAndSinkTest):
             ):
                 with self.assertRaisesRegex(type(error), "seal"):
                     take_over(self.leases, broken, f"{type(error)}", "B", now=0, ttl=10)
-        self.assertEqual([row[3] for row in self.stored()], [10, 10])
+        self.assertEqual([row.deadline for row in self.lease_rows()], [10, 10])
 
 
 class SharedConnectionTest(DatabaseTest):
