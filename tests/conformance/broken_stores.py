@@ -47,8 +47,9 @@ class ClaimsOneTickEarly(LeaseTable):
 
     def claim(self, resource: str, owner: str, *, now: int, ttl: int, above: int = 0) -> Any:
         row = self.get(resource)
-        earlier = row is not None and row.deadline == now + 1
-        return super().claim(resource, owner, now=now + earlier, ttl=ttl, above=above)
+        if row is not None and row.deadline == now + 1:
+            now = row.deadline
+        return super().claim(resource, owner, now=now, ttl=ttl, above=above)
 
 
 class ReleaseDeletesRow(LeaseTable):
@@ -77,10 +78,9 @@ class RenewIgnoresEpoch(LeaseTable):
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
         row = self.get(lease.resource)
-        same_owner = row is not None and row.owner == lease.owner
-        return super().renew(
-            lease._replace(epoch=row.epoch) if row and same_owner else lease, now=now, ttl=ttl
-        )
+        if row is not None and row.owner == lease.owner:
+            lease = lease._replace(epoch=row.epoch)
+        return super().renew(lease, now=now, ttl=ttl)
 
 
 class RevivesExpired(LeaseTable):
@@ -151,8 +151,9 @@ class GuardsAnyEpoch(LeaseTable):
 
     def guard(self, lease: Lease, *, now: int) -> Any:
         row = self.get(lease.resource)
-        newer = row is not None and row.epoch > lease.epoch
-        return super().guard(Lease(*row[:4]) if row and newer else lease, now=now)
+        if row is not None and row.epoch > lease.epoch:
+            lease = Lease(row.resource, row.owner, row.epoch, row.deadline)
+        return super().guard(lease, now=now)
 
 
 class CommitsFailedBlock(LeaseTable):
@@ -185,9 +186,12 @@ class LeaseLostOmitsEpoch(LeaseTable):
 class CachesRows(LeaseTable):
     """`get` always returns what it first read for the resource."""
 
+    def __init__(self, database: Any, **options: Any) -> None:
+        super().__init__(database, **options)
+        self.cache: dict[str, LeaseRow | None] = {}
+
     def get(self, resource: str) -> LeaseRow | None:
-        row: LeaseRow | None = self.__dict__.setdefault(resource, super().get(resource))
-        return row
+        return self.cache.setdefault(resource, super().get(resource))
 
 
 class OpenDeletesRows(LeaseTable):
@@ -213,10 +217,10 @@ class FirstWins(FencedSink):
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Any:
         row = self.get(resource)
-        below_fence = row is not None and row.epoch != epoch and epoch < row.fence
-        if below_fence:
+        if row is not None and row.epoch != epoch and epoch < row.fence:
             force_write(self, resource, epoch, seq, value)
-        return "written" if below_fence else super().write(resource, epoch, value, seq=seq)
+            return "written"
+        return super().write(resource, epoch, value, seq=seq)
 
 
 class StrictlyHigher(FencedSink):
@@ -247,12 +251,16 @@ class TwoTransactions(FencedSink):
     without using the CPU until both ends are open.
     """
 
+    FIRST_EVEN_EPOCH = 2
+    LAST_EVEN_EPOCH = 300  # test_leases.RACE_LAST_EPOCH
+
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Any:
-        paused, done = f"{self._db.path}.paused", f"{self._db.path}.done"
+        paused = f"{self._db.path}.paused"
+        done = f"{self._db.path}.done"
         for pipe in (paused, done):
             with contextlib.suppress(FileExistsError):
                 os.mkfifo(pipe)
-        if epoch == 2:
+        if epoch == self.FIRST_EVEN_EPOCH:
             open(paused, "rb").close()
         row = self.get(resource)
         written = row is None or epoch > row.fence
@@ -263,7 +271,7 @@ class TwoTransactions(FencedSink):
                 open(done, "rb").close()
         if written:
             force_write(self, resource, epoch, seq, value)
-        if epoch == 300:
+        if epoch == self.LAST_EVEN_EPOCH:
             open(done, "wb").close()
         return "written" if written else "stale"
 
@@ -299,19 +307,22 @@ class SealLowers(FencedSink):
 class CachesHighestFence(FencedSink):
     """`get` returns the row with the highest fence it has seen, even after a restore."""
 
+    def __init__(self, database: Any, **options: Any) -> None:
+        super().__init__(database, **options)
+        self.cache: dict[str, SinkRow] = {}
+
     def get(self, resource: str) -> SinkRow | None:
-        row, cached = super().get(resource), self.__dict__.get(resource)
+        row = super().get(resource)
+        cached = self.cache.get(resource)
         if row and (cached is None or row.fence >= cached.fence):
-            cached = self.__dict__[resource] = row
-        return cached
+            self.cache[resource] = row
+        return self.cache.get(resource)
 
 
 def force_write(sink: FencedSink, resource: str, epoch: int, seq: int, value: str) -> None:
     """Store a value without checking the fence."""
-    row = (resource, epoch, epoch, seq, value)
-    execute(
-        sink, "REPLACE INTO sink (resource, fence, epoch, seq, value) VALUES (?, ?, ?, ?, ?)", *row
-    )
+    sql = "REPLACE INTO sink (resource, fence, epoch, seq, value) VALUES (?, ?, ?, ?, ?)"
+    execute(sink, sql, resource, epoch, epoch, seq, value)
 
 
 # ---- Functions: each calls the real function with a faulty argument
@@ -320,8 +331,9 @@ def force_write(sink: FencedSink, resource: str, epoch: int, seq: int, value: st
 def with_methods(table: Any, **overrides: Callable[..., object]) -> Any:
     """Return a proxy for a lease table or sink, with some methods replaced."""
     names = ("claim", "release", "advance", "seal", "get", "rows")
-    cached = {name: getattr(table, name) for name in names if hasattr(table, name)}
-    return SimpleNamespace(**{**cached, **overrides})
+    methods = {name: getattr(table, name) for name in names if hasattr(table, name)}
+    methods.update(overrides)
+    return SimpleNamespace(**methods)
 
 
 def do_nothing(*_: object, **__: object) -> None:
@@ -376,7 +388,7 @@ def keeps_lease_after_seal_error(
     table: Any, sink: Any, resource: str, owner: str, **ticks: int
 ) -> Any:
     """Take over, but do not release the lease if `seal` raises."""
-    errors = list[BaseException]()
+    errors: list[BaseException] = []
 
     def seal(resource: str, epoch: int) -> Any:
         try:
@@ -415,12 +427,12 @@ def skips_sink_only_resources(table: Any, sink: Any, *, margin: int = 1000) -> l
 
 def stops_after_first_resource(table: Any, sink: Any, *, margin: int = 1000) -> list[Finding]:
     """Reconcile only the first resource."""
-    both = [[*table.rows()], [*sink.rows()]]
-    first = min((row.resource for rows in both for row in rows), default="")
-    leased, fenced = ([row for row in rows if row.resource == first] for rows in both)
+    lease_rows = list(table.rows())
+    sink_rows = list(sink.rows())
+    first = min((row.resource for row in lease_rows + sink_rows), default="")
     return reconcile(
-        with_methods(table, rows=lambda: leased),
-        with_methods(sink, rows=lambda: fenced),
+        with_methods(table, rows=lambda: [row for row in lease_rows if row.resource == first]),
+        with_methods(sink, rows=lambda: [row for row in sink_rows if row.resource == first]),
         margin=margin,
     )
 
@@ -428,24 +440,49 @@ def stops_after_first_resource(table: Any, sink: Any, *, margin: int = 1000) -> 
 # The mutants, by the name in `leases` that they replace.
 MUTANTS: dict[str, tuple[Any, ...]] = {
     "LeaseTable": (
-        IgnoresAbove, ClaimsOneTickEarly, ReleaseDeletesRow, ReleaseSetsDeadlineToNow, RenewIgnoresEpoch,
-        RevivesExpired, RenewShortens, CompletesLate, CompleteIgnoresOwner, AdvancesCompletedResource,
-        AdvanceKeepsDeadline, GuardsAnyEpoch, CommitsFailedBlock, LeaseLostOmitsEpoch,
-        CachesRows, OpenDeletesRows,
+        IgnoresAbove,
+        ClaimsOneTickEarly,
+        ReleaseDeletesRow,
+        ReleaseSetsDeadlineToNow,
+        RenewIgnoresEpoch,
+        RevivesExpired,
+        RenewShortens,
+        CompletesLate,
+        CompleteIgnoresOwner,
+        AdvancesCompletedResource,
+        AdvanceKeepsDeadline,
+        GuardsAnyEpoch,
+        CommitsFailedBlock,
+        LeaseLostOmitsEpoch,
+        CachesRows,
+        OpenDeletesRows,
     ),
     "FencedSink": (
-        FirstWins, StrictlyHigher, IgnoresSeq, TwoTransactions, SealLeavesNoRow,
-        SealWrites, SealLowers, CachesHighestFence,
+        FirstWins,
+        StrictlyHigher,
+        IgnoresSeq,
+        TwoTransactions,
+        SealLeavesNoRow,
+        SealWrites,
+        SealLowers,
+        CachesHighestFence,
     ),
     "take_over": (
-        never_seals, only_claims, forgets_above, takes_a_replay, keeps_superseded_lease,
+        never_seals,
+        only_claims,
+        forgets_above,
+        takes_a_replay,
+        keeps_superseded_lease,
         keeps_lease_after_seal_error,
     ),
     "reconcile": (
-        with_a_margin_of_one, leaves_the_lease, leaves_the_fence, skips_sink_only_resources,
+        with_a_margin_of_one,
+        leaves_the_lease,
+        leaves_the_fence,
+        skips_sink_only_resources,
         stops_after_first_resource,
     ),
-}  # fmt: skip
+}
 
 
 def replaced(mutant: Any) -> str:

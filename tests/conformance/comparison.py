@@ -19,9 +19,13 @@ from tests.conformance.oracle import DATABASES, Oracle
 from tests.conformance.sequences import Program, render_step
 
 TABLE_NAMES = {"leases": "lease", "sink": "sink"}
-ALL_ROWS = """SELECT 0, * FROM lease UNION ALL SELECT 1, * FROM beside.sink
-UNION ALL SELECT 2, *, 0, 0, 0 FROM main.document
-UNION ALL SELECT 3, *, 0, 0, 0 FROM beside.document"""  # in one statement, for there are many calls
+# One statement, because it runs after every call. Documents are padded to the same width.
+ALL_ROWS = """
+    SELECT 'rows', 'leases', * FROM lease
+    UNION ALL SELECT 'rows', 'sink', * FROM sink_db.sink
+    UNION ALL SELECT 'documents', 'leases', *, 0, 0, 0 FROM main.document
+    UNION ALL SELECT 'documents', 'sink', *, 0, 0, 0 FROM sink_db.document
+"""
 
 
 def block(
@@ -60,44 +64,47 @@ class StoreHarness:
     """
 
     def __init__(self, store: Any = leases) -> None:
-        self.cleanup, self.store = ExitStack(), store
+        self.store = store
+        self.cleanup = ExitStack()
         self.workers = {name: SimpleNamespace(leases=None, sink=None) for name in "AB"}
-        functions = (self.swap, self.copy, self.put_back, self.reopen)
         self.namespace: dict[str, Any] = {
             **SHARED_NAMES,
             **self.workers,
-            **{one.__name__: one for one in functions},
             "take_over": leases.take_over,
             "reconcile": leases.reconcile,
+            "swap": self.swap,
+            "copy": self.copy,
+            "put_back": self.put_back,
+            "reopen": self.reopen,
         }
         try:
-            self.locations = dict(
-                zip(DATABASES, self.cleanup.enter_context(fresh(self.store)), strict=True)
-            )
+            table_location, sink_location = self.cleanup.enter_context(fresh(store))
+            self.locations = {"leases": table_location, "sink": sink_location}
             self.cleanup.callback(self.close_workers)
             self.reopen()
-            if self.store is leases:
-                self.backups = {
-                    name: self.close_on_exit(sqlite3.connect(":memory:")) for name in DATABASES
-                }
-                self.connections = {
-                    name: self.close_on_exit(connect(self.locations[name])) for name in DATABASES
-                }
-                self.connections["leases"].execute("ATTACH ? AS beside", (self.locations["sink"],))
-                self.copy(*DATABASES)
+            if store is leases:
+                self.connect_directly()
             else:
                 self.readers = [
-                    self.close_on_exit(table_class(location))
-                    for table_class, location in zip(
-                        self.classes(), self.locations.values(), strict=True
-                    )
+                    self.close_on_exit(store.LeaseTable(table_location)),
+                    self.close_on_exit(store.FencedSink(sink_location)),
                 ]
         except BaseException:
             self.cleanup.close()
             raise
 
-    def close_on_exit(self, opened: Any) -> Any:
-        return self.cleanup.enter_context(closing(opened))
+    def connect_directly(self) -> None:
+        """Open SQLite connections that bypass the library, and take the initial backups."""
+        self.backups = {}
+        self.connections = {}
+        for name, location in self.locations.items():
+            self.backups[name] = self.close_on_exit(sqlite3.connect(":memory:"))
+            self.connections[name] = self.close_on_exit(connect(location))
+        self.connections["leases"].execute("ATTACH ? AS sink_db", (self.locations["sink"],))
+        self.copy(*DATABASES)
+
+    def close_on_exit(self, table: Any) -> Any:
+        return self.cleanup.enter_context(closing(table))
 
     def __enter__(self) -> StoreHarness:
         return self
@@ -112,19 +119,19 @@ class StoreHarness:
     def close_workers(self) -> None:
         for worker in self.workers.values():
             for name in DATABASES:
-                if opened := getattr(worker, name):
-                    opened.close()
+                if table := getattr(worker, name):
+                    table.close()
 
     def reopen(self) -> None:
         """Give each worker a newly opened lease table and sink."""
         self.close_workers()
         for worker in self.workers.values():
             for name, table_class in zip(DATABASES, self.classes(), strict=True):
-                opened = table_class(self.locations[name])
+                table = table_class(self.locations[name])
                 if self.store is leases:  # skip fsync, which does not affect the results
-                    opened._db.query("PRAGMA synchronous = OFF")
-                    opened._db._is_durable = True  # so that the library does not turn it back on
-                setattr(worker, name, opened)
+                    table._db.query("PRAGMA synchronous = OFF")
+                    table._db._is_durable = True  # so that the library does not turn it back on
+                setattr(worker, name, table)
 
     def swap(self, connection: Any, resource: str, value: str) -> str | None:
         """Replace a document and return its previous value."""
@@ -147,20 +154,26 @@ class StoreHarness:
     def tables(self) -> list[Any]:
         """Return the lease rows and sink rows and, for SQLite, the documents of both databases."""
         if self.store is not leases:
-            return [read_rows(opened) for opened in self.readers]
-        found: list[list[Any]] = [[], [], [], []]
-        for table, *row in self.connections["leases"].execute(ALL_ROWS):
-            found[table].append(tuple(row if table < 2 else row[:2]))
-        return [sorted(rows) for rows in found]
+            return [read_rows(reader) for reader in self.readers]
+        rows = {name: [] for name in DATABASES}
+        documents = {name: [] for name in DATABASES}
+        for kind, database, *columns in self.connections["leases"].execute(ALL_ROWS):
+            if kind == "rows":
+                rows[database].append(tuple(columns))
+            else:
+                resource, value, *_padding = columns
+                documents[database].append((resource, value))
+        return [sorted(table) for table in (*rows.values(), *documents.values())]
 
     def reset(self) -> bool:
         """Delete all rows, which is faster than a new harness. Return False if unsupported."""
-        if self.store is leases:
-            for name, table in TABLE_NAMES.items():
-                self.connections[name].execute(f"DELETE FROM {table}")
-                self.connections[name].execute("DELETE FROM document")
-            self.copy(*DATABASES)
-        return self.store is leases
+        if self.store is not leases:
+            return False
+        for name, table in TABLE_NAMES.items():
+            self.connections[name].execute(f"DELETE FROM {table}")
+            self.connections[name].execute("DELETE FROM document")
+        self.copy(*DATABASES)
+        return True
 
 
 def named(store: str) -> dict[str, Any]:
@@ -174,7 +187,8 @@ def connect(location: str) -> sqlite3.Connection:
     """Open a direct SQLite connection and create the document table."""
     connection = sqlite3.connect(location, isolation_level=None, timeout=0)
     connection.execute("PRAGMA synchronous = OFF")
-    connection.execute(store_document("")[0])
+    create, _ = store_document("")
+    connection.execute(create)
     return connection
 
 
@@ -183,10 +197,10 @@ def compile_call(line: str) -> CodeType:
     return compile(line, "program", "eval")
 
 
-def read_rows(opened: Any) -> list[Any] | None:
+def read_rows(table: Any) -> list[Any] | None:
     """Return all rows, or None if the store does not implement `rows`."""
     try:
-        return [tuple(row) for row in opened.rows()]
+        return [tuple(row) for row in table.rows()]
     except Skipped:
         return None
 
@@ -227,7 +241,9 @@ def first_difference(
 
     `on_call` receives the name and the expected result of each call.
     """
-    oracle, lines, results = new_oracle(), list[str](), list[str]()
+    oracle = new_oracle()
+    lines: list[str] = []
+    results: list[str] = []
     for step in program:
         line = render_step(step, oracle)
         try:
@@ -239,10 +255,13 @@ def first_difference(
         on_call(step.call, expected)
         if results[-1] != expected:
             return Difference(lines, results, expected)
-        left = harness.tables()
-        both = zip(left, oracle.tables(), strict=False)  # no others are read
-        right = [None if read_rows is None else rows for read_rows, rows in both]
-        if left != right:
-            results[-1] += f", with stored rows {left}"
-            return Difference(lines, results, f"{expected}, with stored rows {right}")
+        actual_rows = harness.tables()
+        # Compare only the tables that can be read from this store.
+        expected_rows = [
+            None if actual is None else rows
+            for actual, rows in zip(actual_rows, oracle.tables(), strict=False)
+        ]
+        if actual_rows != expected_rows:
+            results[-1] += f", with stored rows {actual_rows}"
+            return Difference(lines, results, f"{expected}, with stored rows {expected_rows}")
     return None

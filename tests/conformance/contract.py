@@ -37,11 +37,30 @@ from tests.conformance.test_take_over import SealFailsTest
 __all__ = ["CONTRACT", "ProgramsTest", "StepsTest", "contract"]
 
 CONTRACT: tuple[type[ContractTest], ...] = (
-    *(ClaimTest, RenewTest, CompleteTest, ReleaseTest, AdvanceTest),
-    *(SinkTest, SequenceTest, SealTest, ValuesTest, TransactionTest, GuardedTest),
-    *(TakeOverTest, SealFailsTest, ReconcileTest, MendedTest, HeartbeatTest, WaitingTest),
-    *(ReadTest, ArgumentsTest, SignaturesTest, StepsTest, ProgramsTest),
-    *(ProcessTest, KilledTest),
+    ClaimTest,
+    RenewTest,
+    CompleteTest,
+    ReleaseTest,
+    AdvanceTest,
+    SinkTest,
+    SequenceTest,
+    SealTest,
+    ValuesTest,
+    TransactionTest,
+    GuardedTest,
+    TakeOverTest,
+    SealFailsTest,
+    ReconcileTest,
+    MendedTest,
+    HeartbeatTest,
+    WaitingTest,
+    ReadTest,
+    ArgumentsTest,
+    SignaturesTest,
+    StepsTest,
+    ProgramsTest,
+    ProcessTest,
+    KilledTest,
 )
 
 
@@ -59,13 +78,15 @@ def contract(store: Any, name: str = "", only: str = "") -> unittest.TestSuite:
     Returns:
         The tests that apply to the store.
     """
-    suite, unsupported, cases = unittest.TestSuite(), lacking(store), CONTRACT
+    suite = unittest.TestSuite()
+    unsupported = lacking(store)
+    cases = CONTRACT
     skip_reasons = {case: unsupported[case.needs] for case in CONTRACT if case.needs in unsupported}
     if store is process:
         cases = (*CONTRACT, OverlapTest)
         skip_reasons |= dict.fromkeys(PYTHON_ONLY, "applies only to Python stores")
     for case in cases:
-        if only not in ("", case.__name__):
+        if only and case.__name__ != only:
             continue
         if case in skip_reasons:
             print(f"skipped: {case.__name__} ({skip_reasons[case]})")

@@ -18,13 +18,15 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspa
 
 import leases
 
+NOISY_REQUEST_ID = 20
 
-def dispatch(table: Any, call: str, request: dict[str, Any]) -> dict[str, Any]:
+
+def dispatch(table: Any, call: str, arguments: dict[str, Any]) -> dict[str, Any]:
     """Call a method and return the response, without its ID."""
-    if "lease" in request:
-        request["lease"] = leases.Lease(**request["lease"])
+    if "lease" in arguments:
+        arguments["lease"] = leases.Lease(**arguments["lease"])
     try:
-        answer = getattr(table, call)(**request)
+        answer = getattr(table, call)(**arguments)
     except (OverflowError, ValueError) as error:
         return {"error": type(error).__name__, "message": str(error)}
     except sqlite3.OperationalError as error:
@@ -48,17 +50,18 @@ def main(name: str, *skipped: str) -> None:
     ):
         for line in sys.stdin:
             request = json.loads(line)
-            store, call = request["store"], request["call"]
+            store = request["store"]
+            call = request["call"]
             optional_arguments = {
                 name for name in ("above", "seq") if request["arguments"].get(name)
             }
             if {store, f"{store}.{call}", *optional_arguments} & {*skipped}:
-                response = {"skipped": "not | here"}
+                response = {"skipped": "not | here"}  # the bar tests escaping in Markdown tables
             else:
                 response = dispatch(
                     table if store == "leases" else sink, call, request["arguments"]
                 )
-            if "noise" in skipped and request["id"] == 20:
+            if "noise" in skipped and request["id"] == NOISY_REQUEST_ID:
                 print("a log line")
             print(json.dumps({"id": request["id"], **response}), flush=True)
 

@@ -6,15 +6,29 @@ goes undetected only if both implementations have it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NamedTuple
 
 from leases import Fenced, Finding, Lease, LeaseLost, LeaseRow, SinkRow
 
 MAX_INT = 2**63 - 1
 DATABASES = ("leases", "sink")
+
+
+class Snapshot(NamedTuple):
+    """The contents of one database as a hashable value, sorted by resource."""
+
+    rows: tuple[LeaseRow | SinkRow, ...]
+    documents: tuple[tuple[str, str], ...]
+
+
+class OracleState(NamedTuple):
+    """Snapshots of the databases and of their backups, each in the order of `DATABASES`."""
+
+    databases: tuple[Snapshot, ...]
+    backups: tuple[Snapshot, ...]
 
 
 class ModelDatabase:
@@ -27,15 +41,24 @@ class ModelDatabase:
     def copy(self) -> ModelDatabase:
         """Return an independent copy."""
         copy = ModelDatabase()
-        copy.rows, copy.documents = {**self.rows}, {**self.documents}
+        copy.rows = {**self.rows}
+        copy.documents = {**self.documents}
         return copy
+
+    def snapshot(self) -> Snapshot:
+        return Snapshot(tuple(sorted(self.rows.values())), tuple(sorted(self.documents.items())))
+
+    def restore(self, snapshot: Snapshot) -> None:
+        self.rows = {row.resource: row for row in snapshot.rows}
+        self.documents = dict(snapshot.documents)
 
 
 class ModelTable:
     """The reads and transaction blocks that the lease table and the sink share."""
 
     def __init__(self, oracle: Oracle, name: str) -> None:
-        self.oracle, self.name = oracle, name
+        self.oracle = oracle
+        self.name = name
 
     @property
     def current_rows(self) -> dict[str, Any]:
@@ -69,10 +92,13 @@ class ModelTable:
 class ModelLeaseTable(ModelTable):
     """The rules of the lease table."""
 
-    def claim(self, resource: str, owner: str, *, now: int, ttl: int, above: int = 0) -> Any:
+    def claim(
+        self, resource: str, owner: str, *, now: int, ttl: int, above: int = 0
+    ) -> Lease | None:
         """Grant a free resource, with an epoch above both the previous one and `above`."""
-        rows, until = self.current_rows, deadline(now, ttl)
-        last = rows.get(resource) or LeaseRow(resource, "", 0, 0, None)
+        rows = self.current_rows
+        until = deadline(now, ttl)
+        last = rows.get(resource) or empty_lease_row(resource)
         if last.result is not None or now < last.deadline:
             return None
         if MAX_INT in (last.epoch, above):
@@ -80,9 +106,10 @@ class ModelLeaseTable(ModelTable):
         rows[resource] = LeaseRow(resource, owner, max(last.epoch, above) + 1, until, None)
         return lease_of(rows[resource])
 
-    def renew(self, lease: Lease, *, now: int, ttl: int) -> Any:
+    def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
         """Set a later deadline, if the lease is held."""
-        rows, until = self.current_rows, deadline(now, ttl)
+        rows = self.current_rows
+        until = deadline(now, ttl)
         if not is_held(rows, lease, now):
             return None
         row = rows[lease.resource]
@@ -109,7 +136,7 @@ class ModelLeaseTable(ModelTable):
     def advance(self, resource: str, epoch: int) -> bool:
         """Raise the epoch of unfinished work, and end its lease."""
         rows = self.current_rows
-        row = rows.get(resource) or LeaseRow(resource, "", 0, 0, None)
+        row = rows.get(resource) or empty_lease_row(resource)
         raised: bool = row.result is None and row.epoch < epoch
         if raised:
             rows[resource] = row._replace(epoch=epoch, deadline=0)
@@ -130,7 +157,7 @@ class ModelSink(ModelTable):
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> str:
         """Store the value unless the epoch is fenced off or (epoch, seq) is not newer."""
         rows = self.current_rows
-        row = rows.get(resource) or SinkRow(resource, 0, 0, 0, None)
+        row = rows.get(resource) or empty_sink_row(resource)
         if epoch < row.fence:
             return "stale"
         if (epoch, seq) < (row.epoch, row.seq):
@@ -143,16 +170,28 @@ class ModelSink(ModelTable):
     def seal(self, resource: str, epoch: int) -> str:
         """Raise a lower fence, and leave the value as it is."""
         rows = self.current_rows
-        row = rows.get(resource) or SinkRow(resource, 0, 0, 0, None)
-        rows[resource] = row._replace(fence=max(row.fence, epoch))
-        return "sealed" if epoch > row.fence else "stale" if epoch < row.fence else "replay"
+        row = rows.get(resource) or empty_sink_row(resource)
+        if epoch < row.fence:
+            return "stale"
+        if epoch == row.fence:
+            return "replay"
+        rows[resource] = row._replace(fence=epoch)
+        return "sealed"
 
     def transaction(self, resource: str, epoch: int) -> Any:
         """Open a transaction block that also seals, unless the epoch is below the fence."""
-        row = self.current_rows.get(resource) or SinkRow(resource, 0, 0, 0, None)
+        row = self.current_rows.get(resource) or empty_sink_row(resource)
         if epoch < row.fence:
             raise Fenced(resource, epoch, row.fence)
         return self.block({resource: row._replace(fence=epoch)})
+
+
+def empty_lease_row(resource: str) -> LeaseRow:
+    return LeaseRow(resource, owner="", epoch=0, deadline=0, result=None)
+
+
+def empty_sink_row(resource: str) -> SinkRow:
+    return SinkRow(resource, fence=0, epoch=0, seq=0, value=None)
 
 
 def deadline(now: int, ttl: int) -> int:
@@ -176,31 +215,35 @@ def is_held(rows: dict[str, Any], lease: Lease, now: int) -> bool:
     row = rows.get(lease.resource)
     if row is None or identity(row) != identity(lease):
         return False
-    return row.result is None and now < int(row.deadline)
+    return row.result is None and now < row.deadline
 
 
 def take_over(
     leases: Any, sink: Any, resource: str, owner: str, *, now: int, ttl: int
 ) -> Lease | None:
     """Claim above the fence and seal. Release the lease if the seal is stale or raises."""
-    fence = sink.get(resource).fence if sink.get(resource) else 0
-    lease: Lease | None = leases.claim(resource, owner, now=now, ttl=ttl, above=fence)
-    outcome = "stale"
+    row = sink.get(resource)
+    lease = leases.claim(resource, owner, now=now, ttl=ttl, above=row.fence if row else 0)
+    if lease is None:
+        return None
     try:
-        if lease:
-            outcome = sink.seal(resource, lease.epoch)
-    finally:
-        if lease and outcome == "stale":
-            leases.release(lease, now=now)
+        outcome = sink.seal(resource, lease.epoch)
+    except BaseException:
+        leases.release(lease, now=now)
+        raise
+    if outcome == "stale":
+        leases.release(lease, now=now)
     return lease if outcome == "sealed" else None
 
 
 def reconcile(leases: ModelLeaseTable, sink: ModelSink, *, margin: int = 1000) -> list[Finding]:
     """Raise epochs and fences above any that were granted, and return the inconsistencies."""
-    lease_rows, sink_rows, findings = leases.current_rows, sink.current_rows, list[Finding]()
+    lease_rows = leases.current_rows
+    sink_rows = sink.current_rows
+    findings: list[Finding] = []
     for name in sorted({*lease_rows, *sink_rows}):
-        row = lease_rows.get(name) or LeaseRow(name, "", 0, 0, None)
-        sink_row = sink_rows.get(name) or SinkRow(name, 0, 0, 0, None)
+        row = lease_rows.get(name) or empty_lease_row(name)
+        sink_row = sink_rows.get(name) or empty_sink_row(name)
         if row.result is not None:
             target = row.epoch
             sink_rows[name] = sink_row._replace(fence=max(sink_row.fence, target))
@@ -226,12 +269,20 @@ class Oracle:
     def __init__(self) -> None:
         self.databases = {name: ModelDatabase() for name in DATABASES}
         self.backups = {name: ModelDatabase() for name in DATABASES}
-        workers = {name: SimpleNamespace() for name in "AB"}
-        for worker in workers.values():
-            worker.leases, worker.sink = ModelLeaseTable(self, "leases"), ModelSink(self, "sink")
-        functions: list[Callable[..., object]] = [take_over, reconcile]
-        functions += [self.swap, self.copy, self.put_back, self.reopen]
-        self.namespace: dict[str, Any] = {**workers, **{one.__name__: one for one in functions}}
+        # All state is in the databases, so both workers can use the same objects.
+        worker = SimpleNamespace(
+            leases=ModelLeaseTable(self, "leases"), sink=ModelSink(self, "sink")
+        )
+        self.namespace: dict[str, Any] = {
+            "A": worker,
+            "B": worker,
+            "take_over": take_over,
+            "reconcile": reconcile,
+            "swap": self.swap,
+            "copy": self.copy,
+            "put_back": self.put_back,
+            "reopen": self.reopen,
+        }
 
     def swap(self, connection: dict[str, str], resource: str, value: str) -> str | None:
         """Replace a document and return its previous value."""
@@ -250,34 +301,20 @@ class Oracle:
     def reopen(self) -> None:
         """Do nothing: reopening a store must have no visible effect."""
 
-    def state(self) -> tuple[Any, ...]:
-        """Return as a value what the databases hold, and their copies: rows, and documents."""
-        return tuple(
-            (
-                tuple(row for _, row in sorted(one.rows.items())),
-                tuple(sorted(one.documents.items())),
-            )
-            for one in (*self.databases.values(), *self.backups.values())
+    def state(self) -> OracleState:
+        return OracleState(
+            databases=tuple(self.databases[name].snapshot() for name in DATABASES),
+            backups=tuple(self.backups[name].snapshot() for name in DATABASES),
         )
 
-    def set_state(self, state: tuple[Any, ...]) -> None:
-        """Hold what was held when this state was given."""
-        for name, (now, sink_row) in zip(
-            DATABASES, zip(state[:2], state[2:], strict=True), strict=True
-        ):
-            for databases, (rows, documents) in ((self.databases, now), (self.backups, sink_row)):
-                databases[name] = ModelDatabase()
-                databases[name].rows |= {row.resource: row for row in rows}
-                databases[name].documents |= documents
+    def set_state(self, state: OracleState) -> None:
+        for name, database, backup in zip(DATABASES, state.databases, state.backups, strict=True):
+            self.databases[name].restore(database)
+            self.backups[name].restore(backup)
 
     def tables(self) -> list[list[Any]]:
-        """Return the rows of both tables, and the documents of both databases."""
-        return tables_in(self.state())
-
-
-def tables_in(state: tuple[Any, ...]) -> list[list[Any]]:
-    """Return what a state has in both tables, and the documents of both databases."""
-    (lease_rows, beside_leases), (sunk, beside_sink), *_ = state
-    return [
-        [tuple(row) for row in table] for table in (lease_rows, sunk, beside_leases, beside_sink)
-    ]
+        """Return the lease rows, the sink rows, and the documents of both databases."""
+        leases = self.databases["leases"].snapshot()
+        sink = self.databases["sink"].snapshot()
+        tables = (leases.rows, sink.rows, leases.documents, sink.documents)
+        return [[tuple(row) for row in table] for table in tables]

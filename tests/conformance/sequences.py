@@ -14,9 +14,10 @@ from functools import cache
 from random import Random
 from typing import Any, NamedTuple
 
-from leases import Lease, LeaseRow, SinkRow
-from tests.conformance.oracle import DATABASES, MAX_INT, Oracle
+from leases import Lease
+from tests.conformance.oracle import MAX_INT, Oracle, empty_lease_row, empty_sink_row
 
+# The source templates for the variants of each call.
 CALLS = {
     "claim": (
         "{leases}.claim({resource}, {owner}, {now}, {ttl})",
@@ -34,8 +35,8 @@ CALLS = {
     "seal": ("{sink}.seal({resource}, {epoch})",),
     "take_over": (
         "take_over({leases}, {sink}, {resource}, {owner}, {now}, {ttl})",
-        "take_over({leases}, before_seal({sink}, {same}), {resource}, {owner}, {now}, {ttl})",
-        "take_over({leases}, before_seal({sink}, {newer}), {resource}, {owner}, {now}, {ttl})",
+        "take_over({leases}, before_seal({sink}, {seal_same}), {resource}, {owner}, {now}, {ttl})",
+        "take_over({leases}, before_seal({sink}, {seal_newer}), {resource}, {owner}, {now}, {ttl})",
         "take_over({leases}, before_seal({sink}, crash), {resource}, {owner}, {now}, {ttl})",
     ),
     "reconcile": (
@@ -46,13 +47,13 @@ CALLS = {
     "guard": (
         "block({leases}.guard({lease}, {now}), swap, {resource}, {value})",
         "block({leases}.guard({lease}, {now}), swap, {resource}, {value}, crash)",
-        "block({leases}.guard({lease}, {now}), swap, {resource}, {value}, {completing})",
-        "block({leases}.guard({lease}, {now}), swap, {resource}, {value}, {completing}, crash)",
-        "block({leases}.guard({lease}, {now}), swap, {resource}, {value}, {too_late})",
+        "block({leases}.guard({lease}, {now}), swap, {resource}, {value}, {complete})",
+        "block({leases}.guard({lease}, {now}), swap, {resource}, {value}, {complete}, crash)",
+        "block({leases}.guard({lease}, {now}), swap, {resource}, {value}, {complete_late})",
     ),
     "together": (
-        "block({leases}.together(), swap, {resource}, {value}, {another})",
-        "block({leases}.together(), swap, {resource}, {value}, {another}, crash)",
+        "block({leases}.together(), swap, {resource}, {value}, {release})",
+        "block({leases}.together(), swap, {resource}, {value}, {release}, crash)",
     ),
     "transaction": (
         "block({sink}.transaction({resource}, {epoch}), swap, {resource}, {value})",
@@ -82,13 +83,20 @@ class Step(NamedTuple):
     value: int = 0
 
 
-BOUNDS = Step("", variant=12, resource=2, worker=2, epoch=7, tick=9, ttl=5, value=3)
-BIASED_FIELDS = (
-    "worker",
-    "epoch",
-    "tick",
-    "ttl",
-)  # half of the time 0, and the last choices are rare
+# The number of choices for each field of a step. Reordering them changes what a seed generates.
+CHOICE_COUNTS = {
+    "variant": 12,
+    "resource": 2,
+    "worker": 2,
+    "epoch": 7,
+    "tick": 9,
+    "ttl": 5,
+    "value": 3,
+}
+# These are 0 at least half of the time, and rarely take their last choices.
+BIASED_FIELDS = ("worker", "epoch", "tick", "ttl")
+MIN_STEPS = 2
+MAX_STEPS = 40
 CALL_WEIGHTS = {
     "claim": 6,
     "renew": 6,
@@ -103,43 +111,51 @@ Program = list[Step]
 
 def random_program(random: Random, calls: list[str]) -> Program:
     """Return a random program of these calls."""
-    program, weights = Program(), [CALL_WEIGHTS.get(call, 1) for call in calls]
-    for call in random.choices(calls, weights, k=random.randint(2, 40)):
-        numbers = dict[str, int]()
-        for name, bound in zip(Step._fields[1:], map(int, BOUNDS[1:]), strict=True):
-            numbers[name] = random.randrange(bound)
-            if name in BIASED_FIELDS:
-                numbers[name] = random.choice((0, min(numbers[name], random.randrange(bound))))
-        program.append(Step(call, **numbers))
+    weights = [CALL_WEIGHTS.get(call, 1) for call in calls]
+    program = []
+    for call in random.choices(calls, weights, k=random.randint(MIN_STEPS, MAX_STEPS)):
+        indexes = {}
+        for field, count in CHOICE_COUNTS.items():
+            index = random.randrange(count)
+            if field in BIASED_FIELDS:
+                index = min(index, random.randrange(count))
+                index = random.choice((0, index))
+            indexes[field] = index
+        program.append(Step(call, **indexes))
     return program
 
 
 def render_step(step: Step, oracle: Oracle) -> str:
     """Return a step as Python source, with arguments relative to the oracle's current state."""
-    resource = "rs"[step.resource]
-    leased, fenced = (oracle.databases[name].rows.get(resource) for name in DATABASES)
-    row = leased or LeaseRow(resource, "", 0, 0, None)
-    holder, last, deadline = row.owner, row.epoch, row.deadline
-    fence = (fenced or SinkRow(resource, 0, 0, 0, None)).fence
-    worker = ((holder or "A") + "AB".replace(holder or "A", ""))[step.worker]
-    epochs = last, last - 1, last + 1, fence, fence + 1, fence - 1, MAX_INT
-    ticks = deadline - 1, deadline, 0, deadline + 1, 1, 2, 3, 5, MAX_INT
+    resource = ("r", "s")[step.resource]
+    lease_row = oracle.databases["leases"].rows.get(resource) or empty_lease_row(resource)
+    sink_row = oracle.databases["sink"].rows.get(resource) or empty_sink_row(resource)
+    epoch = lease_row.epoch
+    deadline = lease_row.deadline
+    fence = sink_row.fence
+
+    variants = CALLS[step.call]
+    workers = ("B", "A") if lease_row.owner == "B" else ("A", "B")  # the holder comes first
+    epochs = (epoch, epoch - 1, epoch + 1, fence, fence + 1, fence - 1, MAX_INT)
+    ticks = (deadline - 1, deadline, 0, deadline + 1, 1, 2, 3, 5, MAX_INT)
     tick = clamp(0, ticks[step.tick])
+    ttls = (2, 1, 3, 10, clamp(1, MAX_INT - tick))
+    values = ("x", "y", "")
     return render_call(
-        CALLS[step.call][step.variant % len(CALLS[step.call])],
+        variants[step.variant % len(variants)],
         resource=resource,
-        worker=worker,
+        worker=workers[step.worker],
         epoch=clamp(1, epochs[step.epoch]),
         tick=tick,
-        ttl=(2, 1, 3, 10, clamp(1, MAX_INT - tick))[step.ttl],
-        value=("x", "y", "")[step.value],
+        ttl=ttls[step.ttl],
+        value=values[step.value],
         deadline=deadline,
-        next_epoch=max(last, fence) + 1,
+        next_epoch=max(epoch, fence) + 1,
     )
 
 
 def render_call(
-    call: str,
+    template: str,
     *,
     resource: str,
     worker: str,
@@ -151,9 +167,10 @@ def render_call(
     next_epoch: int,
 ) -> str:
     """Fill in a template from `CALLS`. `next_epoch` is the epoch that a takeover would get."""
-    lease, now = Lease(resource, worker, epoch, deadline), f"now={tick}"
-    leases, seal = f"{worker}.leases", f"lambda: {worker}.sink.seal({resource!r}"
-    return call.format(
+    lease = Lease(resource, worker, epoch, deadline)
+    now = f"now={tick}"
+    leases = f"{worker}.leases"
+    return template.format(
         leases=leases,
         sink=f"{worker}.sink",
         resource=repr(resource),
@@ -163,11 +180,11 @@ def render_call(
         now=now,
         ttl=f"ttl={ttl}",
         value=repr(value),
-        same=f"{seal}, {clamp(1, next_epoch)})",
-        newer=f"{seal}, {clamp(1, next_epoch + 1)})",
-        completing=f"lambda: {leases}.complete({lease!r}, 'x', {now})",
-        too_late=f"lambda: {leases}.complete({lease!r}, 'x', now={deadline})",
-        another=f"lambda: {leases}.release({lease!r}, {now})",
+        seal_same=f"lambda: {worker}.sink.seal({resource!r}, {clamp(1, next_epoch)})",
+        seal_newer=f"lambda: {worker}.sink.seal({resource!r}, {clamp(1, next_epoch + 1)})",
+        complete=f"lambda: {leases}.complete({lease!r}, 'x', {now})",
+        complete_late=f"lambda: {leases}.complete({lease!r}, 'x', now={deadline})",
+        release=f"lambda: {leases}.release({lease!r}, {now})",
     )
 
 
@@ -176,11 +193,24 @@ def enumerate_calls(calls: str, **choices: Any) -> list[str]:
 
     Each keyword gives the values to use for the `render_call` parameter of that name.
     """
-    every: dict[str, Any] = {"resource": "r", "worker": "AB", "epoch": (1, 2), "tick": (0, 2)}
-    every |= {"ttl": (2,), "value": "x", "deadline": (2,), "next_epoch": (2,), **choices}
-    chosen = [dict(zip(every, one, strict=True)) for one in itertools.product(*every.values())]
-    variants = [variant for call in calls.split() for variant in CALLS[call]]
-    return [*dict.fromkeys(render_call(one, **some) for one in variants for some in chosen)]
+    defaults = {
+        "resource": ("r",),
+        "worker": ("A", "B"),
+        "epoch": (1, 2),
+        "tick": (0, 2),
+        "ttl": (2,),
+        "value": ("x",),
+        "deadline": (2,),
+        "next_epoch": (2,),
+    }
+    choices = defaults | choices
+    lines = []
+    for call in calls.split():
+        for template in CALLS[call]:
+            for values in itertools.product(*choices.values()):
+                arguments = dict(zip(choices, values, strict=True))
+                lines.append(render_call(template, **arguments))
+    return list(dict.fromkeys(lines))  # arguments that a template ignores produce duplicates
 
 
 def clamp(minimum: int, number: int) -> int:
@@ -222,11 +252,12 @@ def with_fewer_calls(program: Program, fails: Callable[[Program], bool]) -> Prog
 
 def with_smaller_numbers(program: Program, fails: Callable[[Program], bool]) -> Program:
     """Lower each index to the smallest value with which the program still fails."""
-    for index, name in itertools.product(range(len(program)), Step._fields[1:]):
-        for smaller in range(getattr(program[index], name)):
-            changed: dict[str, Any] = {name: smaller}
-            simpler = [*program[:index], program[index]._replace(**changed), *program[index + 1 :]]
-            if fails(simpler):
-                program = simpler
+    for position, field in itertools.product(range(len(program)), CHOICE_COUNTS):
+        step = program[position]
+        for smaller in range(getattr(step, field)):
+            candidate = program.copy()
+            candidate[position] = step._replace(**{field: smaller})
+            if fails(candidate):
+                program = candidate
                 break
     return program

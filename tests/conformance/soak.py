@@ -29,12 +29,13 @@ REQUIRED_OPERATIONS = {  # the store operations that each composite call uses
 
 def supported_calls(store: Any) -> list[str]:
     """Return the names in `CALLS` that a store supports."""
-    unsupported = {*lacking(store)}
-    return [
-        call
-        for call in CALLS
-        if not unsupported & {call, *REQUIRED_OPERATIONS.get(call, "").split()}
-    ]
+    unsupported = set(lacking(store))
+    calls = []
+    for call in CALLS:
+        operations = REQUIRED_OPERATIONS.get(call, "").split()
+        if call not in unsupported and unsupported.isdisjoint(operations):
+            calls.append(call)
+    return calls
 
 
 def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time.monotonic) -> int:
@@ -47,7 +48,10 @@ def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time
     for call, reason in lacking(store).items():
         print(f"skipped: {call} ({reason})")
     print(f"seed {seed}", flush=True)
-    started, last_logged, programs, calls = clock(), 0.0, 0, 0
+    started = clock()
+    last_logged = 0.0
+    programs = 0
+    calls = 0
     with ExitStack() as cleanup:
         harness = cleanup.enter_context(StoreHarness(store))
         while (elapsed := clock() - started) < seconds:
@@ -60,7 +64,8 @@ def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time
                 progress("")
                 report(name, seed + programs, program, difference)
                 return 1
-            programs, calls = programs + 1, calls + len(program)
+            programs += 1
+            calls += len(program)
             summary = f"{programs} sequences, {calls} calls in {elapsed:.0f} s"
             progress(summary)
             if elapsed - last_logged >= LOG_INTERVAL_SECONDS:

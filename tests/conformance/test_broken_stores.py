@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 import test_leases
-import tests.conformance.broken_stores
 from experiment.adapters import process
 from experiment.adapters.stores import load_store
 from leases import FencedSink, LeaseTable
+from tests.conformance import broken_stores
 from tests.conformance.broken_stores import (
     FirstWins,
     ReleaseDeletesRow,
@@ -52,48 +52,53 @@ class BrokenStoreTest(unittest.TestCase):
             warnings.simplefilter("ignore", ResourceWarning)
             gc.collect()
 
-    def failed_tests(self, names: list[str], **broken: Any) -> set[str]:
+    def failed_tests(self, names: list[str], **overrides: Any) -> set[str]:
         """Run the named tests on a store with these attributes replaced; return those that fail."""
-        classes = {"LeaseTable": LeaseTable, "FencedSink": FencedSink, **broken}
-        result = unittest.TestResult()
+        attributes = {"LeaseTable": LeaseTable, "FencedSink": FencedSink, **overrides}
+        store = types.SimpleNamespace(**attributes)
+        failed = set()
         for name in names:
-            case, _, test = name.partition(".")
-            store = {"store": types.SimpleNamespace(**classes)}
-            bound = type(case, (getattr(test_leases, case),), store)
-            bound(test).run(result)
-        self.assertEqual(result.testsRun, len(names))
-        return {
-            ".".join(test.id().partition(" ")[0].split(".")[-2:])
-            for test, _ in (*result.failures, *result.errors)
-        }
+            class_name, _, method = name.partition(".")
+            case = type(class_name, (getattr(test_leases, class_name),), {"store": store})
+            result = unittest.TestResult()
+            case(method).run(result)
+            self.assertEqual(result.testsRun, 1)
+            if not result.wasSuccessful():
+                failed.add(name)
+        return failed
 
     def test_contract_detects_each_mutant(self) -> None:
-        for broken, name in self.DETECTED_BY.items():
-            part = replaced(broken)
-            table = "lease_table" if part == "LeaseTable" else "sink"
+        for mutant, name in self.DETECTED_BY.items():
+            target = replaced(mutant)
+            table = "lease_table" if target == "LeaseTable" else "sink"
             expected = [name, f"StepsTest.test_each_call_on_each_row_of_the_{table}"]
             expected += ["ProgramsTest.test_random_programs_agree_with_the_oracle"]
-            with self.subTest(broken.__name__):
-                self.assertEqual(self.failed_tests(expected, **{part: broken}), {*expected})
+            with self.subTest(mutant.__name__):
+                self.assertEqual(self.failed_tests(expected, **{target: mutant}), {*expected})
                 self.assertEqual(self.failed_tests([name]), set())
 
     def test_contract_detects_each_mutant_over_the_json_protocol(self) -> None:
-        classes = {"LeaseTable": process.LeaseTable, "FencedSink": process.FencedSink}
-        caught = [(broken.__name__, name) for broken, name in self.DETECTED_BY.items()]
-        for broken, name in (("none", caught[0][1]), *caught):
-            with self.subTest(broken), behind(f"{ANSWERING} {broken}"):
-                found = self.failed_tests([name], **classes, fresh=process.fresh)
-                self.assertEqual(found, {name} if broken != "none" else set())
+        adapter = {
+            "LeaseTable": process.LeaseTable,
+            "FencedSink": process.FencedSink,
+            "fresh": process.fresh,
+        }
+        with behind(f"{ANSWERING} none"):
+            self.assertEqual(self.failed_tests([self.DETECTED_BY[FirstWins]], **adapter), set())
+        for mutant, name in self.DETECTED_BY.items():
+            with self.subTest(mutant.__name__), behind(f"{ANSWERING} {mutant.__name__}"):
+                self.assertEqual(self.failed_tests([name], **adapter), {name})
 
-    def write_store_module(self, broken: str) -> str:
+    def write_store_module(self, mutant: str) -> str:
         """Write a store module that uses the named mutant, and return its path."""
         directory = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(directory.cleanup)
         path = Path(directory.name, "broken.py")
+        target = replaced(getattr(broken_stores, mutant))
         path.write_text(
             f"import sys\n\nsys.path.insert(0, {str(HERE)!r})\n"
             "from leases import FencedSink, LeaseTable\n"
-            f"from tests.conformance.broken_stores import {broken} as {replaced(getattr(tests.conformance.broken_stores, broken))}\n",
+            f"from tests.conformance.broken_stores import {mutant} as {target}\n",
             encoding="utf-8",
         )
         return str(path)
@@ -106,12 +111,16 @@ class BrokenStoreTest(unittest.TestCase):
         with store.FencedSink(Path(name).with_name("sink.db")) as sink:
             outcomes = [sink.write("r", epoch, "v") for epoch in (12, 8)]
         self.assertEqual(outcomes, ["written", "stale"])
-        for bound in ({"store": store, "name": name}, {"store": process}, {}):
-            case = type("Contending", (test_leases.ProcessTest,), bound)
+        for attributes, expected_failures in (
+            ({"store": store, "name": name}, 1),
+            ({"store": process}, 1),
+            ({}, 0),  # the unmodified library
+        ):
+            case = type("Contending", (test_leases.ProcessTest,), attributes)
             result = unittest.TestResult()
             with behind(f"{ANSWERING} TwoTransactions"):
                 case("test_competing_processes_never_get_the_same_epoch").run(result)
-            self.assertEqual(len(result.failures), len(bound) > 0, result.errors)
+            self.assertEqual(len(result.failures), expected_failures, result.errors)
             self.assertEqual(result.errors, [])
 
     def test_missing_store_is_reported_in_one_line(self) -> None:
@@ -124,14 +133,14 @@ class BrokenStoreTest(unittest.TestCase):
             self.assertIn("no/such/store.py", result.stderr)
 
     def test_experiment_detects_mutants(self) -> None:
-        for broken, scenario in (
+        for mutant, scenario in (
             ("FirstWins", "fenced"),
             ("StrictlyHigher", "sealed"),
             ("RevivesExpired", "renewal"),
         ):
             command = [sys.executable, str(HERE / "run_experiment.py"), scenario, "--quiet"]
-            command += ["--store", self.write_store_module(broken), "--check", str(RESULTS)]
+            command += ["--store", self.write_store_module(mutant), "--check", str(RESULTS)]
             result = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
-            with self.subTest(broken):
+            with self.subTest(mutant):
                 self.assertEqual(result.returncode, 1, result.stderr)
                 self.assertIn(f"first at scenarios.{scenario}", result.stdout)

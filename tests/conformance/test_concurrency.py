@@ -6,7 +6,7 @@ import contextlib
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 from unittest import mock
 
 from experiment.adapters import process
@@ -17,7 +17,9 @@ from run_experiment import plain
 from tests.conformance.oracle import Oracle
 from tests.support.core import ContractTest, DatabaseTest, behind
 from tests.support.spawned import (
+    CRASH_EXIT_STATUS,
     FOREVER,
+    NEW_FILE_COUNT,
     QUICK,
     SPAWN,
     open_new_files,
@@ -35,46 +37,59 @@ class KilledTest(ContractTest):
         )
         worker.start()
         worker.join(FOREVER)
-        self.assertEqual(worker.exitcode, 9)
-        self.assert_sink_rows(("r", 1, 1, 0, "answered"))
+        self.assertEqual(worker.exitcode, CRASH_EXIT_STATUS)
+        self.assert_sink_rows(SinkRow("r", fence=1, epoch=1, seq=0, value="acknowledged"))
         self.assert_usable()
 
 
-Call = tuple[str, dict[str, Any]]  # about the resource "r"
-OLD_WRITE, NEW_WRITE = (
-    ("write", {"resource": "r", "epoch": epoch, "value": value, "seq": 0})
-    for epoch, value in ((1, "old"), (2, "new"))
-)
-SEAL = ("seal", {"resource": "r", "epoch": 2})
-FIRST_CLAIM, RIVAL_CLAIM, CLAIM_AFTER_EXPIRY = (
-    ("claim", {"resource": "r", "owner": owner, "now": now, "ttl": 10, "above": 0})
-    for owner, now in (("A", 0), ("B", 0), ("B", 10))
-)
-RENEW = ("renew", {"lease": Lease("r", "A", 1, 10), "now": 9, "ttl": 10})
-COMPLETE = ("complete", {"lease": Lease("r", "A", 1, 10), "result": "x", "now": 9})
+class StoreCall(NamedTuple):
+    """A call for the resource "r"."""
+
+    table: str
+    method: str
+    arguments: dict[str, Any]
+
+    def arguments_for(self, resource: str) -> dict[str, Any]:
+        return renamed(self.arguments, "r", resource)
 
 
-def run_on_oracle(before: list[Call], *calls: Call) -> tuple[list[Any], Any]:
-    """Return what the oracle answers to calls, and the row that they leave."""
-    worker, answers = Oracle().namespace["A"], list[Any]()
-    for call, asked in (*before, *calls):
-        opened = worker.sink if hasattr(worker.sink, call) else worker.leases
-        answers.append(getattr(opened, call)(**asked))
-    return answers[len(before) :], opened.get("r")
+def claim_call(owner: str, *, now: int) -> StoreCall:
+    arguments = {"resource": "r", "owner": owner, "now": now, "ttl": 10, "above": 0}
+    return StoreCall("leases", "claim", arguments)
+
+
+OLD_WRITE = StoreCall("sink", "write", {"resource": "r", "epoch": 1, "value": "old", "seq": 0})
+NEW_WRITE = StoreCall("sink", "write", {"resource": "r", "epoch": 2, "value": "new", "seq": 0})
+SEAL = StoreCall("sink", "seal", {"resource": "r", "epoch": 2})
+FIRST_CLAIM = claim_call("A", now=0)
+RIVAL_CLAIM = claim_call("B", now=0)
+CLAIM_AFTER_EXPIRY = claim_call("B", now=10)
+FIRST_LEASE = Lease("r", "A", epoch=1, deadline=10)
+RENEW = StoreCall("leases", "renew", {"lease": FIRST_LEASE, "now": 9, "ttl": 10})
+COMPLETE = StoreCall("leases", "complete", {"lease": FIRST_LEASE, "result": "x", "now": 9})
+
+
+def run_on_oracle(setup: list[StoreCall], *calls: StoreCall) -> tuple[list[Any], Any]:
+    """Run `setup` and then `calls` on one table. Return the latter's results and the final row."""
+    table = getattr(Oracle().namespace["A"], calls[0].table)
+    for call in setup:
+        getattr(table, call.method)(**call.arguments)
+    results = [getattr(table, call.method)(**call.arguments) for call in calls]
+    return results, table.get("r")
 
 
 def receive_all(speakers: Iterable[Speaker]) -> list[Any]:
     """Return each process's response. Read them all before raising `Skipped` for any."""
-    answers = list[Any]()
+    responses: list[Any] = []
     for speaker in speakers:
         try:
-            answers.append(speaker.hear())
+            responses.append(speaker.hear())
         except Skipped as skipped:
-            answers.append(skipped)
-    for answer in answers:
-        if isinstance(answer, Skipped):
-            raise answer
-    return answers
+            responses.append(skipped)
+    for response in responses:
+        if isinstance(response, Skipped):
+            raise response
+    return responses
 
 
 class OverlapTest(ContractTest):
@@ -87,65 +102,76 @@ class OverlapTest(ContractTest):
             self.enter(behind())
         super().setUp()
 
-    def kill_during(self, call: Call, *, answers: bool) -> Iterator[str]:
-        """Kill a process in a call, or at its answer, on one resource each; yield their names."""
-        half = "leases" if call is FIRST_CLAIM else "sink"
-        for number in range(0, 18, 2 if answers else 4):
-            name, asked = f"{answers} {number}", {**call[1], "resource": f"{answers} {number}"}
+    def kill_during(self, call: StoreCall, *, acknowledged: bool) -> Iterator[str]:
+        """Repeatedly kill a process during a call or just after its response.
+
+        Each round uses a new resource and yields its name.
+        """
+        rounds = 9 if acknowledged else 5
+        for number in range(rounds):
+            resource = f"{acknowledged} {number}"
             with process.LeaseTable(self.table_location) as table:
-                table.speaker.tell("leases", "get", {"resource": name})
-                with contextlib.suppress(Skipped):  # it has started, whatever it says
+                # Any response shows that the process has started.
+                table.speaker.tell("leases", "get", {"resource": resource})
+                with contextlib.suppress(Skipped):
                     table.speaker.hear()
-                table.speaker.tell(half, call[0], asked)
-                if answers:
+
+                table.speaker.tell(call.table, call.method, call.arguments_for(resource))
+                if acknowledged:
                     table.speaker.hear()
                 else:
-                    for _ in range(2**number):  # each time it gets a little further
+                    for _ in range(16**number):  # spin, so that the call gets further each round
                         pass
                 table.speaker.kill()
-            yield name
+            yield resource
 
     def test_killed_write_is_atomic_and_durable_once_acknowledged(self) -> None:
         row = SinkRow("", 2, 2, 0, "new")
-        for name in self.kill_during(NEW_WRITE, answers=False):
+        for name in self.kill_during(NEW_WRITE, acknowledged=False):
             found = self.fenced.get(name)
             self.assertIn(found, (None, row._replace(resource=name)))
             self.assertEqual(self.fenced.write(name, 2, "new"), "replay" if found else "written")
-        for name in self.kill_during(NEW_WRITE, answers=True):
+        for name in self.kill_during(NEW_WRITE, acknowledged=True):
             self.assertEqual(self.fenced.get(name), row._replace(resource=name))
 
     def test_killed_claim_expires_and_is_durable_once_acknowledged(self) -> None:
-        for name in self.kill_during(FIRST_CLAIM, answers=False):
+        for name in self.kill_during(FIRST_CLAIM, acknowledged=False):
             epoch = self.leases.claim(name, "B", now=10, ttl=10).epoch
             self.assertIn(epoch, (1, 2))
             self.assertEqual(self.leases.claim(name, "A", now=20, ttl=10).epoch, epoch + 1)
-        for name in self.kill_during(FIRST_CLAIM, answers=True):
+        for name in self.kill_during(FIRST_CLAIM, acknowledged=True):
             self.assertIsNone(self.leases.claim(name, "B", now=9, ttl=10))
             self.assertEqual(self.leases.claim(name, "B", now=10, ttl=10).epoch, 2)
 
     def test_concurrent_calls_are_linearizable(self) -> None:
-        other = self.enter(process.LeaseTable(self.table_location))
-        for before, one, two in (
+        speakers = [self.leases.speaker, self.table().speaker]
+        for setup, first, second in (
             ([], OLD_WRITE, NEW_WRITE),
             ([], OLD_WRITE, SEAL),
             ([], FIRST_CLAIM, RIVAL_CLAIM),
             ([FIRST_CLAIM], RENEW, CLAIM_AFTER_EXPIRY),
             ([FIRST_CLAIM], COMPLETE, CLAIM_AFTER_EXPIRY),
         ):
-            opened = self.fenced if one is OLD_WRITE else self.leases
-            answers, row = run_on_oracle(before, two, one)
-            expected = run_on_oracle(before, one, two), (answers[::-1], row)
-            with self.subTest(f"{one[0]} and {two[0]}"):
-                for number in range(100):
-                    name = f"{one[0]} {two[0]} {number}"
-                    for call, asked in before:
-                        getattr(opened, call)(**renamed(asked, "r", name))
-                    speakers = (self.leases.speaker, other.speaker)[:: (-1) ** number]
-                    for speaker, (call, asked) in zip(speakers, (one, two), strict=True):
-                        speaker.tell(opened.half, call, plain(renamed(asked, "r", name)))
-                    answers = [renamed(answer, name, "r") for answer in receive_all(speakers)]
-                    found = renamed(opened.get(name), name, "r")
-                    self.assertIn((answers, found), expected)
+            with self.subTest(f"{first.method} and {second.method}"):
+                self.assert_linearizable(speakers, setup, first, second)
+
+    def assert_linearizable(self, speakers, setup, first, second):
+        """Assert that two concurrent calls always behave as if one of them ran before the other."""
+        in_order = run_on_oracle(setup, first, second)
+        (second_result, first_result), row = run_on_oracle(setup, second, first)
+        in_reverse = ([first_result, second_result], row)
+
+        table = self.fenced if first.table == "sink" else self.leases
+        for number in range(100):
+            resource = f"{first.method} {second.method} {number}"
+            for call in setup:
+                getattr(table, call.method)(**call.arguments_for(resource))
+            for speaker, call in zip(speakers, (first, second), strict=True):
+                speaker.tell(call.table, call.method, plain(call.arguments_for(resource)))
+            results = [renamed(result, resource, "r") for result in receive_all(speakers)]
+            row = renamed(table.get(resource), resource, "r")
+            self.assertIn((results, row), (in_order, in_reverse))
+            speakers = list(reversed(speakers))
 
 
 class FreshFileTest(DatabaseTest):
@@ -153,7 +179,7 @@ class FreshFileTest(DatabaseTest):
         arguments = [(str(self.folder), owner) for owner in "ABCDEFGH"]
         with QUICK.Pool(8, set_barrier, (QUICK.Barrier(8),)) as pool:
             pool.starmap_async(open_new_files, arguments, 1).get(FOREVER)
-        for number in range(20):
+        for number in range(NEW_FILE_COUNT):
             rows = self.plain(self.folder / f"fresh{number}")
             self.assertEqual(rows.execute("SELECT count(*) FROM lease").fetchone(), (8,))
             self.assertEqual(rows.execute("SELECT count(*) FROM sink").fetchone(), (8,))
@@ -164,48 +190,57 @@ class RaceTest(DatabaseTest):
 
     def test_naive_read_then_write_has_two_winners(self) -> None:
         self.table()
+        count_rows = "SELECT count(*) FROM lease WHERE resource = ?"
+        grant = "REPLACE INTO lease VALUES (?, ?, 1, 10, NULL)"
         for number in range(20):
-            won, pair = [], (self.plain(), self.plain())
-            read = "SELECT count(*) FROM lease WHERE resource = ?"
-            free = [c.execute(read, (f"r{number}",)).fetchone() == (0,) for c in pair]
-            for owner, connection in zip("AB", pair, strict=True):
-                if free.pop(0):
-                    row = (f"r{number}", owner, 1, 10)
-                    connection.execute("REPLACE INTO lease VALUES (?, ?, ?, ?, NULL)", row)
-                    won.append(owner)
-            self.assertEqual(won, ["A", "B"])
+            resource = f"r{number}"
+            connections = {"A": self.plain(), "B": self.plain()}
+            # Both workers read before either writes.
+            winners = [
+                owner
+                for owner, connection in connections.items()
+                if connection.execute(count_rows, (resource,)).fetchone() == (0,)
+            ]
+            for owner in winners:
+                connections[owner].execute(grant, (resource, owner))
+            self.assertEqual(winners, ["A", "B"])
 
     def test_claim_has_one_winner(self) -> None:
         """A claim checks the row again when it writes."""
-        one, rival = self.table(), self.table(timeout=0)
+        table = self.table()
+        rival = self.table(timeout=0)
         for number in range(20):
             name = f"r{number}"
-            with self.after_read(one, partial(rival.claim, name, "B", now=0, ttl=10)):
-                self.assertIsNone(one.claim(name, "A", now=0, ttl=10))
-        self.assertEqual({row[1:3] for row in self.stored()}, {("B", 1)})
+            with self.after_read(table, partial(rival.claim, name, "B", now=0, ttl=10)):
+                self.assertIsNone(table.claim(name, "A", now=0, ttl=10))
+        self.assertEqual(set(self.stored("SELECT owner, epoch FROM lease")), {("B", 1)})
         self.assertEqual(len(self.stored()), 20)
 
     def test_claim_succeeds_if_the_resource_is_free_after_a_concurrent_claim(self) -> None:
-        one, rival = self.table(), self.table(timeout=0)
-        with self.after_read(one, lambda: rival.claim("r", "B", now=0, ttl=10)):
-            self.assertEqual(one.claim("r", "A", now=10, ttl=10), Lease("r", "A", 2, 20))
-        with self.after_read(one, lambda: rival.claim("s", "B", now=0, ttl=10)):
-            self.assertEqual(one.claim("r", "A", now=20, ttl=10), Lease("r", "A", 3, 30))
+        table = self.table()
+        rival = self.table(timeout=0)
+        with self.after_read(table, lambda: rival.claim("r", "B", now=0, ttl=10)):
+            self.assertEqual(table.claim("r", "A", now=10, ttl=10), Lease("r", "A", 2, 20))
+        with self.after_read(table, lambda: rival.claim("s", "B", now=0, ttl=10)):
+            self.assertEqual(table.claim("r", "A", now=20, ttl=10), Lease("r", "A", 3, 30))
 
     def test_claim_fails_after_a_concurrent_completion_or_renewal(self) -> None:
-        one, holder = self.table(), self.table(timeout=0)
+        table = self.table()
+        holder = self.table(timeout=0)
         actions: tuple[Callable[[Lease], object], ...] = (
             lambda held: holder.complete(held, "x", now=9),  # the holder's clock is behind
             lambda held: holder.renew(held, now=9, ttl=10),
         )
         for number, action in enumerate(actions):
             held: Any = holder.claim(f"r{number}", "B", now=0, ttl=10)
-            with self.after_read(one, partial(action, held)):
-                self.assertIsNone(one.claim(f"r{number}", "A", now=10, ttl=10))
+            with self.after_read(table, partial(action, held)):
+                self.assertIsNone(table.claim(f"r{number}", "A", now=10, ttl=10))
         self.assertEqual(self.stored(), [("r0", "B", 1, 10, "x"), ("r1", "B", 1, 19, None)])
 
     def test_write_lock_is_held_from_begin_to_commit(self) -> None:
-        table, sink, rival = self.table(), self.sink(), self.table(timeout=0)
+        table = self.table()
+        sink = self.sink()
+        rival = self.table(timeout=0)
         held = table.claim("r", "A", now=0, ttl=10)
         calls: list[tuple[Any, Callable[[], object]]] = [
             (table, lambda: table.claim("s", "A", now=0, ttl=10)),
@@ -217,12 +252,13 @@ class RaceTest(DatabaseTest):
             (table, lambda: table.release(held, now=0)),
         ]
         for opened, call in calls:
-            before, locked = list[str](), list[str]()
+            unlocked: list[str] = []
+            locked: list[str] = []
 
-            def intrude(sql: str, before: Any = before, locked: Any = locked) -> None:
+            def intrude(sql: str, unlocked: Any = unlocked, locked: Any = locked) -> None:
                 try:
-                    rival.claim(f"rival {len(before)} {sql}", "R", now=0, ttl=1)
-                    before.append(sql.split()[0])
+                    rival.claim(f"rival {len(unlocked)} {sql}", "R", now=0, ttl=1)
+                    unlocked.append(sql.split()[0])
                 except (sqlite3.OperationalError, RuntimeError):  # RuntimeError if a block is open
                     locked.append(sql.split()[0])
 
@@ -230,12 +266,13 @@ class RaceTest(DatabaseTest):
             with mock.patch("threading.active_count", return_value=1):  # avoids a second BEGIN
                 call()
             opened._db.connection.set_trace_callback(None)
-            self.assertEqual(before.pop(), "BEGIN")
-            self.assertLessEqual({*before}, {"SELECT", "PRAGMA"})
+            self.assertEqual(unlocked.pop(), "BEGIN")
+            self.assertLessEqual({*unlocked}, {"SELECT", "PRAGMA"})
             self.assertIn(locked, [["INSERT", "COMMIT"], ["UPDATE", "COMMIT"], ["INSERT"]])
 
     def test_complete_runs_one_statement_under_the_write_lock(self) -> None:
-        table, traced = self.table(), list[str]()
+        table = self.table()
+        traced: list[str] = []
         held = table.claim("r", "A", now=0, ttl=10)
         table._db.connection.set_trace_callback(traced.append)
         self.assertIs(table.complete(held, "v", now=0), True)
@@ -243,7 +280,8 @@ class RaceTest(DatabaseTest):
 
     def after_read(self, opened: LeaseTable, intrude: Callable[[], object]) -> Any:
         """Return a patch that calls `intrude` once, between a claim's read and its write."""
-        read, pending = opened._epoch, [intrude]
+        read = opened._epoch
+        pending = [intrude]
 
         def epoch(resource: str, now: int) -> tuple[int, bool]:
             found = read(resource, now)

@@ -22,37 +22,37 @@ class WaitingTest(ContractTest):
 
     def setUp(self) -> None:
         super().setUp()
-        self.leases, self.clock = self.table(), SteppedClock()
-        self.held = self.leases.claim("r", "A", now=0, ttl=9)
-        self.renewals, self.closed = list[int](), threading.Event()
+        self.leases = self.table()
+        self.clock = SteppedClock()
+        self.lease = self.leases.claim("r", "A", now=0, ttl=9)
+        self.renewals = []
 
     def make_heartbeat(self, during: Callable[[], object] = lambda: None) -> Any:
         """Return a heartbeat that records each renewal and calls `during` before it."""
 
         def open_table() -> Any:
             table = self.store.LeaseTable(self.table_location)
-            renew, close = table.renew, table.close
+            renew = table.renew
 
             def recording_renew(lease: Lease, *, now: int, ttl: int) -> Any:
                 self.renewals.append(now)
                 during()
                 return renew(lease, now=now, ttl=ttl)
 
-            def recording_close() -> None:
-                close()
-                self.closed.set()
-
-            table.renew, table.close = recording_renew, recording_close
+            table.renew = recording_renew
             return table
 
-        return heartbeat(open_table, self.held, ttl=9, clock=self.clock, tick=1e-6)
+        return heartbeat(open_table, self.lease, ttl=9, clock=self.clock, tick=1e-6)
 
     def wait_for_loss(self, beat: Any) -> None:
         self.assertTrue(beat.lost.wait(FOREVER), "`lost` was not set")
         self.assertIs(beat.held(), False)
 
     def test_next_renewal_is_scheduled_from_the_start_of_the_previous_one(self) -> None:
-        with self.make_heartbeat(lambda: setattr(self.clock, "now", self.renewals[-1] + 2)):
+        def take_two_ticks():
+            self.clock.now = self.renewals[-1] + 2
+
+        with self.make_heartbeat(take_two_ticks):
             self.clock.move(3)
             self.clock.move(6)
         self.assertEqual(self.renewals, [3, 6])
@@ -61,27 +61,28 @@ class WaitingTest(ContractTest):
     def test_lease_is_lost_if_its_row_is_deleted(self) -> None:
         empty_table = mock.Mock()
         empty_table.renew.return_value = empty_table.get.return_value = None
-        with heartbeat(lambda: empty_table, self.held, ttl=9, clock=self.clock, tick=1e-6) as beat:
+        with heartbeat(lambda: empty_table, self.lease, ttl=9, clock=self.clock, tick=1e-6) as beat:
             self.clock.now = 3
             self.wait_for_loss(beat)
-        self.assertEqual(beat.lease, self.held)
+        self.assertEqual(beat.lease, self.lease)
 
     def test_lease_is_lost_if_the_clock_raises(self) -> None:
         for error in (OSError("no clock"), ZeroDivisionError("no clock")):
-            self.clock.error = []
+            self.clock.error = None
             with self.assertRaisesRegex(type(error), "no clock"), self.make_heartbeat() as beat:
-                self.clock.error = [error]
+                self.clock.error = error
                 self.wait_for_loss(beat)
         self.assertEqual(self.lease_rows(), [("r", "A", 1, 9, None)])
 
     def test_block_exception_takes_precedence_over_a_clock_error(self) -> None:
         with self.assertRaises(KeyError), self.make_heartbeat() as beat:
-            self.clock.error = [OSError("no clock")]
+            self.clock.error = OSError("no clock")
             self.wait_for_loss(beat)
             raise KeyError
 
     def test_lease_expires_while_its_renewal_is_blocked(self) -> None:
-        started, resume = threading.Event(), threading.Event()
+        started = threading.Event()
+        resume = threading.Event()
 
         def wait() -> None:
             started.set()
@@ -97,7 +98,10 @@ class WaitingTest(ContractTest):
         self.assertEqual((self.renewals, self.lease_rows()), ([3], [("r", "A", 1, 12, None)]))
 
     def test_new_deadline_is_measured_from_the_start_of_the_renewal(self) -> None:
-        with self.make_heartbeat(lambda: setattr(self.clock, "now", 12)) as beat:
+        def stall_for_a_whole_ttl():
+            self.clock.now = 12
+
+        with self.make_heartbeat(stall_for_a_whole_ttl) as beat:
             self.clock.now = 3
             self.wait_for_loss(beat)
             self.assertEqual(beat.lease.deadline, 12)
@@ -116,24 +120,24 @@ class WaitingTest(ContractTest):
     def test_lease_is_lost_if_superseded(self) -> None:
         for owner, result in itertools.product("0AB", (None, "theirs")):  # even by the same owner
             self.clock.now = 0
-            self.held = self.leases.claim(f"{owner} {result}", "A", now=0, ttl=9)
+            self.lease = self.leases.claim(f"{owner} {result}", "A", now=0, ttl=9)
             with self.make_heartbeat() as beat:
-                newer = self.leases.claim(self.held.resource, owner, now=9, ttl=9)
+                newer = self.leases.claim(self.lease.resource, owner, now=9, ttl=9)
                 if result is not None:
                     self.leases.complete(newer, result, now=9)
                 self.clock.now = 3
                 self.wait_for_loss(beat)
-            row = (self.held.resource, owner, 2, 18, result)
-            self.assertEqual(self.leases.get(self.held.resource), row)
+            row = (self.lease.resource, owner, 2, 18, result)
+            self.assertEqual(self.leases.get(self.lease.resource), row)
 
     def test_lease_is_lost_if_advanced_or_released(self) -> None:
         ends: dict[str, Callable[[], object]] = {
             "advanced": lambda: self.leases.advance("advanced", 2),
-            "released": lambda: self.leases.release(self.held, now=0),
+            "released": lambda: self.leases.release(self.lease, now=0),
         }
         for name, end in ends.items():
             self.clock.now = 0
-            self.held = self.leases.claim(name, "A", now=0, ttl=9)
+            self.lease = self.leases.claim(name, "A", now=0, ttl=9)
             with self.make_heartbeat() as beat:
                 end()
                 self.clock.now = 3
@@ -158,8 +162,8 @@ class SQLiteHeartbeatTest(DatabaseTest):
 
     def setUp(self) -> None:
         super().setUp()
-        self.clock, self.events, self.gate = ManualClock(), queue.Queue[Any](), threading.Event()
-        self.gate.set()
+        self.clock = ManualClock()
+        self.events = queue.Queue()
         self.closed: list[object] = []
         self.lease = self.table().claim("r", "A", now=0, ttl=9)
 
@@ -168,8 +172,7 @@ class SQLiteHeartbeatTest(DatabaseTest):
 
         class RecordingTable(LeaseTable):
             def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
-                test.events.put(f"begun at {now}")
-                test.gate.wait(FOREVER)
+                test.events.put(f"started at {now}")
                 try:
                     renewed = super().renew(lease, now=now, ttl=ttl)
                 except sqlite3.Error as error:
@@ -195,13 +198,13 @@ class SQLiteHeartbeatTest(DatabaseTest):
         with self.make_heartbeat() as beat:
             for tick in (3, 4, 5):
                 self.clock.now = tick
-                self.assertEqual(self.next_event(), f"begun at {tick}")
+                self.assertEqual(self.next_event(), f"started at {tick}")
                 self.assertEqual(self.next_event(), "database is locked")
                 self.assertTrue(beat.held())
             other.execute("ROLLBACK")
             self.clock.now = 6
             self.assertEqual(
-                (self.next_event(), self.next_event()), ("begun at 6", Lease("r", "A", 1, 15))
+                (self.next_event(), self.next_event()), ("started at 6", Lease("r", "A", 1, 15))
             )
             self.assertTrue(beat.held())
         self.assertFalse(beat.lost.is_set())
@@ -212,7 +215,7 @@ class SQLiteHeartbeatTest(DatabaseTest):
         with self.make_heartbeat() as beat:
             self.clock.now = 8
             self.assertEqual(
-                (self.next_event(), self.next_event()), ("begun at 8", "database is locked")
+                (self.next_event(), self.next_event()), ("started at 8", "database is locked")
             )
             self.clock.now = 9
             self.assertFalse(beat.held())
@@ -220,7 +223,8 @@ class SQLiteHeartbeatTest(DatabaseTest):
         self.assertTrue(self.events.empty())
 
     def test_expired_lease_is_not_renewed(self) -> None:
-        for self.clock.now in (9, 30):
+        for now in (9, 30):
+            self.clock.now = now
             with self.make_heartbeat() as beat:
                 self.assertTrue(beat.lost.wait(FOREVER))
             self.assertEqual((self.events.empty(), self.closed), (True, []))
@@ -253,17 +257,20 @@ class SQLiteHeartbeatTest(DatabaseTest):
 
     def test_invalid_arguments_start_no_thread(self) -> None:
         before = set(threading.enumerate())
-        wrong: list[tuple[type[Exception], dict[str, Any]]] = [
-            *((TypeError, {name: 1.0}) for name in ("opens", "clock", "ttl")),
-            *((TypeError, {"tick": value}) for value in (True, "1", None)),
-            *((ValueError, {"tick": value}) for value in (0, -1, float("inf"), float("nan"))),
-            *((ValueError, {"ttl": value}) for value in (0, -1, TOP + 1)),
-            *((TypeError, {"until": value}) for value in (True, 1.0, "1")),
-            *((ValueError, {"until": value}) for value in (-1, TOP + 1)),
-        ]
-        for error, options in wrong:
-            with self.subTest(options), self.assertRaises(error), self.make_heartbeat(**options):
-                self.fail("the block ran, but should have been refused")
+        for parameter, error, values in (
+            ("opens", TypeError, [1.0]),
+            ("clock", TypeError, [1.0]),
+            ("ttl", TypeError, [1.0]),
+            ("ttl", ValueError, [0, -1, TOP + 1]),
+            ("tick", TypeError, [True, "1", None]),
+            ("tick", ValueError, [0, -1, float("inf"), float("nan")]),
+            ("until", TypeError, [True, 1.0, "1"]),
+            ("until", ValueError, [-1, TOP + 1]),
+        ):
+            for value in values:
+                with self.subTest(parameter, value=value), self.assertRaises(error):
+                    with self.make_heartbeat(**{parameter: value}):
+                        self.fail("the block ran, but should have been refused")
         with self.make_heartbeat(until=0):  # valid, although it never renews
             pass
         self.lease = ("r", "A", 1, 9)
@@ -276,7 +283,10 @@ class SQLiteHeartbeatTest(DatabaseTest):
 
         Each sleep advances the clock instead of waiting. The fourth also ends the lease.
         """
-        pauses, main, clock, path = list[float](), threading.current_thread(), self.clock, self.path
+        pauses: list[float] = []
+        main = threading.current_thread()
+        clock = self.clock
+        path = self.path
 
         class SimulatedEvent(threading.Event):
             def wait(self, timeout: float | None = None) -> bool:
@@ -308,12 +318,12 @@ class SQLiteHeartbeatTest(DatabaseTest):
 
     def test_clock_that_briefly_jumps_back_does_not_delay_renewal(self) -> None:
         for ttl, pause in (9, 0.003), (3, 0.001):
-            offsets = iter([3_600_000])
+            offsets = iter([3_600_000])  # one hour
 
-            def wrong(clock: ManualClock, offsets: Iterator[int] = offsets) -> int:
+            def jump_back_once(clock: ManualClock, offsets: Iterator[int] = offsets) -> int:
                 return clock.now - next(offsets, 0)
 
-            with mock.patch.object(type(self.clock), "__call__", wrong):
+            with mock.patch.object(type(self.clock), "__call__", jump_back_once):
                 self.assertEqual(self.pauses(ttl), [pause] * 4)
 
     def test_retry_interval_is_a_twentieth_of_the_ttl(self) -> None:

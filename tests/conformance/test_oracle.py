@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import random
-from typing import Any
 
 from tests.conformance.comparison import StoreHarness, evaluate, first_difference, new_oracle
 from tests.conformance.sequences import enumerate_calls, random_program
@@ -19,40 +18,42 @@ class StepsTest(ContractTest):
     test each (row, call) pair once. Each pair gets its own resource.
     """
 
-    def explore(self, calls: list[str], depth: int, opened: str) -> tuple[int, int]:
-        paths: dict[Any, list[str]] = {None: []}
-        newest, count, oracle = [None], 0, new_oracle()
+    def explore(self, calls: list[str], table: str, *, depth: int) -> tuple[int, int]:
+        """Search breadth-first. Return the numbers of distinct calls and of pairs tested."""
+        oracle = new_oracle()
+        paths = {None: []}  # the calls that produce each row; None stands for no row
+        frontier = [None]
+        pairs = 0
         with StoreHarness(self.store) as harness:
             for _ in range(depth):
-                before, newest = newest, []
-                for reached, call in itertools.product(before, calls):
-                    resource, count = f"step {count}", count + 1
-                    for one in (*paths[reached], call, f"A.{opened}.get('r')"):
-                        line = one.replace("'r'", repr(resource))
-                        expected, answer = (
-                            evaluate(line, oracle.namespace),
-                            evaluate(line, harness.namespace),
-                        )
-                        self.assertEqual(answer, expected, f"{line}, testing {call} on {reached}")
-                    row = oracle.databases[opened].rows.get(resource)
-                    left = row and row[1:]
-                    if left not in paths:
-                        paths[left] = [*paths[reached], call]
-                        newest.append(left)
-        return len(calls), count
+                next_frontier = []
+                for start, call in itertools.product(frontier, calls):
+                    resource = f"step {pairs}"
+                    pairs += 1
+                    path = [*paths[start], call]
+                    for template in (*path, f"A.{table}.get('r')"):
+                        line = template.replace("'r'", repr(resource))
+                        expected = evaluate(line, oracle.namespace)
+                        actual = evaluate(line, harness.namespace)
+                        self.assertEqual(actual, expected, f"{line}, testing {call} on {start}")
+                    row = oracle.databases[table].rows.get(resource)
+                    end = row._replace(resource="r") if row else None
+                    if end not in paths:
+                        paths[end] = path
+                        next_frontier.append(end)
+                frontier = next_frontier
+        return len(calls), pairs
 
     def test_each_call_on_each_row_of_the_lease_table(self) -> None:
-        calls = enumerate_calls("claim", ttl=(2,)) + enumerate_calls(
-            "renew complete release", tick=(1, 2), ttl=(3,)
-        )
+        calls = enumerate_calls("claim", ttl=(2,))
+        calls += enumerate_calls("renew complete release", tick=(1, 2), ttl=(3,))
         calls += enumerate_calls("advance", worker="A")
-        self.assertEqual(self.explore(calls, 3, "leases"), (38, 1254))
+        self.assertEqual(self.explore(calls, "leases", depth=3), (38, 1254))
 
     def test_each_call_on_each_row_of_the_sink(self) -> None:
-        calls = enumerate_calls("write", worker="A", value="xy") + enumerate_calls(
-            "seal", worker="A", epoch=(1, 2, 3)
-        )
-        self.assertEqual(self.explore(calls, 3, "sink"), (15, 510))
+        calls = enumerate_calls("write", worker="A", value="xy")
+        calls += enumerate_calls("seal", worker="A", epoch=(1, 2, 3))
+        self.assertEqual(self.explore(calls, "sink", depth=3), (15, 510))
 
 
 class ProgramsTest(ContractTest):

@@ -13,7 +13,7 @@ class MendedTest(TableAndSinkTest):
     """`reconcile` visits every resource in order and avoids unnecessary writes."""
 
     def test_consistent_completed_resource_is_not_written(self) -> None:
-        for name, written in (("right", 1), ("newer", 2), ("behind", 0)):
+        for name, written in (("consistent", 1), ("newer", 2), ("behind", 0)):
             held = self.leases.claim(name, "A", now=0, ttl=10)
             if written:
                 self.fenced.write(name, written, "v")
@@ -35,7 +35,7 @@ class MendedTest(TableAndSinkTest):
             self.fenced.seal(name, 5)
         for name in names[1::2]:
             self.leases.claim(name, "A", now=0, ttl=1)
-        self.assertEqual([findings[0] for findings in self.reconcile()], names)
+        self.assertEqual([finding.resource for finding in self.reconcile()], names)
         self.assertEqual([row.resource for row in self.leases.rows()], names)
 
 

@@ -33,7 +33,7 @@ from tests.conformance.comparison import (
     first_difference,
     new_oracle,
 )
-from tests.conformance.oracle import DATABASES, tables_in
+from tests.conformance.oracle import DATABASES, OracleState, Snapshot
 from tests.conformance.sequences import (
     CALLS,
     Program,
@@ -47,8 +47,8 @@ from tests.support import main, runner
 from tests.support.core import HERE, ScriptTest
 from tests.support.spawned import FOREVER
 
-State = tuple[Any, ...]
-SWAP_WORKERS, SWAP_RESOURCES = {"A": "B", "B": "A"}, {"r": "s", "s": "r"}
+SWAP_WORKERS = {"A": "B", "B": "A"}
+SWAP_RESOURCES = {"r": "s", "s": "r"}
 WRITING_CALLS = (
     "claim renew complete release advance write seal take_over reconcile guard together transaction"
 )
@@ -67,76 +67,90 @@ class AllSequencesTest(unittest.TestCase):
         States that differ only in the names of workers or resources count once.
         """
         oracle = new_oracle()
-        held, made, states = oracle.state(), 0, 1
-        seen, newest = {held}, [held]
+        current = oracle.state()
+        seen = {current}
+        frontier = [current]
+        states = 1
+        executed = 0
         with StoreHarness() as harness:
             for _ in range(depth):
-                before, newest = newest, []
-                for state, line in itertools.product(before, calls):
-                    load_state(harness, held, state)
-                    oracle.set_state(state)
-                    made += 1
-                    found, expected = (evaluate(line, one.namespace) for one in (harness, oracle))
-                    held, allocated = oracle.state(), harness.tables()
-                    if (found, allocated) != (expected, tables_in(held)):
-                        self.fail(
-                            f"{line} at {state}: {found}, {allocated}, not {expected}, {held}"
-                        )
-                    if held not in seen:
-                        seen.update(symmetric_states(held))
-                        newest.append(held)
+                next_frontier = []
+                for start, line in itertools.product(frontier, calls):
+                    load_state(harness, current, start)
+                    oracle.set_state(start)
+                    actual = (evaluate(line, harness.namespace), harness.tables())
+                    expected = (evaluate(line, oracle.namespace), oracle.tables())
+                    if actual != expected:
+                        self.fail(f"{line} in {start}: got {actual}, expected {expected}")
+                    executed += 1
+                    current = oracle.state()
+                    if current not in seen:
+                        seen.update(symmetric_states(current))
+                        next_frontier.append(current)
                         states += 1
-        return len(calls), states, made
+                frontier = next_frontier
+        return len(calls), states, executed
 
     def test_all_pairs_of_calls_match(self) -> None:
         calls = enumerate_calls(f"{WRITING_CALLS} get rows copy put_back", resource="rs")
-        self.assertEqual(self.explore(calls, 2), (282, 637, 7050))
+        self.assertEqual(self.explore(calls, depth=2), (282, 637, 7050))
 
     def test_all_sequences_of_five_lease_table_calls_match(self) -> None:
         calls = "claim renew complete release advance guard together"
-        found = self.explore(enumerate_calls(calls, tick=(0, 1, 2), ttl=(1, 2)), 5)
+        found = self.explore(enumerate_calls(calls, tick=(0, 1, 2), ttl=(1, 2)), depth=5)
         self.assertEqual(found, (168, 60, 10080))
 
     def test_sink_sequences_of_any_length_match(self) -> None:
         calls = enumerate_calls("write seal transaction", worker="A", epoch=(1, 2, 3), value="xy")
-        self.assertEqual(self.explore(calls, 9), (33, 118, 33 * 118))
+        self.assertEqual(self.explore(calls, depth=9), (33, 118, 33 * 118))
 
     def test_all_sequences_of_three_calls_with_restores_match(self) -> None:
         calls = "claim write take_over reconcile complete copy put_back"
-        self.assertEqual(self.explore(enumerate_calls(calls, epoch=(1,)), 3), (46, 670, 4646))
+        self.assertEqual(self.explore(enumerate_calls(calls, epoch=(1,)), depth=3), (46, 670, 4646))
 
 
-def symmetric_states(state: State) -> Iterator[State]:
+def symmetric_states(state: OracleState) -> Iterator[OracleState]:
     """Yield a state and its variants with the workers, the resources or both swapped."""
-    for names in {}, SWAP_WORKERS, SWAP_RESOURCES, SWAP_WORKERS | SWAP_RESOURCES:
-        yield tuple(
-            tuple(
-                tuple(sorted(tuple(names.get(field, field) for field in row) for row in rows))
-                for rows in database
-            )
-            for database in state
+    for names in ({}, SWAP_WORKERS, SWAP_RESOURCES, SWAP_WORKERS | SWAP_RESOURCES):
+        yield OracleState(
+            databases=tuple(swap_names(snapshot, names) for snapshot in state.databases),
+            backups=tuple(swap_names(snapshot, names) for snapshot in state.backups),
         )
 
 
-def load_state(harness: StoreHarness, held: State, state: State) -> None:
-    """Write into the databases and their copies where they differ from a state."""
-    if held[2:] != state[2:]:
-        for name, now, kept in zip(DATABASES, held, state[2:], strict=False):
-            load_database(harness, name, now, kept)
-            harness.copy(name)
-        held = state[2:]
-    for name, now, then in zip(DATABASES, held, state, strict=False):
-        load_database(harness, name, now, then)
+def swap_names(snapshot: Snapshot, names: dict[str, str]) -> Snapshot:
+    def swap(rows):
+        swapped = [tuple(names.get(field, field) for field in row) for row in rows]
+        return tuple(sorted(swapped))
+
+    return Snapshot(swap(snapshot.rows), swap(snapshot.documents))
 
 
-def load_database(harness: StoreHarness, name: str, now: Any, then: Any) -> None:
-    """Write one database's rows and documents, by a plain connection."""
-    for table, old, rows in zip((TABLE_NAMES[name], "document"), now, then, strict=True):
-        if old != rows:
-            harness.connections[name].execute(f"DELETE FROM {table}")
-            for row in rows:
-                values = ", ".join("?" * len(row))
-                harness.connections[name].execute(f"INSERT INTO {table} VALUES ({values})", row)
+def load_state(harness: StoreHarness, current: OracleState, target: OracleState) -> None:
+    """Change the real databases and their backups from `current` to `target`."""
+    contents = current.databases
+    if current.backups != target.backups:
+        load_databases(harness, contents, target.backups)
+        harness.copy(*DATABASES)
+        contents = target.backups
+    load_databases(harness, contents, target.databases)
+
+
+def load_databases(harness, current_snapshots, target_snapshots):
+    """Rewrite the tables that differ, bypassing the library."""
+    for name, current, target in zip(DATABASES, current_snapshots, target_snapshots, strict=True):
+        connection = harness.connections[name]
+        if current.rows != target.rows:
+            replace_rows(connection, TABLE_NAMES[name], target.rows)
+        if current.documents != target.documents:
+            replace_rows(connection, "document", target.documents)
+
+
+def replace_rows(connection, table, rows):
+    connection.execute(f"DELETE FROM {table}")
+    for row in rows:
+        placeholders = ", ".join("?" * len(row))
+        connection.execute(f"INSERT INTO {table} VALUES ({placeholders})", row)
 
 
 class RandomProgramsTest(unittest.TestCase):
@@ -160,9 +174,13 @@ class RandomProgramsTest(unittest.TestCase):
 
     def test_random_programs_match_and_cover_every_outcome(self) -> None:
         seen: dict[str, set[str]] = {call: set() for call in CALLS}
+
+        def record(call, outcome):
+            seen[call].add(outcome)
+
         with StoreHarness() as harness:
             for seed in range(200):
-                found = run_seed(seed, harness, lambda call, outcome: seen[call].add(outcome))
+                found = run_seed(seed, harness, record)
                 self.assertIsNone(found, seed)
         for call, outcomes in self.OUTCOMES.items():
             for outcome in outcomes:
@@ -259,15 +277,15 @@ class MutantDetectionTest(unittest.TestCase):
         """Assert that the printed script runs and returns the results in its comments."""
         if found is None:
             self.fail("the failure did not recur")
-        start, *calls, oracle = format_reproducer("", found).splitlines()
+        setup, *calls, expected = format_reproducer("", found).splitlines()
         names = dict[str, Any]()
         with contextlib.ExitStack() as cleanup:
             with mock.patch.object(atexit, "register", cleanup.callback):
-                exec(start, names)
+                exec(setup, names)
             for line in calls:
                 call, _, outcome = line.partition("  # ")
                 self.assertEqual(evaluate(call, names), outcome.partition(", with stored rows ")[0])
-        self.assertNotEqual(outcome, oracle.removeprefix("# expected: "))
+        self.assertNotEqual(outcome, expected.removeprefix("# expected: "))
 
     def test_exhaustive_pairs_detect_two_call_bugs(self) -> None:
         for mutant, call in (
@@ -281,7 +299,8 @@ class MutantDetectionTest(unittest.TestCase):
 
     def test_shrink_returns_a_minimal_failing_program(self) -> None:
         noise = random_program(Random(3), ["seal", "get"])
-        program = [*noise, Step("claim", 1, 1, 1, 4, 3, 2, 2), *noise, Step("write", value=2)]
+        claim = Step("claim", variant=1, resource=1, worker=1, epoch=4, tick=3, ttl=2, value=2)
+        program = [*noise, claim, *noise, Step("write", value=2)]
 
         def fails(program: Program) -> bool:
             """Fail where a claim at a tick of 2 or more comes somewhere before a write."""
@@ -296,14 +315,15 @@ class HarnessTest(unittest.TestCase):
     """Error handling in comparison.py."""
 
     def test_unexpected_error_includes_its_message(self) -> None:
-        self.assertEqual(evaluate("1 + None", {})[:18], "raises TypeError: ")
+        self.assertRegex(evaluate("1 + None", {}), "^raises TypeError: ")
 
     def test_failure_to_open_a_store_cleans_up(self) -> None:
-        allocated, closed = [], list[str]()
+        allocated = []
+        closed: list[str] = []
 
         @contextlib.contextmanager
         def fresh() -> Any:
-            allocated.append("places")
+            allocated.append("locations")
             yield "one", "two"
             allocated.pop()
 

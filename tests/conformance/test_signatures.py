@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import pickle
-from typing import Any
 
 import leases
 from leases import (
@@ -25,14 +24,14 @@ from tests.support.core import ContractTest, SteppedClock, lease
 
 class SignaturesTest(ContractTest):
     def test_times_and_options_are_keyword_only(self) -> None:
-        table, sink, more = self.table(), self.sink(), (9, SteppedClock())
-        call: Any
+        table = self.table()
+        sink = self.sink()
         for call, arguments in (
             (table.claim, ("r", "A", 0, 1)),
             (self.store.LeaseTable, (self.table_location, 1)),
             (take_over, (table, sink, "r", "A", 0, 1)),
             (reconcile, (table, sink, 1)),
-            (heartbeat, (self.table, lease(), *more)),
+            (heartbeat, (self.table, lease(), 9, SteppedClock())),
         ):
             self.assertRaisesRegex(TypeError, "positional", call, *arguments)
         self.assertEqual(self.lease_rows(), [])
@@ -61,9 +60,9 @@ class SignaturesTest(ContractTest):
             methods = [name for name in vars(protocol) if not name.startswith("_")]
             self.assertGreaterEqual(len(methods), 4)
             for name in methods:
-                both = (inspect.signature(getattr(one, name)) for one in (protocol, implementation))
-                asked, given = (signature.parameters for signature in both)
-                self.assertEqual(asked, given, name)  # mypy checks the return types
+                required = inspect.signature(getattr(protocol, name)).parameters
+                actual = inspect.signature(getattr(implementation, name)).parameters
+                self.assertEqual(actual, required, name)  # mypy checks the return types
 
     def test_exceptions_share_a_base_class_and_keep_their_fields_when_pickled(self) -> None:
         error = pickle.loads(pickle.dumps(Fenced(resource="r", epoch=1, fence=2)))

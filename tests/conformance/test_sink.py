@@ -29,22 +29,27 @@ class ValuesTest(ContractTest):
         self.assertEqual(self.sink_rows(), [("r", 1, 1, 0, "1")])
 
     def test_large_value_is_stored_unchanged(self) -> None:
-        sink, value = self.sink(), "é\U0001f600\r\n" * 10_000
+        sink = self.sink()
+        value = "é\U0001f600\r\n" * 10_000
         self.assertEqual(sink.write("r", 1, value), "written")
         self.assertEqual(sink.write("r", 1, value), "replay")
         self.assertEqual(self.sink_rows(), [("r", 1, 1, 0, value)])
 
     def test_outcome_of_agrees_with_the_sink(self) -> None:
         """On SQLite, `outcome_of` only explains a rejection; other stores use it to decide."""
-        sink, met = self.sink(), set[str]()
-        writes = [*itertools.product((1, 2, 3), (0, 1, 2), "vw")]
-        for fence, (epoch, seq, value) in itertools.product((0, 1, 2, 3), writes[:12]):
-            for number, offer in enumerate(writes):
-                name = f"{fence} {epoch} {seq} {value} {number}"
-                if fence:
-                    sink.write(name, epoch, value, seq=seq)
-                    sink.seal(name, fence)
-                answer = outcome_of(sink.get(name), offer[0], offer[1], offer[2])
-                self.assertEqual(sink.write(name, offer[0], offer[2], seq=offer[1]), answer, name)
-                met.add(answer)
-        self.assertEqual(met, {"written", "stale", "replay", "conflict", "passed"})
+        sink = self.sink()
+        fences = (0, 1, 2, 3)  # 0 stands for a resource with no row
+        earlier_writes = itertools.product((1, 2), (0, 1, 2), "vw")  # epoch, seq, value
+        later_writes = itertools.product((1, 2, 3), (0, 1, 2), "vw")
+        outcomes = set()
+        for fence, earlier, later in itertools.product(fences, earlier_writes, later_writes):
+            resource = f"{fence} {earlier} {later}"
+            if fence:
+                epoch, seq, value = earlier
+                sink.write(resource, epoch, value, seq=seq)
+                sink.seal(resource, fence)
+            epoch, seq, value = later
+            expected = outcome_of(sink.get(resource), epoch, seq, value)
+            self.assertEqual(sink.write(resource, epoch, value, seq=seq), expected, resource)
+            outcomes.add(expected)
+        self.assertEqual(outcomes, {"written", "stale", "replay", "conflict", "passed"})

@@ -47,13 +47,13 @@ class StoreOptionsTest(ScriptTest):
     def test_careless_example_fails_the_sink_tests(self) -> None:
         example = HERE / "examples" / "careless_store.py"
         command = shlex.join([sys.executable, str(example)])
-        for case, failed in (("SinkTest", True), ("RenewTest", False)):
-            status, _, stderr = self.run_script("--process", command, case)
-            self.assertEqual(
-                (status, "'written' != 'stale'" in stderr),
-                (int(failed), failed),
-                f"{example} produced:\n{stderr}",
-            )
+        status, _, stderr = self.run_script("--process", command, "SinkTest")
+        self.assertEqual(status, 1, stderr)
+        self.assertIn("'written' != 'stale'", stderr)
+
+        status, _, stderr = self.run_script("--process", command, "RenewTest")
+        self.assertEqual(status, 0, stderr)
+        self.assertNotIn("'written' != 'stale'", stderr)
 
     def test_protocol_violation_aborts_the_run(self) -> None:
         gc.disable()  # only the cleanup may finalize what the aborted runs leave behind
@@ -96,9 +96,11 @@ class StoreOptionsTest(ScriptTest):
 
     def test_conflicting_or_empty_store_option_is_rejected(self) -> None:
         status, _, stderr = self.run_script("--process", "cat", "--store", "leases")
-        self.assertEqual((status, "mutually exclusive" in stderr), (2, True), stderr)
+        self.assertEqual(status, 2, stderr)
+        self.assertIn("mutually exclusive", stderr)
         status, _, stderr = self.run_script("--process", "")
-        self.assertEqual((status, "invalid command value: ''" in stderr), (2, True), stderr)
+        self.assertEqual(status, 2, stderr)
+        self.assertIn("invalid command value: ''", stderr)
 
 
 if __name__ == "__main__":

@@ -69,12 +69,13 @@ class SQLiteTakeOverTest(TableAndSinkTest, DatabaseTest):
 
             def restore_and_let_rival_take_over() -> None:
                 backup.backup(self.plain())
-                other, sink = self.table(), self.open_sink(self.sink_path)
+                other = self.table()
+                sink = self.open_sink(self.sink_path)
                 taken = take_over(other, sink, "r", rival, now=10, ttl=10)
                 self.assertEqual(taken, Lease("r", rival, 2, 20))
                 self.assertEqual(sink.write("r", 2, "the rival's"), "written")
 
             with self.before_seal(restore_and_let_rival_take_over):
-                self.assertIsNone(self.take("B", 10))
+                self.assertIsNone(take_over(self.leases, self.fenced, "r", "B", now=10, ttl=10))
         self.assertEqual(self.stored(), [("r", rival, 2, 20, None)])
         self.assertEqual(self.sink_rows(), [("r", 2, 2, 0, "the rival's")])

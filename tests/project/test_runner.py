@@ -30,11 +30,11 @@ class RunnerTest(unittest.TestCase):
         for message in messages:
             self.assertIn(message, (result.errors + result.failures)[0][1])
 
-    def test_a_skip_keeps_its_reason(self) -> None:
+    def test_skip_keeps_its_reason(self) -> None:
         result = run(lambda test: test.skipTest("no server"))
         self.assertEqual((result.wasSuccessful(), result.skipped[0][1]), (True, "no server"))
 
-    def test_a_skipped_subtest_does_not_hide_a_failed_one(self) -> None:
+    def test_skipped_subtest_does_not_hide_a_failed_one(self) -> None:
         def method(test: unittest.TestCase) -> None:
             with test.subTest():
                 test.skipTest("no server")
@@ -43,21 +43,21 @@ class RunnerTest(unittest.TestCase):
 
         self.assert_failed(run(method), "wrong epoch")
 
-    def test_a_teardown_error_does_not_hide_the_failure(self) -> None:
+    def test_teardown_error_does_not_hide_the_failure(self) -> None:
         result = run(lambda test: test.fail(f"epoch {1 + 1}"), tearDown=lambda _: 1 / 0)
         self.assert_failed(result, "epoch 2", "ZeroDivisionError")
 
-    def test_an_unexpected_success_fails(self) -> None:
+    def test_unexpected_success_fails(self) -> None:
         self.assert_failed(run(unittest.expectedFailure(lambda _: None)))
 
-    def test_an_expected_failure_is_counted(self) -> None:
+    def test_expected_failure_is_counted(self) -> None:
         result = run(unittest.expectedFailure(lambda test: test.fail()))
         self.assertEqual((result.wasSuccessful(), len(result.expectedFailures)), (True, 1))
 
     def test_exiting_from_a_class_fixture_fails(self) -> None:
         self.assert_failed(run(lambda _: None, setUpClass=sys.exit), "SystemExit")
 
-    def test_an_exception_in_a_thread_fails(self) -> None:
+    def test_exception_in_a_thread_fails(self) -> None:
         def method(test: unittest.TestCase) -> None:
             thread = threading.Thread(target=test.fail, args=["wrong epoch"])
             thread.start()
@@ -65,7 +65,7 @@ class RunnerTest(unittest.TestCase):
 
         self.assert_failed(run(method), "wrong epoch")
 
-    def test_an_exception_in_a_finalizer_fails(self) -> None:
+    def test_exception_in_a_finalizer_fails(self) -> None:
         def method(test: unittest.TestCase) -> None:
             weakref.finalize(set(), test.fail, "left open")
 

@@ -23,11 +23,11 @@ from unittest import mock
 
 import leases
 import test_leases
-from leases import FencedSink, Lease, LeaseTable, reconcile, take_over
+from leases import FencedSink, Lease, LeaseTable, reconcile
 from test_leases import ContractTest
 from tests.support.spawned import FOREVER
 
-_Calls = Callable[[Callable[[], Any]], Any]
+_Caller = Callable[[Callable[[], Any]], Any]
 
 HERE = Path(__file__).resolve().parents[2]
 TOP = test_leases.MAX_INT
@@ -35,34 +35,37 @@ TOP = test_leases.MAX_INT
 __all__ = ["HERE", "TOP", "ContractTest"]
 
 
-# It needs no packages, and there are many of it.
+# The command that serves leases.py over the JSON protocol. -S makes its many starts faster.
 ANSWERING = shlex.join([sys.executable, "-S", str(HERE / "tests/conformance/jsonl_store.py")])
 
 
 def behind(command: str = f"{ANSWERING} none", patience: float = FOREVER) -> Any:
-    """Have `experiment.adapters.process` forward to this command for a while."""
-    chosen = {"LEASES_PROCESS": command, "LEASES_PATIENCE": str(patience)}
-    return mock.patch.dict(os.environ, chosen)
+    """Return a patch that makes `experiment.adapters.process` use this command as its store."""
+    environment = {"LEASES_PROCESS": command, "LEASES_PATIENCE": str(patience)}
+    return mock.patch.dict(os.environ, environment)
 
 
 class ScriptTest(unittest.TestCase):
-    """A test of what `python3 test_leases.py` does, in this process."""
+    """Base class for tests that run the test_leases.py command in this process."""
 
     def run_script(self, *arguments: str) -> tuple[Any, str, str]:
-        """Return the command's exit status, and what it prints."""
-        told, wrong = io.StringIO(), io.StringIO()
-        with mock.patch.object(sys, "argv", ["test_leases.py", *arguments]):
-            with contextlib.redirect_stdout(told), contextlib.redirect_stderr(wrong):
-                with (
-                    self.assertRaises(SystemExit) as caught,
-                    mock.patch.dict(os.environ),
-                ):
-                    importlib.import_module("tests.support.main").main()  # which imports all tests
-        return caught.exception.code, told.getvalue(), wrong.getvalue()
+        """Return the command's exit status, standard output and standard error."""
+        stdout = io.StringIO()
+        stderr = io.StringIO()
+        script = importlib.import_module("tests.support.main")  # it imports this module
+        with (
+            mock.patch.object(sys, "argv", ["test_leases.py", *arguments]),
+            mock.patch.dict(os.environ),
+            contextlib.redirect_stdout(stdout),
+            contextlib.redirect_stderr(stderr),
+            self.assertRaises(SystemExit) as caught,
+        ):
+            script.main()
+        return caught.exception.code, stdout.getvalue(), stderr.getvalue()
 
 
 class DatabaseTest(ContractTest):
-    """A test of what is SQLite's: one file for both, and plain connections that look into it."""
+    """Base class for SQLite-specific tests. The lease table and the sink share `self.path`."""
 
     def setUp(self) -> None:
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
@@ -77,12 +80,13 @@ class DatabaseTest(ContractTest):
         return self.enter(FencedSink(self.path, **options))
 
     def plain(self, path: Path | None = None) -> sqlite3.Connection:
-        """Open a second connection that knows nothing of the library."""
+        """Open a direct SQLite connection that bypasses the library."""
         connection = sqlite3.connect(path or self.path, isolation_level=None, timeout=0)
         self.addCleanup(connection.close)
         return connection
 
     def stored(self, sql: str = "SELECT * FROM lease ORDER BY resource") -> list[Any]:
+        """Run a query on a new connection. By default, return the lease rows."""
         with closing(sqlite3.connect(self.path, timeout=0)) as connection:
             return connection.execute(sql).fetchall()
 
@@ -90,7 +94,7 @@ class DatabaseTest(ContractTest):
         return self.stored("SELECT * FROM sink ORDER BY resource")
 
     def assert_usable(self, *objects: LeaseTable | FencedSink) -> None:
-        """No transaction is open: another connection can write at once, and so can these."""
+        """Assert that no transaction is open: a new connection and `objects` can all write."""
         other = self.plain()
         other.execute("BEGIN IMMEDIATE")
         other.execute("ROLLBACK")
@@ -102,10 +106,12 @@ class DatabaseTest(ContractTest):
 
 
 class Time:
-    """Stands for the library's `time`: only its own sleeps pass, and they may do something."""
+    """A fake `time` module. `sleep` advances the clock without waiting and then calls `during`."""
 
     def __init__(self, during: Callable[[], object] = lambda: None) -> None:
-        self.now, self.slept, self.during = 1000.0, list[float](), during
+        self.now = 1000.0
+        self.slept: list[float] = []
+        self.during = during
 
     @property
     def sleeps(self) -> int:
@@ -115,41 +121,49 @@ class Time:
         return self.now
 
     def sleep(self, seconds: float) -> None:
-        self.now += seconds + 0.001  # no sleep is shorter on a real machine
+        self.now += seconds + 0.001  # a real sleep takes at least a millisecond
         self.slept.append(seconds)
         self.during()
 
 
 class SteppedClock:
-    """A clock that stands until the test moves it, and counts a heartbeat's looks at it."""
+    """A manual clock that lets a test wait for the heartbeat thread. It raises `error` if set."""
 
     def __init__(self) -> None:
-        self.now, self.error = 0, list[BaseException]()
-        self.looks, self.looked, self.home = 0, threading.Condition(), threading.get_ident()
+        self.now = 0
+        self.error: BaseException | None = None
+        self.readings = 0
+        self.condition = threading.Condition()
+        self.test_thread = threading.get_ident()
 
     def __call__(self) -> int:
-        with self.looked:
-            if threading.get_ident() != self.home:
-                self.looks += 1
-                self.looked.notify_all()
+        with self.condition:
+            if threading.get_ident() != self.test_thread:
+                self.readings += 1
+                self.condition.notify_all()
             if self.error:
-                raise self.error[0]
+                raise self.error
             return self.now
 
     def move(self, now: int) -> None:
-        """Go to a tick, and wait for two looks: what was due at the first is done by the next."""
-        with self.looked:
-            self.now, enough = now, self.looks + 2
-            if not self.looked.wait_for(lambda: self.looks >= enough, FOREVER):
+        """Set the time, and wait until the heartbeat has done the work that is due.
+
+        That takes two readings: work that is due at the first has finished by the second.
+        """
+        with self.condition:
+            self.now = now
+            target = self.readings + 2
+            if not self.condition.wait_for(lambda: self.readings >= target, FOREVER):
                 raise TimeoutError(f"the heartbeat did not read the clock twice at tick {now}")
 
 
 def waiting(time: Time) -> Any:
+    """Return a patch that makes leases.py use a fake `time` module."""
     return mock.patch.object(leases, "time", time)
 
 
 def writing(table: Any, sink: Any, granted: Lease) -> list[Callable[[], object]]:
-    """Return one call of each kind that writes, each of which would succeed."""
+    """Return a valid call to each method that writes."""
     return [
         lambda: table.claim("s", "A", now=0, ttl=1),
         lambda: table.renew(granted, now=0, ttl=20),
@@ -163,28 +177,28 @@ def writing(table: Any, sink: Any, granted: Lease) -> list[Callable[[], object]]
 
 
 @contextlib.contextmanager
-def two_threads() -> Iterator[list[tuple[_Calls, _Calls]]]:
-    """Lend this thread and another, in both orders: each calls what it is given."""
+def two_threads() -> Iterator[list[tuple[_Caller, _Caller]]]:
+    """Yield two functions, paired in both orders: one calls in this thread, one in another."""
 
-    def here(call: Callable[[], Any]) -> Any:
+    def call_directly(call: Callable[[], Any]) -> Any:
         return call()
 
-    def there(call: Callable[[], Any]) -> Any:
+    def call_in_thread(call: Callable[[], Any]) -> Any:
         return pool.submit(call).result(FOREVER)
 
     with futures.ThreadPoolExecutor(1) as pool:
-        yield [(here, there), (there, here)]
+        yield [(call_directly, call_in_thread), (call_in_thread, call_directly)]
 
 
 def in_a_thread(work: Callable[[], Any]) -> Any:
-    """Do work in another thread; return what it returns, or raise what it raises."""
+    """Call `work` in another thread, and return its result or raise its exception."""
     with futures.ThreadPoolExecutor(1) as pool:
         return pool.submit(work).result(FOREVER)
 
 
 @contextlib.contextmanager
 def mounted(test: unittest.TestCase, folder: Path, options: str) -> Iterator[Path]:
-    """Mount a small file system in memory for a while; skip the test where that can't be."""
+    """Mount a tmpfs for the duration of the block, or skip the test if that is not possible."""
     folder.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(folder)]
     try:
@@ -200,10 +214,10 @@ def mounted(test: unittest.TestCase, folder: Path, options: str) -> Iterator[Pat
 def run_with_mounts(
     test: unittest.TestCase, folder: Path, mounts: str, *child: str
 ) -> subprocess.CompletedProcess[str]:
-    """Run a child in a folder with mounts that only it sees; skip the test where that can't be."""
+    """Run a command in a private mount namespace, or skip the test if that is not possible."""
     if not shutil.which("unshare"):
         test.skipTest("requires the unshare command")
-    ended = subprocess.run(
+    result = subprocess.run(
         ["unshare", "-rm", "sh", "-c", f'{mounts} && exec "$@"', str(folder), *child],
         cwd=folder,
         env={**os.environ, "PYTHONPATH": str(HERE)},
@@ -211,9 +225,9 @@ def run_with_mounts(
         text=True,
         timeout=FOREVER,
     )
-    if "mount:" in ended.stderr or "unshare:" in ended.stderr:
-        test.skipTest(ended.stderr.strip())
-    return ended
+    if "mount:" in result.stderr or "unshare:" in result.stderr:
+        test.skipTest(result.stderr.strip())
+    return result
 
 
 def lease(owner: str = "A", epoch: int = 1, resource: str = "r") -> Lease:
@@ -221,27 +235,22 @@ def lease(owner: str = "A", epoch: int = 1, resource: str = "r") -> Lease:
 
 
 class TableAndSinkTest(ContractTest):
-    """A lease table and a sink together."""
+    """Opens `self.leases` and `self.fenced`, also when combined with `DatabaseTest`."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.leases, self.fenced = self.table(), self.sink()
+        self.leases = self.table()
+        self.fenced = self.sink()
 
-    def take(self, owner: str, now: int, ttl: int = 10) -> Lease | None:
-        return take_over(self.leases, self.fenced, "r", owner, now=now, ttl=ttl)
-
-    def before_seal(self, between: Callable[[], object]) -> Any:
-        """Let something happen between a takeover's claim and its seal."""
+    def before_seal(self, action: Callable[[], object]) -> Any:
+        """Return a patch that calls `action` between a takeover's claim and its seal."""
         seal = self.fenced.seal
 
-        def late(resource: str, epoch: int) -> Any:
-            between()
+        def delayed_seal(resource: str, epoch: int) -> Any:
+            action()
             return seal(resource, epoch)
 
-        return mock.patch.object(self.fenced, "seal", late)
+        return mock.patch.object(self.fenced, "seal", delayed_seal)
 
-    def both(self, resource: str) -> tuple[Any, Any]:
-        return self.leases.get(resource), self.fenced.get(resource)
-
-    def reconcile(self, margin: int = 10) -> list[tuple[Any, ...]]:
-        return [tuple(finding) for finding in reconcile(self.leases, self.fenced, margin=margin)]
+    def reconcile(self, margin: int = 10) -> list[leases.Finding]:
+        return reconcile(self.leases, self.fenced, margin=margin)

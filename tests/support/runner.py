@@ -27,8 +27,17 @@ from tests.support.core import HERE
 from tests.support.platforms import skip_unsupported
 from tests.support.spawned import SPAWN
 
-# The processes that multiprocessing starts inherit the ban on keeping it, and can only read it.
-COMPILED = "import multiprocessing.spawn, concurrent.futures.process, tests.support.runner as t; t.Loader()"
+# More than the two cores that the suite is sized for, because some tests mostly wait.
+WORKER_COUNT = 4
+
+# Fills the bytecode cache. multiprocessing passes -B on to its children, so they can only read it.
+PRECOMPILE = """
+import concurrent.futures.process
+import multiprocessing.spawn
+from tests.support.runner import Loader
+
+Loader()
+"""
 
 # These need servers, a browser, strace or an idle machine. `.ci/run` has a stage for each.
 CI_ONLY_PACKAGES = frozenset({"browser", "crash", "integration", "stress"})
@@ -45,23 +54,24 @@ def discover(directory: Path) -> list[str]:
 
 
 class Loader(unittest.TestLoader):
-    """Finds the tests that stand in tests/, or those of a store, all of them or by a name."""
+    """Loads the project's tests or, if `store` names one, the contract tests for that store."""
 
-    def __init__(self, store: str = "", shown: str = "") -> None:
+    def __init__(self, store: str = "", display_name: str = "") -> None:
         super().__init__()
-        self.store, self.shown = store, shown or store
-        self.files = [test_leases, *map(importlib.import_module, discover(HERE / "tests"))]
+        self.store = store
+        self.display_name = display_name or store
+        self.modules = [test_leases, *map(importlib.import_module, discover(HERE / "tests"))]
         skip_unsupported()
 
     def loadTestsFromModule(self, module: Any, *_: Any, **__: Any) -> unittest.TestSuite:
-        """Return all tests, side by side; with --store the contract's alone."""
+        """Return a module's tests. The `test_leases` module stands for the whole suite."""
         load = super().loadTestsFromModule
         if module is not test_leases:
             return load(module)
         if not self.store:
-            return ParallelSuite(map(load, self.files))
+            return ParallelSuite(map(load, self.modules))
         suite = contract(load_store(self.store), self.store)
-        print(f"Running {suite.countTestCases()} contract tests against {self.shown}")
+        print(f"Running {suite.countTestCases()} contract tests against {self.display_name}")
         return suite
 
     def loadTestsFromName(self, name: str, module: Any = None) -> unittest.TestSuite:
@@ -73,10 +83,10 @@ class Loader(unittest.TestLoader):
             if not found:
                 raise ValueError(f"no contract test named {name!r} applies to this store")
             return unittest.TestSuite(found)
-        if selected := [file for file in self.files if f".{name}." in f"{file.__name__}."]:
+        if selected := [file for file in self.modules if f".{name}." in f"{file.__name__}."]:
             suite = ParallelSuite if len(selected) > 1 else unittest.TestSuite
             return suite(map(super().loadTestsFromModule, selected))
-        for file in self.files:
+        for file in self.modules:
             if file.__name__.endswith(f".{head}"):
                 return super().loadTestsFromName(test, file)
             module = file if hasattr(file, head) and not hasattr(module, head) else module
@@ -84,29 +94,29 @@ class Loader(unittest.TestLoader):
 
 
 class StoreResult(unittest.TextTestResult):
-    """Names what a store leaves out, and ends the run where a process breaks the protocol."""
+    """Lists the tests that a store skipped, and aborts the run on a protocol violation."""
 
     def addError(self, test: Any, err: Any) -> None:
         super().addError(test, err)
-        self.look_at(err[1], self.errors)
+        self.add_transcript(err[1], self.errors)
 
     def addFailure(self, test: Any, err: Any) -> None:
         super().addFailure(test, err)
-        self.look_at(err[1], self.failures)
+        self.add_transcript(err[1], self.failures)
 
     def addSubTest(self, test: Any, subtest: Any, err: Any) -> None:
         super().addSubTest(test, subtest, err)
         if err:
-            wrong = issubclass(err[0], test.failureException)
-            self.look_at(err[1], self.failures if wrong else self.errors)
+            is_failure = issubclass(err[0], test.failureException)
+            self.add_transcript(err[1], self.failures if is_failure else self.errors)
 
-    def look_at(self, error: Exception, told: list[Any]) -> None:
-        """Add what was said last to what is told of an error."""
+    def add_transcript(self, error: Exception, reports: list[Any]) -> None:
+        """Append the latest protocol messages to the last report, or re-raise a `ProtocolError`."""
         if isinstance(error, ProtocolError):
             self.stream.writeln()
             raise error
-        test, trace = told.pop()
-        told.append((test, "\n".join([trace, *last_said()])))
+        test, trace = reports.pop()
+        reports.append((test, "\n".join([trace, *last_said()])))
 
     def printErrors(self) -> None:
         super().printErrors()
@@ -116,63 +126,71 @@ class StoreResult(unittest.TextTestResult):
 
 
 class StoreRunner(unittest.TextTestRunner):
-    """Runs the tests that a store is put to."""
+    """The test runner for --store and --process."""
 
     resultclass: Any = StoreResult
 
 
 class ParallelSuite(unittest.TestSuite):
-    """Tests of which each is run by whichever of four processes is free.
-
-    That is more than the two cores that the suite is meant for, since some tests wait.
-    """
+    """A suite that distributes its tests over a pool of worker processes."""
 
     def run(self, result: unittest.TestResult, debug: bool = False) -> unittest.TestResult:
-        """Run them all, and report them in their order."""
-        tests, turns = [*each_test(self)], Counter[str]()
-        by_turns = list[tuple[int, str]]()  # one of each file, since those of one wait alike
-        for test in tests:
-            turns[type(test).__module__] += 1
-            by_turns.append((turns[type(test).__module__], test.id()))
-        with bare_python(), futures.ProcessPoolExecutor(4, SPAWN, prepare) as pool:
-            came = {name: pool.submit(run_in_worker, name) for _, name in sorted(by_turns)}
+        """Run the tests in parallel, and report them in their original order."""
+        tests = list(each_test(self))
+        with (
+            bare_python(),
+            futures.ProcessPoolExecutor(WORKER_COUNT, SPAWN, initialize_worker) as pool,
+        ):
+            pending = {name: pool.submit(run_in_worker, name) for name in interleave_modules(tests)}
             for test in tests:
-                how, found = came[test.id()].result()
+                outcome, details = pending[test.id()].result()
                 result.startTest(test)
-                getattr(result, how)(test, *found)
+                getattr(result, outcome)(test, *details)
                 result.stopTest(test)
-                if how == "addSkip":
-                    print(f"\nskipped: {test.id()} ({found[0]})", file=sys.stderr)
+                if outcome == "addSkip":
+                    [reason] = details
+                    print(f"\nskipped: {test.id()} ({reason})", file=sys.stderr)
                 if result.shouldStop:
                     pool.shutdown(cancel_futures=True)
                     break
         return result
 
 
+def interleave_modules(tests: list[unittest.TestCase]) -> list[str]:
+    """Return the test IDs round-robin by module, which mixes waiting and CPU-bound tests."""
+    counts: Counter[str] = Counter()
+    ranked = []
+    for test in tests:
+        module = type(test).__module__
+        counts[module] += 1
+        ranked.append((counts[module], test.id()))
+    return [name for _, name in sorted(ranked)]
+
+
 @contextmanager
 def bare_python() -> Iterator[None]:
-    """Have all processes start a Python without the packages that are installed here.
+    """Make child processes use an empty virtual environment, which starts faster.
 
-    No test needs one, and the suite starts hundreds of processes. Where Python is told to keep
-    nothing that it compiles, each would compile all modules anew: it is kept for as long as we run.
+    The suite starts hundreds of processes and needs no installed packages. If
+    PYTHONDONTWRITEBYTECODE is set, a temporary cache saves them from recompiling every module.
     """
     # Coverage must stay importable. On Windows, a virtual environment's python.exe is a launcher,
     # so handles and kills would go to the wrong process.
     if "coverage" in sys.modules or os.name == "nt":
         yield
         return
-    before = sys.executable
-    with tempfile.TemporaryDirectory(prefix="leases-python-") as folder:
-        venv.create(folder, symlinks=True)
-        python = os.path.join(folder, "bin", "python")
+    original_python = sys.executable
+    with tempfile.TemporaryDirectory(prefix="leases-python-") as directory:
+        venv.create(directory, symlinks=True)
+        python = os.path.join(directory, "bin", "python")
         if os.environ.pop("PYTHONDONTWRITEBYTECODE", ""):
-            os.environ["PYTHONPYCACHEPREFIX"] = os.path.join(folder, "compiled")
-            subprocess.run([python, "-c", COMPILED], cwd=HERE, check=True)
+            os.environ["PYTHONPYCACHEPREFIX"] = os.path.join(directory, "compiled")
+            subprocess.run([python, "-c", PRECOMPILE], cwd=HERE, check=True)
         SPAWN.set_executable(python)
         try:
             yield
         finally:
-            SPAWN.set_executable(before)
+            SPAWN.set_executable(original_python)
 
 
 def each_test(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
@@ -184,24 +202,24 @@ def each_test(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
             yield test
 
 
-def prepare() -> None:
-    """Prepare a process that runs tests."""
+def initialize_worker() -> None:
+    """Import all tests and apply the platform's skips in a worker process."""
     forget_main()
     Loader()
-    gc.freeze()  # what is imported stays, and need not be looked through again and again
+    gc.freeze()  # the collection after each test can skip everything imported so far
 
 
 def forget_main() -> None:
-    """Spare what this process will spawn the import of its main module, of which it has no use."""
+    """Stop spawned children from importing this process's main module, which they do not need."""
     vars(sys.modules["__main__"]).pop("__file__", None)
 
 
 def run_in_worker(name: str) -> tuple[str, tuple[Any, ...]]:
-    """Run a test, and remove what it has left, which would else go in the midst of another."""
-    uncaught = list[str]()
+    """Run a test, then collect its garbage so that no finalizer runs during a later test."""
+    uncaught: list[str] = []
 
     def record(event: Any) -> None:
-        if event.exc_type is not SystemExit:  # which is a normal way to end a thread
+        if event.exc_type is not SystemExit:  # a normal way to end a thread
             error = event.exc_type, event.exc_value, event.exc_traceback
             uncaught.extend(traceback.format_exception(*error))
 
@@ -213,12 +231,13 @@ def run_in_worker(name: str) -> tuple[str, tuple[Any, ...]]:
         return outcome, details
     report = "uncaught exception in a thread or finalizer:\n" + "".join(uncaught)
     if outcome in ("addError", "addFailure"):
-        report = f"{details[0][1]}\n{report}"
+        [(_, original_error, _)] = details
+        report = f"{original_error}\n{report}"
     return "addError", (as_exc_info(report),)
 
 
 def run_apart(name: str) -> tuple[str, tuple[Any, ...]]:
-    """Run a test in this process; return the name of a result's method, and its arguments."""
+    """Run a test in this process. Return the `TestResult` method to call, and its arguments."""
     result = unittest.TestResult()
     try:
         unittest.defaultTestLoader.loadTestsFromName(name).run(result)
@@ -243,6 +262,6 @@ def as_exc_info(report: str) -> tuple[type[AssertionError], AssertionError, None
 
 
 def use_ram_disk() -> None:
-    """Have temporary folders in memory: no test is about the disk, and all would wait for it."""
+    """Put temporary files on a RAM disk unless TMPDIR is set. No test needs a real disk."""
     if "TMPDIR" not in os.environ and (location := memory()):
         os.environ["TMPDIR"] = location

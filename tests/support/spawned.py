@@ -1,4 +1,4 @@
-"""What spawned processes run at once: little is imported, since each of them starts anew."""
+"""Entry points for child processes. This module imports little, so that they start quickly."""
 
 from __future__ import annotations
 
@@ -15,57 +15,59 @@ from test_leases import CREATE_DOCUMENTS, FOREVER, SPAWN
 
 __all__ = ["FOREVER", "SPAWN"]
 
-# Where there is one, a process that has imported all this forks them, and has nothing else open.
+# A fork server starts children faster than spawning does, and they inherit no open databases.
 QUICK: Any = SPAWN
 if "forkserver" in multiprocessing.get_all_start_methods():
     QUICK = multiprocessing.get_context("forkserver")
     QUICK.set_forkserver_preload([__name__])
 
+NEW_FILE_COUNT = 20
+CRASH_EXIT_STATUS = 9
 
-together: Any = None  # the barrier of a pool's processes
+pool_barrier: Any = None
 
 
 def set_barrier(barrier: Any) -> None:
-    """Begin as a process of a pool in which all go on together."""
-    global together
-    together = barrier
+    """Initialize a pool process with the barrier that the pool shares."""
+    global pool_barrier
+    pool_barrier = barrier
 
 
-def open_new_files(folder: str, owner: str) -> None:
-    """Open a fresh file together with the others, 20 times over."""
-    for number in range(20):
-        together.wait(FOREVER)
-        with LeaseTable(Path(folder, f"fresh{number}"), timeout=FOREVER) as table:
+def open_new_files(directory: str, owner: str) -> None:
+    """Create and write to a series of databases, each at the same time as the rest of the pool."""
+    for number in range(NEW_FILE_COUNT):
+        pool_barrier.wait(FOREVER)
+        with LeaseTable(Path(directory, f"fresh{number}"), timeout=FOREVER) as table:
             table.claim(owner, owner, now=0, ttl=1)
-        with FencedSink(Path(folder, f"fresh{number}"), timeout=FOREVER) as sink:
+        with FencedSink(Path(directory, f"fresh{number}"), timeout=FOREVER) as sink:
             sink.write(owner, 1, owner)
 
 
 def work_until_killed(pipe: Connection, path: str, seed: int) -> None:
-    """Do one job after the other, and tell each answer as soon as it is there."""
+    """Run jobs forever, and send the result of each call as soon as it returns."""
     with LeaseTable(path, timeout=FOREVER) as table, FencedSink(path, timeout=FOREVER) as sink:
-        pipe.recv()  # until the one before has been killed
+        pipe.recv()  # wait until the previous worker has been killed
         for number in itertools.count():
             for name in ("hot", f"job {seed} {number}"):
                 value = f"{seed} {number}"
-                granted = table.claim(name, f"worker {seed}", now=1, ttl=10)
-                assert granted is not None
-                pipe.send(("claimed", name, granted.epoch))
-                pipe.send((sink.write(name, granted.epoch, value), name, granted.epoch, value))
+                lease = table.claim(name, f"worker {seed}", now=1, ttl=10)
+                assert lease is not None
+                pipe.send(("claimed", name, lease.epoch))
+                pipe.send((sink.write(name, lease.epoch, value), name, lease.epoch, value))
                 if name == "hot":
-                    table.release(granted, now=1)
+                    table.release(lease, now=1)
                 else:
-                    with table.guard(granted, now=1) as connection:
+                    with table.guard(lease, now=1) as connection:
                         connection.execute("INSERT INTO work VALUES (?, ?)", (name, value))
-                        completed = table.complete(granted, value, now=1)
+                        completed = table.complete(lease, value, now=1)
                     pipe.send((completed, name, value))
 
 
 def write_and_crash(name: str, location: str) -> None:
-    """Write, and then end as a process that is killed; in a block, if it has them."""
+    """Write a value, then exit without cleanup, inside a transaction block if the store has any."""
     sink: Any = load_store(name).FencedSink(location)
-    sink.write("r", 1, "answered")
+    sink.write("r", 1, "acknowledged")
     if hasattr(sink, "transaction"):
-        block = sink.transaction("r", 2)  # which ends when nobody has it any more
+        block = sink.transaction("r", 2)  # keep a reference, or the block would roll back
         block.__enter__().execute(CREATE_DOCUMENTS)
-    os._exit(9)
+    os._exit(CRASH_EXIT_STATUS)
