@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from concurrent import futures
 from contextlib import contextmanager
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 from unittest import mock
 
@@ -53,6 +54,14 @@ def discover(directory: Path) -> list[str]:
     return names
 
 
+def classes_defined_in(module: ModuleType) -> Iterator[type[unittest.TestCase]]:
+    """Yield a module's test classes, without those that it imports."""
+    for value in vars(module).values():
+        is_test_class = isinstance(value, type) and issubclass(value, unittest.TestCase)
+        if is_test_class and value.__module__ == module.__name__:
+            yield value
+
+
 class Loader(unittest.TestLoader):
     """Loads the project's tests or, if `store` names one, the contract tests for that store."""
 
@@ -75,22 +84,46 @@ class Loader(unittest.TestLoader):
         return suite
 
     def loadTestsFromName(self, name: str, module: Any = None) -> unittest.TestSuite:
-        """Return the tests of a package, module, class or method, wherever it is in tests/."""
-        head, _, test = name.partition(".")
+        """Return the tests of every package, module, class or CLASS.METHOD with this name.
+
+        Leading components are optional: `ArgumentsTest` selects all classes of that name, and
+        `test_leases.ArgumentsTest` selects one.
+        """
         if self.store:
-            every = each_test(contract(load_store(self.store), self.store, head))
-            found = [one for one in every if test in ("", one.id().rpartition(".")[2])]
-            if not found:
-                raise ValueError(f"no contract test named {name!r} applies to this store")
-            return unittest.TestSuite(found)
-        if selected := [file for file in self.modules if f".{name}." in f"{file.__name__}."]:
-            suite = ParallelSuite if len(selected) > 1 else unittest.TestSuite
-            return suite(map(super().loadTestsFromModule, selected))
-        for file in self.modules:
-            if file.__name__.endswith(f".{head}"):
-                return super().loadTestsFromName(test, file)
-            module = file if hasattr(file, head) and not hasattr(module, head) else module
-        return super().loadTestsFromName(name, None if head == "tests" else module)
+            return self.select_from_contract(name)
+        matches = []
+        for candidate in self.modules:
+            matches.extend(self.select_from_module(name, candidate))
+        if not matches:
+            # unittest imports a full name, as needed for CI_ONLY_PACKAGES, or reports the error.
+            return super().loadTestsFromName(name, None if name.startswith("tests.") else module)
+        if len(matches) == 1:
+            return matches[0]  # runs in this process, where a debugger and installed packages work
+        return ParallelSuite(matches)
+
+    def select_from_module(self, name: str, module: ModuleType) -> Iterator[unittest.TestSuite]:
+        """Yield the tests that `name` selects in one module."""
+        # The added dots ensure that only whole components match.
+        if f".{name}." in f".{module.__name__}.":
+            yield super().loadTestsFromModule(module)
+            return
+        class_name, _, method = name.rpartition(".")
+        for case in classes_defined_in(module):
+            full_name = f".{module.__name__}.{case.__name__}"
+            if full_name.endswith(f".{name}"):
+                yield self.loadTestsFromTestCase(case)
+            elif full_name.endswith(f".{class_name}") and hasattr(case, method):
+                yield unittest.TestSuite([case(method)])
+
+    def select_from_contract(self, name: str) -> unittest.TestSuite:
+        """Return the store's contract tests for CLASS or CLASS.METHOD."""
+        class_name, _, method = name.partition(".")
+        tests = list(each_test(contract(load_store(self.store), self.store, only=class_name)))
+        if method:
+            tests = [test for test in tests if test.id().endswith(f".{class_name}.{method}")]
+        if not tests:
+            raise ValueError(f"no contract test named {name!r} applies to this store")
+        return unittest.TestSuite(tests)
 
 
 class StoreResult(unittest.TextTestResult):
