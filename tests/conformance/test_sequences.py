@@ -210,11 +210,8 @@ STATEFUL_MUTANTS = (
     broken_stores.CachesHighestFence,
     broken_stores.OpenDeletesRows,
 )
-TESTED_SEPARATELY = (
-    *STATEFUL_MUTANTS,
-    broken_stores.TwoTransactions,
-)  # the last needs two processes
-
+# TwoTransactions needs two processes; test_broken_stores.py covers it.
+TESTED_SEPARATELY = (*STATEFUL_MUTANTS, broken_stores.TwoTransactions)
 
 # Seeds that are known to detect the mutants come first, which saves about a second.
 SEEDS = 42, 102, 38, 79, 87, 117, 36, 34, 10, *range(100)
