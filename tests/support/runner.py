@@ -21,8 +21,9 @@ from typing import Any
 from unittest import mock
 
 import test_leases
+from experiment.adapters import stores
 from experiment.adapters.jsonl import ProtocolError, last_said
-from experiment.adapters.stores import load_store, memory
+from experiment.adapters.stores import load_store
 from tests.conformance.contract import contract
 from tests.support.core import HERE
 from tests.support.platforms import skip_unsupported
@@ -292,6 +293,11 @@ def run_apart(name: str) -> tuple[str, tuple[Any, ...]]:
 def as_exc_info(report: str) -> tuple[type[AssertionError], AssertionError, None]:
     """Wrap a formatted traceback so that it can be sent to the parent process."""
     return AssertionError, AssertionError(report), None
+
+
+def memory(place: str = "/dev/shm") -> str | None:
+    """Return `place` if it is a usable RAM disk. `test_leases` exports this name and signature."""
+    return stores.memory(place)
 
 
 def use_ram_disk() -> None:
