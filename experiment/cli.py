@@ -13,44 +13,49 @@ from typing import Any
 
 from experiment.adapters import process
 from experiment.adapters.stores import stage_of
-from experiment.checker.capabilities import STEPS, left_out, reason, spared
-from experiment.checker.properties import IDS
-from experiment.checker.tables import search
-from experiment.checker.world import CASES, RESTORED, Row
+from experiment.checker.capabilities import (
+    OPTIONAL_STEPS,
+    omitted_calls,
+    skip_reason,
+    skipped_results,
+)
+from experiment.checker.properties import PROPERTY_NAMES
+from experiment.checker.tables import check_all
+from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
 from experiment.report.explain import explain
 from experiment.report.terminal import (
     EXPLAIN_HINT,
     progress,
+    show_counterexamples,
     show_introduction,
     show_model_legend,
     show_overview,
     show_scenario,
-    show_schedules,
     show_tables,
 )
 from run_experiment import (
-    NAMES,
+    DESCRIPTIONS,
     STRATEGIES,
     Document,
     ExperimentError,
     count_scenarios,
-    finish,
+    finish_run,
     is_broken_pipe,
-    play,
-    prepare,
+    prepare_files,
+    run_scenarios,
 )
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options for what is done here."""
-    cases = [f"{case}{end}" for case in CASES for end in ("", "_reconciled")]
+    cases = [f"{case}{end}" for case in RESTORE_CASES for end in ("", "_reconciled")]
     add = parser.add_argument_group("model checker").add_argument
     add(
         "--explain",
         nargs=2,
         metavar=("STRATEGY", "PROPERTY"),
         help="check one property and print a shortest counterexample if it is broken "
-        f"(strategies: {', '.join(STRATEGIES)}; properties: {', '.join(IDS)})",
+        f"(strategies: {', '.join(STRATEGIES)}; properties: {', '.join(PROPERTY_NAMES)})",
     )
     add(
         "--restored",
@@ -108,11 +113,11 @@ def run(options: argparse.Namespace) -> int:
     for wrong, told in misfits(options):
         if wrong:
             raise ExperimentError(told)
-    tell: Callable[[str], object] = silent if options.quiet else progress
+    tell: Callable[[str], object] = no_progress if options.quiet else progress
     try:
         if options.process:
-            options.store = store_of(options.process, options.patience)
-        return do(options, tell)
+            options.store = process_store(options.process, options.patience)
+        return run_mode(options, tell)
     except Exception as error:
         unread = options.process and is_broken_pipe(error)  # standard output was closed
         if (store := options.process or options.store) and not unread:  # it is no bug of ours
@@ -121,7 +126,7 @@ def run(options: argparse.Namespace) -> int:
         raise
 
 
-def store_of(command: str, patience: float) -> str:
+def process_store(command: str, patience: float) -> str:
     """Return the store that forwards to a process; for one that is a sink alone, ours is beside."""
     store, lacks = process.use(command, patience), process.lacking()
     if "claim" not in lacks:
@@ -133,7 +138,7 @@ def store_of(command: str, patience: float) -> str:
     return "experiment.adapters.sink_only"
 
 
-def do(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
+def run_mode(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
     """Write the page, explain a cell, or run all that was asked for."""
     if options.page:
         from experiment.web.writing import write_page  # no other run needs it
@@ -170,13 +175,16 @@ def misfits(options: argparse.Namespace) -> Iterator[tuple[object, str]]:
         strategy not in STRATEGIES,
         f"unknown strategy {strategy!r} (choose from {', '.join(STRATEGIES)})",
     )
-    yield guarantee not in IDS, f"unknown property {guarantee!r} (choose from {', '.join(IDS)})"
+    yield (
+        guarantee not in PROPERTY_NAMES,
+        f"unknown property {guarantee!r} (choose from {', '.join(PROPERTY_NAMES)})",
+    )
     yield options.restored and not options.explain, "--restored requires --explain"
-    under = options.restored and strategy not in RESTORED
-    yield under, f"--restored requires the strategy {' or '.join(RESTORED)}"
+    under = options.restored and strategy not in RESTORE_STRATEGIES
+    yield under, f"--restored requires the strategy {' or '.join(RESTORE_STRATEGIES)}"
 
 
-def silent(line: str) -> None:
+def no_progress(line: str) -> None:
     """Show no progress."""
 
 
@@ -184,25 +192,27 @@ def explain_cell(options: argparse.Namespace, tell: Callable[[str], object]) -> 
     """Show what is behind one cell of the tables."""
     strategy, guarantee = options.explain
     case, _, mended = options.restored.partition("_")
-    row = Row(strategy, case, bool(mended), options.workers, options.store, spared(options.store))
-    if why := reason(f"{row.way}.{guarantee}", left_out(options.store)):
+    row = Row(
+        strategy, case, bool(mended), options.workers, options.store, omitted_calls(options.store)
+    )
+    if why := skip_reason(f"{row.way}.{guarantee}", skipped_results(options.store)):
         raise ExperimentError(f"cannot check {strategy} {guarantee}: {why}")
     explain(row, guarantee, tell)
 
 
 def report_all(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
     """Search every order, and print what that says of a store; return the exit status."""
-    from experiment.report.summary import BREAKS_NOTHING, report  # no other run needs it
+    from experiment.report.summary import PASSED, report_lines  # no other run needs it
 
-    out = left_out(options.store)
-    tables, took = search(options.workers, options.store, out, tell)
+    out = skipped_results(options.store)
+    tables, took = check_all(options.workers, options.store, out, tell)
     if options.process:
-        took += f"; {process.tally()}"
+        took += f"; {process.usage_summary()}"
     tell("")
     name = options.report or options.process or options.store or "leases.py"
-    verdict, *rest = report(name, tables, out, took)
+    verdict, *rest = report_lines(name, tables, out, took)
     print(verdict, *rest, sep="\n")
-    return int(BREAKS_NOTHING not in verdict)
+    return int(PASSED not in verdict)
 
 
 def compare_verdicts(archive: Document, tables: Document) -> None:
@@ -216,13 +226,15 @@ def compare_verdicts(archive: Document, tables: Document) -> None:
 
 def run_all(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
     """Play the scenarios, then search every order; show, archive and compare what came of it."""
-    out, began = left_out(options.store), time.perf_counter()
-    prepare(options, out)
-    names = options.scenario or [*NAMES] * (options.workers == 2)
-    names = [name for name in NAMES if name in names and f"scenarios.{name}" not in out]
+    out, began = skipped_results(options.store), time.perf_counter()
+    prepare_files(options, out)
+    names = options.scenario or [*DESCRIPTIONS] * (options.workers == 2)
+    names = [name for name in DESCRIPTIONS if name in names and f"scenarios.{name}" not in out]
     found, took = {"scenarios": dict[str, Any]()} if names else {}, count_scenarios(len(names))
     lanes = not options.quiet and (options.verbose or options.scenario)
-    for name, scenario in play(names, options.pause == "sigstop", stage_of(options.store), out):
+    for name, scenario in run_scenarios(
+        names, options.pause == "sigstop", stage_of(options.store), out
+    ):
         found["scenarios"][name] = scenario
         tell(f"finished scenario {len(found['scenarios'])} of {len(names)}: {name}")
         if lanes:
@@ -236,16 +248,16 @@ def run_all(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
             show_overview(found["scenarios"], story=not lanes)
         if not options.quiet:
             show_model_legend(options.workers)
-        tables, took = search(options.workers, options.store, out, tell)
+        tables, took = check_all(options.workers, options.store, out, tell)
         tell("")
         found |= tables
         if lanes:
-            show_schedules(tables)
+            show_counterexamples(tables)
         if not options.quiet:
             show_tables(tables)
             print(f"\n{EXPLAIN_HINT}\n")
-        if options.check and {*STEPS} & {*spared(options.store).split()}:
+        if options.check and {*OPTIONAL_STEPS} & {*omitted_calls(options.store).split()}:
             compare_verdicts(options.archive[0], tables)
     if options.process and options.check:
         print(f"store under test: {options.process}")
-    return finish(options, found, out, f"{took} in {time.perf_counter() - began:.1f} s")
+    return finish_run(options, found, out, f"{took} in {time.perf_counter() - began:.1f} s")

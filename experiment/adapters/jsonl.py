@@ -22,12 +22,14 @@ from unittest import SkipTest
 
 import leases
 from leases import OutcomeUnknown
-from run_experiment import Document, unique
+from run_experiment import Document, reject_duplicate_keys
 
-LONGEST = 2**26  # bytes in a line
-SAID: deque[tuple[int, bytes, bytes]] = deque(maxlen=6)  # the last calls: to whom, and both lines
-DECODER = json.JSONDecoder(object_pairs_hook=unique)
-CONTRACT = {"leases": leases.Leases, "sink": leases.Sink}
+MAX_LINE_BYTES = 2**26  # bytes in a line
+RECENT_EXCHANGES: deque[tuple[int, bytes, bytes]] = deque(
+    maxlen=6
+)  # the last calls: to whom, and both lines
+DECODER = json.JSONDecoder(object_pairs_hook=reject_duplicate_keys)
+PROTOCOLS = {"leases": leases.Leases, "sink": leases.Sink}
 
 
 class ProtocolError(RuntimeError):
@@ -38,14 +40,14 @@ class Skipped(SkipTest, RuntimeError):
     """There is no such call; a test that asks for it is left out."""
 
 
-class Failed(Exception):
+class TransientFailure(Exception):
     """A call has failed for now, and has changed nothing."""
 
 
 ERRORS = {
     "OverflowError": OverflowError,
     "ValueError": ValueError,
-    "failed": Failed,
+    "failed": TransientFailure,
     "unknown": OutcomeUnknown,
 }
 
@@ -104,14 +106,14 @@ class Speaker:
         """Close its input, on which it must end by itself, and say nothing more."""
         self.since = time.monotonic()
         self.process.stdin.close()
-        rest = self.process.stdout.read(LONGEST)
+        rest = self.process.stdout.read(MAX_LINE_BYTES)
         self.process.wait()
         if self.is_late():
             raise ProtocolError(
                 f"the program did not exit within {self.patience:g} s of end of input"
             )
         if rest:
-            raise ProtocolError(f"unexpected output after the last response: {shown(rest)}")
+            raise ProtocolError(f"unexpected output after the last response: {abbreviate(rest)}")
 
     def ask(self, store: str, call: str, arguments: Document) -> Any:
         """Make a call; return its answer, or raise what is said instead."""
@@ -132,7 +134,7 @@ class Speaker:
         while True:
             try:
                 return self.heard()
-            except Failed:
+            except TransientFailure:
                 if time.monotonic() - began > self.patience:
                     raise
                 time.sleep(0.01)
@@ -140,25 +142,27 @@ class Speaker:
 
     def heard(self) -> Any:
         """Return what comes next as an answer to the last call, or raise what is said instead."""
-        came = self.process.stdout.readline(LONGEST)
+        came = self.process.stdout.readline(MAX_LINE_BYTES)
         try:
             if not came.endswith(b"\n"):
                 raise ValueError(self.silence(came))
-            answer, told = understood(came, self.asked)
+            answer, told = parse_response(came, self.asked)
         except (TypeError, ValueError) as error:
-            raise ProtocolError(f"sent {shown(self.sent)}, got {shown(came)}: {error}") from None
+            raise ProtocolError(
+                f"sent {abbreviate(self.sent)}, got {abbreviate(came)}: {error}"
+            ) from None
         finally:
             self.since = 0.0
             if b'"skipped"' not in came:
-                SAID.append((self.process.pid, self.sent, came))
+                RECENT_EXCHANGES.append((self.process.pid, self.sent, came))
         if told:
             raise told
         return answer
 
     def silence(self, came: bytes) -> str:
         """Return why no whole line has come."""
-        if len(came) == LONGEST:
-            return f"the response exceeds the limit of {LONGEST:,} bytes"
+        if len(came) == MAX_LINE_BYTES:
+            return f"the response exceeds the limit of {MAX_LINE_BYTES:,} bytes"
         status = self.process.wait()  # which it keeps waiting for, too, if it only said no more
         if self.is_late():
             what = "newline" if came else "response"
@@ -175,7 +179,7 @@ def split_command(command: str) -> list[str]:
     return list(lexer)
 
 
-def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
+def parse_response(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
     """Return the answer to a call, or what is told instead; raise an error for anything else."""
     try:
         said = DECODER.decode(came.decode())
@@ -188,14 +192,16 @@ def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
     if type(number := said.pop("id")) is not int or number != asked["id"]:
         raise ValueError(f'"id" must be {asked["id"]} to match the request')
     if said.keys() == {"answer"}:
-        return typed("answer", said["answer"], answer_of(asked["store"], asked["call"])), None
+        return decode_value(
+            "answer", said["answer"], return_type(asked["store"], asked["call"])
+        ), None
     if said.keys() == {"skipped"}:
-        why = typed("skipped", said["skipped"], str)
+        why = decode_value("skipped", said["skipped"], str)
         return None, Skipped(f"{asked['store']}.{asked['call']}: {why}")
     if said.keys() == {"error", "message"} and said["error"] in [*ERRORS]:
         given = asked["arguments"]
         name = given["lease"]["resource"] if "lease" in given else given.get("resource", "")
-        told = f"{asked['call']} of {name!r}: {typed('message', said['message'], str)}"
+        told = f"{asked['call']} of {name!r}: {decode_value('message', said['message'], str)}"
         return None, ERRORS[said["error"]](told)
     raise ValueError(
         'besides "id", expected only "answer", "skipped", or a known "error" with "message"'
@@ -204,29 +210,32 @@ def understood(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
 
 def last_said() -> list[str]:
     """Return the last lines to and from processes, if there were any, under a heading."""
-    lines = [f"to {pid}: {shown(sent)}\nfrom {pid}: {shown(came)}" for pid, sent, came in SAID]
+    lines = [
+        f"to {pid}: {abbreviate(sent)}\nfrom {pid}: {abbreviate(came)}"
+        for pid, sent, came in RECENT_EXCHANGES
+    ]
     return ["", "Last requests and responses, by process ID:", *lines] if lines else []
 
 
-def shown(line: bytes) -> str:
+def abbreviate(line: bytes) -> str:
     """Return a line as one that fits on a screen."""
     text = line.decode(errors="backslashreplace").strip()
     return (text if len(text) <= 300 else f"{text[:300]} …") or "nothing"
 
 
 @cache
-def answer_of(store: str, call: str) -> Any:
+def return_type(store: str, call: str) -> Any:
     """Return the type of a call's answer, as the contract has it."""
-    return get_type_hints(getattr(CONTRACT[store], call))["return"]
+    return get_type_hints(getattr(PROTOCOLS[store], call))["return"]
 
 
 @cache
-def fields_of(kind: Any) -> Document:
+def field_types(kind: Any) -> Document:
     """Return the types of a row's fields."""
     return get_type_hints(kind)
 
 
-def typed(name: str, value: Any, kind: Any) -> Any:
+def decode_value(name: str, value: Any, kind: Any) -> Any:
     """Return a value of JSON as this type has it; raise TypeError or ValueError for another."""
     if kind in (int, str, bool):
         if type(value) is not kind:  # isinstance would take true for an int
@@ -237,11 +246,15 @@ def typed(name: str, value: Any, kind: Any) -> Any:
     elif get_origin(kind) is Iterator:
         if type(value) is not list:
             raise TypeError(f"{name} must be a list")
-        return iter([typed(name, one, *get_args(kind)) for one in value])
+        return iter([decode_value(name, one, *get_args(kind)) for one in value])
     elif get_origin(kind):  # or None
-        return value if value is None else typed(name, value, get_args(kind)[0])
-    elif type(value) is not dict or value.keys() != fields_of(kind).keys():
-        raise TypeError(f"{name} must be null or an object with keys {', '.join(fields_of(kind))}")
+        return value if value is None else decode_value(name, value, get_args(kind)[0])
+    elif type(value) is not dict or value.keys() != field_types(kind).keys():
+        raise TypeError(
+            f"{name} must be null or an object with keys {', '.join(field_types(kind))}"
+        )
     else:
-        return kind(**{key: typed(key, value[key], one) for key, one in fields_of(kind).items()})
+        return kind(
+            **{key: decode_value(key, value[key], one) for key, one in field_types(kind).items()}
+        )
     return value

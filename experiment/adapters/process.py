@@ -14,15 +14,22 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any, TypeVar
 
-from experiment.adapters.jsonl import CONTRACT, SAID, Skipped, Speaker
+from experiment.adapters.jsonl import PROTOCOLS, RECENT_EXCHANGES, Skipped, Speaker
 from experiment.adapters.stores import memory
 from leases import Lease, check_int, check_lease, check_name, check_seconds, check_text
 from run_experiment import Document, plain
 
-LEAST = {"now": 0, "ttl": 1, "above": 0, "epoch": 1, "seq": 0}
-ANY: Document = {"resource": "r", "owner": "A", "result": "x", "value": "v"}
-ANY |= {"now": 0, "ttl": 10, "above": 0, "epoch": 4, "seq": 0, "lease": Lease("r", "A", 1, 10)}
-_Self = TypeVar("_Self", bound="Half")
+MINIMUM_VALUES = {"now": 0, "ttl": 1, "above": 0, "epoch": 1, "seq": 0}
+PROBE_ARGUMENTS: Document = {"resource": "r", "owner": "A", "result": "x", "value": "v"}
+PROBE_ARGUMENTS |= {
+    "now": 0,
+    "ttl": 10,
+    "above": 0,
+    "epoch": 4,
+    "seq": 0,
+    "lease": Lease("r", "A", 1, 10),
+}
+_Self = TypeVar("_Self", bound="RemoteTable")
 
 
 def command(text: str) -> str:
@@ -44,24 +51,24 @@ def use(command: str, patience: float) -> str:
     return __name__
 
 
-def tally() -> str:
+def usage_summary() -> str:
     """Return how often COMMAND was started and called until now."""
     with open(os.environ["LEASES_TALLY"], encoding="utf-8") as file:
         calls = [int(line) for line in file]
     return f"the program was started {len(calls):,} times and received {sum(calls):,} requests"
 
 
-def names_of(half: str, call: str) -> tuple[str, ...]:
+def parameter_names(half: str, call: str) -> tuple[str, ...]:
     """Return the names of a call's arguments."""
-    names: tuple[str, ...] = getattr(CONTRACT[half], call).__code__.co_varnames
+    names: tuple[str, ...] = getattr(PROTOCOLS[half], call).__code__.co_varnames
     return names[1:]
 
 
-def forwarded(half: str, call: str) -> Callable[..., Any]:
+def forwarding_method(half: str, call: str) -> Callable[..., Any]:
     """Return a method that forwards a call of the contract, with all its arguments by name."""
-    names, unsaid = names_of(half, call), getattr(CONTRACT[half], call).__kwdefaults__ or {}
+    names, unsaid = parameter_names(half, call), getattr(PROTOCOLS[half], call).__kwdefaults__ or {}
 
-    def method(self: Half, *given: Any, **more: Any) -> Any:
+    def method(self: RemoteTable, *given: Any, **more: Any) -> Any:
         """Forward the call."""
         known = {**unsaid, **dict(zip(names, given, strict=False)), **more}
         return self.ask(call, {name: known[name] for name in names})
@@ -69,7 +76,7 @@ def forwarded(half: str, call: str) -> Callable[..., Any]:
     return method
 
 
-class Half:
+class RemoteTable:
     """What a lease table and a sink have in common; one process serves the two of a worker.
 
     For how long a call waits is the process's own affair, whatever the `timeout`.
@@ -89,8 +96,8 @@ class Half:
         for name, value in arguments.items():
             if name == "lease":
                 check_lease(value, arguments["now"])
-            elif name in LEAST:
-                check_int(name, value, LEAST[name])
+            elif name in MINIMUM_VALUES:
+                check_int(name, value, MINIMUM_VALUES[name])
             else:
                 (check_text if name in ("value", "result") else check_name)(name, value)
         return self.speaker.ask(self.half, call, plain(arguments))
@@ -110,37 +117,37 @@ class Half:
         self.close()
 
 
-class LeaseTable(Half):
+class LeaseTable(RemoteTable):
     """The lease table that COMMAND keeps."""
 
     half, CALLS = "leases", ("claim", "renew", "complete", "release", "advance", "get", "rows")
     claim, renew, complete, release, advance, get, rows = (
-        forwarded("leases", call) for call in CALLS
+        forwarding_method("leases", call) for call in CALLS
     )
 
 
-class FencedSink(Half):
+class FencedSink(RemoteTable):
     """The sink that COMMAND keeps."""
 
     half, CALLS = "sink", ("write", "seal", "get", "rows")
-    write, seal, get, rows = (forwarded("sink", call) for call in CALLS)
+    write, seal, get, rows = (forwarding_method("sink", call) for call in CALLS)
 
 
 @contextmanager
 def fresh() -> Iterator[tuple[str, str]]:
     """Lend an empty folder under two names, for the lease table and for the sink."""
-    SAID.clear()
+    RECENT_EXCHANGES.clear()
     with tempfile.TemporaryDirectory(prefix="leases-", ignore_cleanup_errors=True) as folder:
         yield f"{folder}/leases", f"{folder}/sink"
 
 
 def lacking() -> dict[str, str]:
     """Return what COMMAND doesn't have, each with the reason that it gives."""
-    return skipped(os.environ["LEASES_PROCESS"])
+    return probe_unsupported(os.environ["LEASES_PROCESS"])
 
 
 @cache
-def skipped(command: str) -> dict[str, str]:
+def probe_unsupported(command: str) -> dict[str, str]:
     """Make each call once, and see which are skipped; and that the process ends with its input."""
     out = dict.fromkeys(
         ("guard", "transaction", "together"), "the JSON protocol has no transactions"
@@ -148,7 +155,7 @@ def skipped(command: str) -> dict[str, str]:
     with fresh() as (leases, sink), LeaseTable(leases) as table, FencedSink(sink) as fenced:
         calls = [(opened, call, "") for opened in (table, fenced) for call in opened.CALLS]
         for opened, call, more in (*calls, (table, "claim", "above"), (fenced, "write", "seq")):
-            arguments = {name: ANY[name] for name in names_of(opened.half, call)}
+            arguments = {name: PROBE_ARGUMENTS[name] for name in parameter_names(opened.half, call)}
             try:
                 opened.ask(call, {**arguments, **({more: 1} if more else {})})
             except Skipped as reason:

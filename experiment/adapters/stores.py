@@ -16,7 +16,7 @@ from types import ModuleType
 from typing import Any
 
 import leases as sqlite_store
-from run_experiment import Document, Stage, perform
+from run_experiment import Document, Stage, call_store
 
 READ_DOCUMENTS = "SELECT resource, value FROM document ORDER BY resource"
 
@@ -106,7 +106,7 @@ def stage_of(name: str) -> type[Stage]:
                 lease = opened.claim("reader", "reader", now=0, ttl=1)
                 call, asked = "guard", {"lease": lease, "now": 0}
             found: list[Any] = []
-            perform(opened, call, {**asked, "sql": (READ_DOCUMENTS,)}, found.extend)
+            call_store(opened, call, {**asked, "sql": (READ_DOCUMENTS,)}, found.extend)
             return [{"resource": resource, "value": value} for resource, value in found]
 
     return StoreStage if name else Stage

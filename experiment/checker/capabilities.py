@@ -7,10 +7,17 @@ from types import ModuleType
 
 import leases as sqlite_store
 from experiment.adapters.stores import load_store
-from experiment.checker.world import CASES, RESTORED, Row
-from run_experiment import LEFT_OUT, NAMES, SCENARIOS, STRATEGIES, UNFENCED, Document
+from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
+from run_experiment import (
+    DESCRIPTIONS,
+    PLATFORM_SKIPS,
+    SCENARIOS,
+    STRATEGIES,
+    UNFENCED_STRATEGIES,
+    Document,
+)
 
-NEEDS = {  # what the steps of a worker need of a store
+STEP_REQUIREMENTS = {  # what the steps of a worker need of a store
     "claim": "claim",
     "take_over": "sink.get claim above seal",
     "renew": "renew",
@@ -22,7 +29,10 @@ NEEDS = {  # what the steps of a worker need of a store
     "look": "sink.get transaction",
     "complete": "complete",
 }
-STEPS, READS = ("renew", "complete"), ("leases.get", "sink.get")  # the search can do without these
+OPTIONAL_STEPS, OPTIONAL_READS = (
+    ("renew", "complete"),
+    ("leases.get", "sink.get"),
+)  # the search can do without these
 
 
 def lacking(store: ModuleType) -> dict[str, str]:
@@ -41,20 +51,20 @@ def lacking(store: ModuleType) -> dict[str, str]:
     return out | (store.lacking() if hasattr(store, "lacking") else {})
 
 
-def spared(name: str) -> str:
+def omitted_calls(name: str) -> str:
     """Return the calls that the search has to do without on a store, and can."""
     lacks = lacking(load_store(name))
-    return " ".join(call for call in (*STEPS, *READS) if call in lacks)
+    return " ".join(call for call in (*OPTIONAL_STEPS, *OPTIONAL_READS) if call in lacks)
 
 
-def left_out(name: str) -> dict[str, str]:
+def skipped_results(name: str) -> dict[str, str]:
     """Return what can't be played on a store, by its way in the archive, with the reason."""
-    lacks, out = lacking(load_store(name)), dict(LEFT_OUT)
+    lacks, out = lacking(load_store(name)), dict(PLATFORM_SKIPS)
     for way, needs in parts():
         reasons = [lacks[need] for need in needs if need in lacks]
-        if reasons and not reason(way, out):
+        if reasons and not skip_reason(way, out):
             out[way] = reasons[0]
-    for name in NAMES:
+    for name in DESCRIPTIONS:
         arms = [f"scenarios.{way}" for way in SCENARIOS if way.partition(".")[0] == name]
         if {*arms} <= out.keys():
             reasons = [out.pop(arm) for arm in arms]
@@ -62,35 +72,35 @@ def left_out(name: str) -> dict[str, str]:
     return out
 
 
-def reason(way: str, out: Document) -> str:
+def skip_reason(way: str, out: Document) -> str:
     """Return why a part of the archive is left out, or the whole that it belongs to; "" if not."""
     return next((why for part, why in out.items() if f"{way}.".startswith(f"{part}.")), "")
 
 
 def parts() -> Iterator[tuple[str, list[str]]]:
     """Yield the parts of the archive, the whole before its parts, and what each needs."""
-    for name in NAMES:
+    for name in DESCRIPTIONS:
         arms = dict[str, list[str]]()
         for way, scenario in SCENARIOS.items():
             if way.partition(".")[0] == name:
                 steps = scenario.workers
                 workers = [steps] if isinstance(steps, str) else [*steps.values()]
-                read = ["leases.rows", *["sink.rows"] * (workers[0] not in UNFENCED)]
+                read = ["leases.rows", *["sink.rows"] * (workers[0] not in UNFENCED_STRATEGIES)]
                 operated = ["put_back"] * ("operator" in scenario.schedule)
                 arms[f"scenarios.{way}"] = [*operated, *needs_of(*workers), *read]
         first, *others = arms.values()
         yield f"scenarios.{name}", [need for need in first if all(need in arm for arm in others)]
         yield from arms.items()
     for strategy in STRATEGIES:
-        needs = [need for need in needs_of(strategy) if need not in STEPS]
+        needs = [need for need in needs_of(strategy) if need not in OPTIONAL_STEPS]
         rows = {Row(strategy).way: needs}
-        if strategy in RESTORED:
-            needs = [*needs, *READS, "release"]
+        if strategy in RESTORE_STRATEGIES:
+            needs = [*needs, *OPTIONAL_READS, "release"]
             yield f"restores.{strategy}", needs
-            for case in CASES:
+            for case in RESTORE_CASES:
                 rows[Row(strategy, case).way] = needs
                 rows[Row(strategy, case, True).way] = [*needs, "advance", "seal"]
-        judged = ["complete", *READS[: 1 + (strategy not in UNFENCED)]]
+        judged = ["complete", *OPTIONAL_READS[: 1 + (strategy not in UNFENCED_STRATEGIES)]]
         for way, needs in rows.items():
             yield way, needs
             yield from ((f"{way}.{guarantee}", judged) for guarantee in ("split", "stuck"))
@@ -102,8 +112,8 @@ def needs_of(*workers: str) -> list[str]:
     needs = list[str]()
     for steps in workers:
         taken = STRATEGIES.get(steps, steps).split()
-        needs += [need for step in taken for need in NEEDS.get(step, "").split()]
-        if steps in UNFENCED:  # its sink is no store's
+        needs += [need for step in taken for need in STEP_REQUIREMENTS.get(step, "").split()]
+        if steps in UNFENCED_STRATEGIES:  # its sink is no store's
             needs.remove("write")
     # Where no sink is asked, it is the lease table alone that is shown.
     return needs if {"write", "transaction"} & {*needs} else ["epochs", *needs]

@@ -10,7 +10,7 @@ from functools import cache
 from typing import NamedTuple
 
 
-class Past(NamedTuple):
+class History(NamedTuple):
     """What the guarantees need to know of the calls before."""
 
     announced: tuple[int, ...] = ()  # the epochs whose takeover was announced to a worker
@@ -19,10 +19,10 @@ class Past(NamedTuple):
     broken: tuple[str, ...] = ()
 
 
-class Moment(NamedTuple):
+class Observation(NamedTuple):
     """What a call has just done; `epoch` is that of a write that was accepted, else 0."""
 
-    past: Past
+    past: History
     tick: int
     result: str | None
     value: str | None
@@ -31,28 +31,28 @@ class Moment(NamedTuple):
     announced: int = 0
 
 
-def split(now: Moment) -> bool:
+def split(now: Observation) -> bool:
     """The recorded result and the document come from different workers, undetected."""
     both = now.result is not None and now.value is not None
     return both and now.result != now.value and not now.past.named
 
 
-def overwrite(now: Moment) -> bool:
+def overwrite(now: Observation) -> bool:
     """A write is accepted after a write with a higher epoch."""
     return 0 < now.epoch < now.past.accepted
 
 
-def beaten(now: Moment) -> bool:
+def window(now: Observation) -> bool:
     """A write is accepted after another worker has acquired a higher epoch."""
     return 0 < now.epoch < max(now.past.announced, default=0)
 
 
-def late(now: Moment) -> bool:
+def late(now: Observation) -> bool:
     """A write is accepted after its lease has expired (harmless by itself)."""
     return now.epoch > 0 and now.deadline <= now.tick
 
 
-def twice(now: Moment) -> bool:
+def twice(now: Observation) -> bool:
     """Two workers acquire the same epoch."""
     return now.announced in now.past.announced
 
@@ -62,21 +62,23 @@ def stuck(result: str | None, value: str | None, fresh: str) -> bool:
     return not result == value == fresh
 
 
-GUARANTEES = {
+SAFETY_PROPERTIES = {
     "split": split,
     "overwrite": overwrite,
-    "window": beaten,
+    "window": window,
     "late": late,
     "twice": twice,
 }
-IDS = (*GUARANTEES, "stuck")
-EXPLAINED = {name: rule.__doc__ or "" for name, rule in [*GUARANTEES.items(), ("stuck", stuck)]}
+PROPERTY_NAMES = (*SAFETY_PROPERTIES, "stuck")
+PROPERTY_DESCRIPTIONS = {
+    name: rule.__doc__ or "" for name, rule in [*SAFETY_PROPERTIES.items(), ("stuck", stuck)]
+}
 
 
 @cache
-def judged(now: Moment) -> Past:
+def update_history(now: Observation) -> History:
     """Note what a moment has broken, and what the next ones need to know of it."""
     past = now.past
-    broken = (name for name, rule in GUARANTEES.items() if name in past.broken or rule(now))
+    broken = (name for name, rule in SAFETY_PROPERTIES.items() if name in past.broken or rule(now))
     announced = sorted({*past.announced, now.announced} - {0})
-    return Past(tuple(announced), max(past.accepted, now.epoch), past.named, tuple(broken))
+    return History(tuple(announced), max(past.accepted, now.epoch), past.named, tuple(broken))

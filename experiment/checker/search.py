@@ -25,38 +25,40 @@ from functools import cache
 from typing import NamedTuple
 
 from experiment.adapters.stores import fresh, load_store
-from experiment.checker.properties import GUARANTEES, IDS, stuck
-from experiment.checker.state import Event, Memory
-from experiment.checker.symmetry import WORKERS, exchanged
-from experiment.checker.transitions import Moves, State
-from experiment.checker.world import Half, Row, World, result_of, value_of
+from experiment.checker.properties import PROPERTY_NAMES, SAFETY_PROPERTIES, stuck
+from experiment.checker.state import Event, WorkerVariables
+from experiment.checker.symmetry import WORKER_NAMES, rename_workers
+from experiment.checker.transitions import Model, State
+from experiment.checker.world import Row, Snapshot, World, document_value, recorded_result
 from run_experiment import Document, plain
 
 
-class Node(NamedTuple):
+class PathNode(NamedTuple):
     """The shortest way to a state, or to one that is alike but for the workers' names."""
 
     places: tuple[int, ...]  # where in the state each of the movers stands who go this way
-    before: Node | None = None
+    before: PathNode | None = None
     move: int = 0  # which of the moves that were possible led here; first, which beginning it is
     length: int = 0
 
 
-class Search(Moves):
+class Search(Model):
     """The search of one row of the tables."""
 
     def __init__(self, row: Row, world: World) -> None:
         super().__init__(row, world)
         self.states = 0
-        self.counts = {name: [0, 0] for name in IDS}  # schedules (for stuck: states); the broken
-        self.shortest: dict[str, Node] = {}
+        self.counts = {
+            name: [0, 0] for name in PROPERTY_NAMES
+        }  # schedules (for stuck: states); the broken
+        self.shortest: dict[str, PathNode] = {}
         self.namings = world.namings
         self.stuck, self.judged = cache(self.left_alone), cache(self.broken_in)
         self.named, self.chosen = cache(self.names_of), cache(self.lowest)
 
     def names_of(self, part: int) -> list[int]:
         """Return the numbers of a scene or a mover under each naming of the workers."""
-        return [self.number(exchanged(self.parts[part], one.names)) for one in self.namings]
+        return [self.number(rename_workers(self.parts[part], one.names)) for one in self.namings]
 
     def lowest(self, scene: int) -> list[int]:
         """Return the namings under which a scene has its lowest number; none for its own alone."""
@@ -76,8 +78,8 @@ class Search(Moves):
         When a state is reached, all that lead to it have been: the count of the schedules that do,
         and the shortest of them, are final.
         """
-        start = Node(self.namings[0].places)
-        ages: dict[int, dict[State, tuple[int, Node]]] = {0: {}}
+        start = PathNode(self.namings[0].places)
+        ages: dict[int, dict[State, tuple[int, PathNode]]] = {0: {}}
         for number, state in enumerate(self.beginnings()):
             self.reach(ages[0], state, 1, start, number)
         while ages:
@@ -91,13 +93,18 @@ class Search(Moves):
                     self.reach(ages.setdefault(age + grown, {}), after, count, node, move)
                 if ended:
                     broken = self.parts[state.scene].past.broken
-                    for name in GUARANTEES:
+                    for name in SAFETY_PROPERTIES:
                         self.counts[name][0] += count
                         self.counts[name][1] += count * (name in broken)
-        return {name: self.cell(name) for name in IDS}
+        return {name: self.cell(name) for name in PROPERTY_NAMES}
 
     def reach(
-        self, ways: dict[State, tuple[int, Node]], state: State, count: int, node: Node, move: int
+        self,
+        ways: dict[State, tuple[int, PathNode]],
+        state: State,
+        count: int,
+        node: PathNode,
+        move: int,
     ) -> None:
         """Count the schedules that lead to a state by this move, and keep the shortest of all.
 
@@ -111,10 +118,10 @@ class Search(Moves):
             places = node.places
             if naming:
                 places = tuple(map(self.namings[naming].places.index, places))
-            known = Node(places, node, move, node.length + 1)
+            known = PathNode(places, node, move, node.length + 1)
         ways[state] = before + count, known
 
-    def note(self, state: State, node: Node) -> None:
+    def note(self, state: State, node: PathNode) -> None:
         """Note what is broken in a state, and the shortest way to it."""
         alike = len(self.namings)
         if namings := self.chosen(state.scene):  # some of them may change nothing
@@ -134,17 +141,17 @@ class Search(Moves):
         """
         _, leases, sink, past = self.parts[scene]
         broken: dict[str, list[Event]] = {name: [] for name in past.broken}
-        unfinished = result_of({"leases": leases}) is None
+        unfinished = recorded_result({"leases": leases}) is None
         if unfinished and (alone := self.stuck(leases, sink)):
             broken["stuck"] = alone
         return unfinished, broken
 
-    def left_alone(self, leases: Half, sink: Half) -> list[Event]:
+    def left_alone(self, leases: Snapshot, sink: Snapshot) -> list[Event]:
         """Let a fresh worker do unfinished work, past every deadline; return its calls if stuck."""
         halves, events = {"leases": leases, "sink": sink}, list[Event]()
-        fresh = Memory(name := WORKERS[self.row.workers], name.lower())
+        fresh = WorkerVariables(name := WORKER_NAMES[self.row.workers], name.lower())
         self.world.live(fresh, self.program, halves, 100, events)
-        return events if stuck(result_of(halves), value_of(halves), fresh.value) else []
+        return events if stuck(recorded_result(halves), document_value(halves), fresh.value) else []
 
     def cell(self, name: str) -> Document:
         """Return the verdict on a guarantee, its counts, and a shortest schedule that breaks it."""
@@ -156,7 +163,7 @@ class Search(Moves):
         schedules, broken = self.counts[name]
         return {"verdict": verdict, "schedules": schedules, "broken": broken, "shortest": told}
 
-    def played(self, node: Node, name: str) -> list[Event]:
+    def played(self, node: PathNode, name: str) -> list[Event]:
         """Go a way again on which a guarantee is broken, and return what happens."""
         moves = list[int]()
         while node.before:

@@ -10,7 +10,7 @@ CLOCK = "clock"  # reading the clock is a step of its own: `now` is what the wor
 Program = tuple[str, ...]
 
 
-class Memory(NamedTuple):
+class WorkerVariables(NamedTuple):
     """What a worker keeps in mind from one step to the next."""
 
     owner: str
@@ -38,8 +38,8 @@ def program_of(strategy: str, without: str = "") -> Program:
     return tuple(steps.split())
 
 
-def take(step: str, memory: Memory, leases: Any, sink: Any) -> Memory:
+def run_step(step: str, memory: WorkerVariables, leases: Any, sink: Any) -> WorkerVariables:
     """Take a step on these stores; return what the worker has in mind after it."""
     worker = Worker(leases, sink, **memory._asdict())
     getattr(worker, step)()
-    return Memory(*(getattr(worker, name) for name in Memory._fields))
+    return WorkerVariables(*(getattr(worker, name) for name in WorkerVariables._fields))

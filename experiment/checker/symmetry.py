@@ -11,10 +11,10 @@ import re
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-WORKERS = "ABCD"  # at most three, and a fresh one
+WORKER_NAMES = "ABCD"  # at most three, and a fresh one
 
 
-class Naming(NamedTuple):
+class Permutation(NamedTuple):
     """One of the ways in which workers can exchange their names, and so their places."""
 
     names: str  # the new ones of A, of B and so on
@@ -22,28 +22,28 @@ class Naming(NamedTuple):
     places: tuple[int, ...]  # where the mover that is now in each place was before
 
 
-def namings(workers: int) -> list[Naming]:
+def name_permutations(workers: int) -> list[Permutation]:
     """Return every way, that in which all keep their names first."""
     found = []
     for order in itertools.permutations(range(workers)):
-        names = "".join(WORKERS[order.index(worker)] for worker in range(workers))
-        before = "".join(WORKERS[worker] for worker in order)
+        names = "".join(WORKER_NAMES[order.index(worker)] for worker in range(workers))
+        before = "".join(WORKER_NAMES[worker] for worker in order)
         places = (0, *(worker + 1 for worker in order), workers + 1)  # the clock's, the operator's
-        found.append(Naming(names, before, places))
+        found.append(Permutation(names, before, places))
     return found
 
 
 @lru_cache(maxsize=None, typed=True)
-def exchanged(part: Any, names: str) -> Any:
+def rename_workers(part: Any, names: str) -> Any:
     """Return a part of a state, or a call, with the new names in it, in a statement's text too.
 
     The values that workers write are their names in small letters.
     """
     if isinstance(part, str):
-        old = WORKERS[: len(names)]
+        old = WORKER_NAMES[: len(names)]
         table = str.maketrans(old + old.lower(), names + names.lower())
         return re.sub(r"\b\w\b", lambda name: name[0].translate(table), part)
     if isinstance(part, tuple):
-        parts = [exchanged(one, names) for one in part]
+        parts = [rename_workers(one, names) for one in part]
         return part._make(parts) if hasattr(part, "_make") else tuple(parts)
     return part

@@ -7,31 +7,34 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from typing import Any
 
-from experiment.checker.capabilities import reason, spared
+from experiment.checker.capabilities import omitted_calls, skip_reason
 from experiment.checker.search import explore
-from experiment.checker.world import CASES, RESTORED, Row
-from run_experiment import STRATEGIES, Actor, Document, say
+from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
+from run_experiment import STRATEGIES, Document, WorkerProcess, send_message
 
 Found = tuple[Document, int, Any]  # a row's cells, its states, and how many calls it took
 
 
 def work(row: Document) -> Found:
     """Search a row in a process of its own, telling how many states it has seen."""
-    return explore(Row(**row), say)
+    return explore(Row(**row), send_message)
 
 
-def rows_of(*more: Any) -> list[Row]:
+def all_configs(*more: Any) -> list[Row]:
     """Return all rows of both tables."""
     rows = [Row(strategy, "", False, *more) for strategy in STRATEGIES]
-    return rows + [Row(*case, *more) for case in itertools.product(RESTORED, CASES, (False, True))]
+    return rows + [
+        Row(*case, *more)
+        for case in itertools.product(RESTORE_STRATEGIES, RESTORE_CASES, (False, True))
+    ]
 
 
-def search(
+def check_all(
     workers: int, store: str, out: Document, tell: Callable[[str], object]
 ) -> tuple[Document, str]:
     """Search all rows; return both tables, and what it took."""
-    rows = rows_of(workers, store, spared(store))
-    found = side_by_side([row for row in rows if not reason(row.way, out)], tell)
+    rows = all_configs(workers, store, omitted_calls(store))
+    found = explore_in_parallel([row for row in rows if not skip_reason(row.way, out)], tell)
     tables: Document = {}
     for row in filter(found.get, rows):
         *above, last = row.way.split(".")
@@ -39,31 +42,33 @@ def search(
         for name in above:
             table = table.setdefault(name, {})
         cells = found[row][0]
-        table[last] = {name: cells[name] for name in cells if not reason(f"{row.way}.{name}", out)}
+        table[last] = {
+            name: cells[name] for name in cells if not skip_reason(f"{row.way}.{name}", out)
+        }
     schedules = sum(cells["split"]["schedules"] for cells, _, _ in found.values())
     calls = sum(made for _, _, made in found.values())
     return tables, f"{schedules:,} interleavings using {calls:,} distinct store calls"
 
 
-def side_by_side(
+def explore_in_parallel(
     rows: list[Row], tell: Callable[[str], object], module: str = __name__
 ) -> dict[Row, Found]:
     """Search each row in whichever of two processes is free; return what was found."""
     waiting = iter(sorted(rows, key=lambda row: row.case != "both"))  # the largest come first
     found, states = dict[Row, Found](), dict.fromkeys(rows, 0)
 
-    def run(actor: Actor) -> None:
+    def run(actor: WorkerProcess) -> None:
         """Hand a process one row after the other."""
         for row in waiting:
             actor.stands = f"check {row.title!r}"
-            say({"row": row}, actor.process.stdin)
+            send_message({"row": row}, actor.process.stdin)
             while isinstance(message := actor.hear(actor.stands), int):
                 states[row] = message
                 tell(f"checking: {len(found)} of {len(rows)} rows, {sum(states.values()):,} states")
             found[row], states[row] = message, message[1]
         actor.stands = ""
 
-    searchers = [Actor(f"checker-{number}", module) for number in (1, 2)]
+    searchers = [WorkerProcess(f"checker-{number}", module) for number in (1, 2)]
     with ThreadPoolExecutor(len(searchers)) as pool:
         error: object = True
         try:

@@ -7,31 +7,31 @@ from collections.abc import Iterator
 from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar
 
-from experiment.checker.properties import Moment, Past, judged
-from experiment.checker.state import CLOCK, Event, Memory, Program, program_of, take
-from experiment.checker.symmetry import WORKERS
-from experiment.checker.world import Call, Half, Row, World, result_of, value_of
+from experiment.checker.properties import History, Observation, update_history
+from experiment.checker.state import CLOCK, Event, Program, WorkerVariables, program_of, run_step
+from experiment.checker.symmetry import WORKER_NAMES
+from experiment.checker.world import Call, Row, Snapshot, World, document_value, recorded_result
 from leases import Finding, reconcile
-from run_experiment import Calls, Document, ExperimentError
+from run_experiment import Document, ExperimentError, StoreProxy
 
-LAST, SHORT = 3, 2  # the ticks are 0 to 3, a ttl is 2
+LAST_TICK, TTL_TICKS = 3, 2  # the ticks are 0 to 3, a ttl is 2
 
 
-class Worker(NamedTuple):
+class WorkerState(NamedTuple):
     """A worker between two of its calls; `age` only grows, and orders the states."""
 
-    memory: Memory
+    memory: WorkerVariables
     program: Program = ()  # what is left of it
     answers: tuple[Any, ...] = ()  # those of the step that it is in
     age: int = 0
 
 
-class Unanswered(BaseException):
+class StepSuspended(BaseException):
     """Stops a step at its first call without an answer; a handler for errors doesn't keep it."""
 
 
 @cache
-def attempt(worker: Worker) -> tuple[Call | None, Memory]:
+def replay_step(worker: WorkerState) -> tuple[Call | None, WorkerVariables]:
     """Run a worker's step anew on its answers; return its first call without one, or its end."""
     answers, unanswered = list(worker.answers), list[Call]()
 
@@ -40,31 +40,31 @@ def attempt(worker: Worker) -> tuple[Call | None, Memory]:
         if answers:
             return answers.pop(0)
         unanswered.append(Call(store, name, tuple(arguments.items())))
-        raise Unanswered
+        raise StepSuspended
 
-    stores = (Calls(partial(make, store)) for store in ("leases", "sink"))
+    stores = (StoreProxy(partial(make, store)) for store in ("leases", "sink"))
     try:
-        memory = take(worker.program[0], worker.memory, *stores)
-    except Unanswered:
+        memory = run_step(worker.program[0], worker.memory, *stores)
+    except StepSuspended:
         return unanswered[0], worker.memory  # what a handler asks for on the way does not count
     return None, memory
 
 
 @cache
-def answered(worker: Worker, answer: Any) -> tuple[Worker, int]:
+def apply_response(worker: WorkerState, answer: Any) -> tuple[WorkerState, int]:
     """Return the worker after an answer, and the epoch that it has been announced, or 0.
 
     What is of no use any more is forgotten, so that equal states merge.
     """
     worker = worker._replace(answers=(*worker.answers, answer), age=worker.age + 1)
-    call, memory = attempt(worker)
+    call, memory = replay_step(worker)
     if call:
         return worker, 0
     announced = memory.lease.epoch if memory.lease and not worker.memory.lease else 0
     left = worker.program[1:]
     if not left or not memory.lease:
-        return Worker(Memory(memory.owner, memory.value), age=1000), announced
-    return Worker(memory._replace(now=0), left, (), worker.age // 10 * 10 + 10), announced
+        return WorkerState(WorkerVariables(memory.owner, memory.value), age=1000), announced
+    return WorkerState(memory._replace(now=0), left, (), worker.age // 10 * 10 + 10), announced
 
 
 class Clock(NamedTuple):
@@ -76,22 +76,22 @@ class Clock(NamedTuple):
 class Operator(NamedTuple):
     """Who takes a backup of each store that is put back, once, and puts them back, once."""
 
-    lease: Half | None = None
-    sink: Half | None = None
+    lease: Snapshot | None = None
+    sink: Snapshot | None = None
     age: int = 0
     ended: bool = False
 
 
-Mover = Clock | Worker | Operator
+Actor = Clock | WorkerState | Operator
 
 
-class Scene(NamedTuple):
+class SharedState(NamedTuple):
     """What all movers share."""
 
     tick: int
-    leases: Half
-    sink: Half
-    past: Past
+    leases: Snapshot
+    sink: Snapshot
+    past: History
 
 
 class State(NamedTuple):
@@ -104,11 +104,11 @@ class State(NamedTuple):
     movers: tuple[int, ...]
 
 
-_Mover = TypeVar("_Mover", Clock, Worker, Operator)
-Move = tuple["Event | None", Scene, _Mover]  # what it leads to, and how its mover goes on
+_Mover = TypeVar("_Mover", Clock, WorkerState, Operator)
+Move = tuple["Event | None", SharedState, _Mover]  # what it leads to, and how its mover goes on
 
 
-class Moves:
+class Model:
     """The moves of one row of the tables."""
 
     def __init__(self, row: Row, world: World) -> None:
@@ -118,7 +118,7 @@ class Moves:
         self.stale = False  # a stale write was attempted
         self.moved, self.mend = cache(self.moves_of), cache(self.reconciled)
 
-    def number(self, part: Scene | Mover) -> int:
+    def number(self, part: SharedState | Actor) -> int:
         """Return the number of a scene or a mover, the same for equal ones."""
         number = self.numbers.setdefault(part, len(self.parts))
         if number == len(self.parts):
@@ -130,19 +130,19 @@ class Moves:
 
         Before a restore, a predecessor has claimed, written and released, and nobody renews.
         """
-        program, halves, past = self.program, dict(self.world.start), Past()
+        program, halves, past = self.program, dict(self.world.start), History()
         programs = [program]
         if "renew" not in self.row.without:
             programs.append((*program[:2], CLOCK, "renew", *program[2:]))
         if self.row.case:
-            left = self.world.live(Memory("P", "p", SHORT), program[:3], halves, 0, [])
+            left = self.world.live(WorkerVariables("P", "p", TTL_TICKS), program[:3], halves, 0, [])
             self.world.alone("P", halves, 0, [])[0].release(left.lease, now=0)
-            past, programs = Past(announced=(1,), accepted=1), [program]
-        scene = self.number(Scene(0, halves["leases"], halves["sink"], past))
+            past, programs = History(announced=(1,), accepted=1), [program]
+        scene = self.number(SharedState(0, halves["leases"], halves["sink"], past))
         for chosen in itertools.product(programs, repeat=self.row.workers):
-            memories = (Memory(name, name.lower(), SHORT) for name in WORKERS)
-            workers = map(Worker, memories, chosen)
-            movers: list[Mover] = [Clock(), *workers, Operator(ended=not self.row.case)]
+            memories = (WorkerVariables(name, name.lower(), TTL_TICKS) for name in WORKER_NAMES)
+            workers = map(WorkerState, memories, chosen)
+            movers: list[Actor] = [Clock(), *workers, Operator(ended=not self.row.case)]
             yield State(scene, tuple(self.number(mover) for mover in movers))
 
     def moves(
@@ -160,34 +160,34 @@ class Moves:
     def moves_of(self, scene: int, mover: int) -> list[tuple[Event | None, int, int, int]]:
         """Return the next moves of one mover."""
         before = self.parts[mover]
-        kinds: Any = {Clock: self.ticked, Worker: self.worked, Operator: self.restored}
+        kinds: Any = {Clock: self.ticked, WorkerState: self.worked, Operator: self.restored}
         return [
             (event, went_on.age - before.age, self.number(after), self.number(went_on))
             for event, after, went_on in kinds[type(before)](self.parts[scene], before)
         ]
 
-    def ticked(self, scene: Scene, clock: Clock) -> Iterator[Move[Clock]]:
+    def ticked(self, scene: SharedState, clock: Clock) -> Iterator[Move[Clock]]:
         """Let the clock go on."""
-        if scene.tick < LAST:
+        if scene.tick < LAST_TICK:
             yield None, scene._replace(tick=scene.tick + 1), Clock(clock.age + 1)
 
-    def worked(self, scene: Scene, worker: Worker) -> Iterator[Move[Worker]]:
+    def worked(self, scene: SharedState, worker: WorkerState) -> Iterator[Move[WorkerState]]:
         """Let a worker read the clock or make its next call, and judge the guarantees."""
         if not worker.program:
             return
         tick, leases, sink, past = scene
         if worker.program[0] == CLOCK:
             memory = worker.memory._replace(now=tick)
-            yield None, scene, Worker(memory, worker.program[1:], age=worker.age + 10)
+            yield None, scene, WorkerState(memory, worker.program[1:], age=worker.age + 10)
             return
-        call, _ = attempt(worker)
+        call, _ = replay_step(worker)
         if call is None:
             raise ExperimentError(f"a step of worker {worker.memory.owner} makes no store call")
         if call.store == "leases":
             answer, leases = self.world.make(leases, call)
         else:
             answer, sink = self.world.make(sink, call)
-        went_on, announced = answered(worker, answer)
+        went_on, announced = apply_response(worker, answer)
         lease = worker.memory.lease
         epoch, deadline = (lease.epoch, lease.deadline) if lease else (0, 0)
         if call.name in ("write", "guard") and epoch < max(past.announced):
@@ -195,12 +195,12 @@ class Moves:
         if answer not in ("written", "committed"):
             epoch = 0
         halves = {"leases": leases, "sink": sink}
-        said = (result_of(halves), value_of(halves))
-        past = judged(Moment(past, tick, *said, epoch, deadline, announced))
+        said = (recorded_result(halves), document_value(halves))
+        past = update_history(Observation(past, tick, *said, epoch, deadline, announced))
         event = Event(tick, worker.memory.owner, call.name, call.arguments, answer)
-        yield event, Scene(tick, leases, sink, past), went_on
+        yield event, SharedState(tick, leases, sink, past), went_on
 
-    def restored(self, scene: Scene, operator: Operator) -> Iterator[Move[Operator]]:
+    def restored(self, scene: SharedState, operator: Operator) -> Iterator[Move[Operator]]:
         """Let the operator take a backup that is missing or, if none is, put all of them back."""
         if operator.ended:
             return
@@ -219,11 +219,15 @@ class Moves:
                 call, (found, leases, sink) = "put_back, reconcile", self.mend(leases, sink)
                 past = past._replace(named="value" in [finding.what for finding in found])
             after = {"leases": leases, "sink": sink}
-            past = judged(Moment(past, tick, result_of(after), value_of(after)))
+            past = update_history(
+                Observation(past, tick, recorded_result(after), document_value(after))
+            )
             event = Event(tick, "operator", call, (("of", self.row.case),), found)
-            yield event, Scene(tick, leases, sink, past), Operator(age=9, ended=True)
+            yield event, SharedState(tick, leases, sink, past), Operator(age=9, ended=True)
 
-    def reconciled(self, leases: Half, sink: Half) -> tuple[list[Finding], Half, Half]:
+    def reconciled(
+        self, leases: Snapshot, sink: Snapshot
+    ) -> tuple[list[Finding], Snapshot, Snapshot]:
         """Run reconcile on these rows; return what it found, and the rows that it left."""
         halves = {"leases": leases, "sink": sink}
         stores: Any = self.world.alone("operator", halves, 0, [])

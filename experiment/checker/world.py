@@ -6,29 +6,29 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from experiment.adapters.stores import load_store, read_document
-from experiment.checker.state import CLOCK, Event, Memory, Program, take
-from experiment.checker.symmetry import exchanged, namings
+from experiment.checker.state import CLOCK, Event, Program, WorkerVariables, run_step
+from experiment.checker.symmetry import name_permutations, rename_workers
 from leases import SinkRow
 from run_experiment import (
     RESOURCE,
-    UNFENCED,
-    Calls,
+    UNFENCED_STRATEGIES,
     Document,
     ExperimentError,
+    StoreProxy,
     UnfencedSink,
-    perform,
+    call_store,
     store_document,
 )
 
 
-class Half(NamedTuple):
+class Snapshot(NamedTuple):
     """What a store holds of the resource: its row, and the document beside it."""
 
     row: Any
     document: str | None = None
 
 
-class Unread(NamedTuple):
+class OpaqueRow(NamedTuple):
     """Stands for a row that can't be read: it is known by the calls that led to it."""
 
     path: tuple[Call, ...] = ()
@@ -36,10 +36,10 @@ class Unread(NamedTuple):
     value: None = None
 
 
-Halves = dict[str, Half]  # by "leases" and "sink"
+Snapshots = dict[str, Snapshot]  # by "leases" and "sink"
 
-CASES = ("lease", "sink", "both")  # what is put back
-RESTORED = ("fenced", "sealed")  # and under which strategies
+RESTORE_CASES = ("lease", "sink", "both")  # what is put back
+RESTORE_STRATEGIES = ("fenced", "sealed")  # and under which strategies
 
 
 class Row(NamedTuple):
@@ -76,7 +76,7 @@ class Call(NamedTuple):
     arguments: tuple[tuple[str, Any], ...]
 
 
-class ReadSink(UnfencedSink):
+class ReadableUnfencedSink(UnfencedSink):
     """The sink that takes everything, with its rows to be read."""
 
     def get(self, resource: str) -> SinkRow | None:
@@ -94,10 +94,10 @@ class World:
     """
 
     def __init__(self, row: Row, leases: str, sink: str) -> None:
-        self.namings = namings(row.workers)
+        self.namings = name_permutations(row.workers)
         store, strategy = load_store(row.store), row.strategy
-        fenced = strategy not in UNFENCED  # otherwise the sink is none of the store's
-        opened = store.FencedSink(sink) if fenced else ReadSink(":memory:")
+        fenced = strategy not in UNFENCED_STRATEGIES  # otherwise the sink is none of the store's
+        opened = store.FencedSink(sink) if fenced else ReadableUnfencedSink(":memory:")
         self.stores: dict[str, Any] = {"leases": store.LeaseTable(leases), "sink": opened}
         self.reader = None
         if strategy == "guarded":  # the document is read as it is written: under a lease
@@ -107,8 +107,8 @@ class World:
         self.unread += ["sink"] * (fenced and "sink.get" in row.without)
         self.start = {store: self.read(store, "nothing", ()) for store in self.stores}
         self.paths: dict[Any, list[Call]] = {(*start,): [] for start in self.start.items()}
-        self.ready: dict[tuple[str, Half], str] = {}  # a resource that has this row just now
-        self.known: dict[tuple[Half, Call], tuple[Any, Half]] = {}
+        self.ready: dict[tuple[str, Snapshot], str] = {}  # a resource that has this row just now
+        self.known: dict[tuple[Snapshot, Call], tuple[Any, Snapshot]] = {}
 
     def close(self) -> None:
         """Close the stores."""
@@ -119,20 +119,20 @@ class World:
         """Run a statement beside the lease table; return the rows that it reads."""
         found: list[Any] = []
         block = {"lease": self.reader, "sql": (sql,), "now": 0}
-        perform(self.stores["leases"], "guard", block, found.extend)
+        call_store(self.stores["leases"], "guard", block, found.extend)
         return found
 
-    def read(self, store: str, resource: str, path: tuple[Call, ...]) -> Half:
+    def read(self, store: str, resource: str, path: tuple[Call, ...]) -> Snapshot:
         """Read a resource's row, and the document that is beside it in the same database."""
         if store in self.unread:
-            return Half(Unread(path))
+            return Snapshot(OpaqueRow(path))
         row = renamed(self.stores[store].get(resource), resource, RESOURCE)
         if store == "sink" or not self.reader:
-            return Half(row)
+            return Snapshot(row)
         found = self.run_beside(read_document(resource))
-        return Half(row, found[0][0] if found else None)
+        return Snapshot(row, found[0][0] if found else None)
 
-    def make(self, half: Half, call: Call) -> tuple[Any, Half]:
+    def make(self, half: Snapshot, call: Call) -> tuple[Any, Snapshot]:
         """Return a call's answer on a row, and the row that it leaves.
 
         It is made under each naming of the workers: that the answers are alike is what the search
@@ -141,13 +141,13 @@ class World:
         if (half, call) not in self.known:
             found = self.make_once(half, call)
             for names, before, _ in self.namings[1:]:
-                other = self.make_once(exchanged(half, names), exchanged(call, names))
-                if exchanged(other, before) != found:
+                other = self.make_once(rename_workers(half, names), rename_workers(call, names))
+                if rename_workers(other, before) != found:
                     told = f"the result of {call.name} must not depend on the workers' names"
                     raise ExperimentError(f"{told}: got {found[0]}, then {other[0]}")
         return self.known[half, call]
 
-    def make_once(self, half: Half, call: Call) -> tuple[Any, Half]:
+    def make_once(self, half: Snapshot, call: Call) -> tuple[Any, Snapshot]:
         """Do the same under these names alone."""
         if (half, call) not in self.known:
             resource = self.ready.pop((call.store, half), "")
@@ -155,7 +155,7 @@ class World:
             resource = resource or f"{RESOURCE} {len(self.known)}"
             for one in (*path, call):
                 arguments = renamed(dict(one.arguments), RESOURCE, resource)
-                answer = perform(self.stores[call.store], one.name, arguments)
+                answer = call_store(self.stores[call.store], one.name, arguments)
             before = self.paths[call.store, half]
             left = self.read(call.store, resource, (*before, call))
             self.known[half, call] = renamed(answer, resource, RESOURCE), left
@@ -163,7 +163,9 @@ class World:
             self.paths.setdefault((call.store, left), [*before, call])
         return self.known[half, call]
 
-    def alone(self, actor: str, halves: Halves, tick: int, events: list[Event]) -> list[Calls]:
+    def alone(
+        self, actor: str, halves: Snapshots, tick: int, events: list[Event]
+    ) -> list[StoreProxy]:
         """Return a lease table and a sink whose calls are made at once, on halves that change."""
 
         def make(store: str, name: str, arguments: Document) -> Any:
@@ -175,17 +177,22 @@ class World:
             events.append(Event(tick, actor, name, arguments, answer))
             return answer
 
-        return [Calls(partial(make, store)) for store in halves]
+        return [StoreProxy(partial(make, store)) for store in halves]
 
     def live(
-        self, memory: Memory, program: Program, halves: Halves, tick: int, events: list[Event]
-    ) -> Memory:
+        self,
+        memory: WorkerVariables,
+        program: Program,
+        halves: Snapshots,
+        tick: int,
+        events: list[Event],
+    ) -> WorkerVariables:
         """Run a worker alone to its end, at one tick; return what it has in mind then."""
         leases, sink = self.alone(memory.owner, halves, tick, events)
         memory = memory._replace(now=tick)
         for step in program:
             if step != CLOCK:
-                memory = take(step, memory, leases, sink)
+                memory = run_step(step, memory, leases, sink)
                 if not memory.lease:
                     break
         return memory
@@ -202,13 +209,13 @@ def renamed(value: Any, old: str, new: str) -> Any:
     return tuple(renamed(child, old, new) for child in value) if type(value) is tuple else value
 
 
-def result_of(halves: Halves) -> str | None:
+def recorded_result(halves: Snapshots) -> str | None:
     """Return the result that is on record."""
     row = halves["leases"].row
     return row.result if row else None
 
 
-def value_of(halves: Halves) -> str | None:
+def document_value(halves: Snapshots) -> str | None:
     """Return the document's value, wherever the strategy keeps it."""
     row = halves["sink"].row
     return row.value if row else halves["leases"].document

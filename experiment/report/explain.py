@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from experiment.checker.properties import EXPLAINED
+from experiment.checker.properties import PROPERTY_DESCRIPTIONS
 from experiment.checker.search import explore
 from experiment.checker.world import Row
 from experiment.report.terminal import (
@@ -17,7 +17,7 @@ from experiment.report.terminal import (
     colored,
     show_table,
 )
-from experiment.report.traces import NOTHING, Seen, lanes, phrase
+from experiment.report.traces import EMPTY_TABLES, TableLabels, format_event, trace_table
 from run_experiment import Document, print_heading
 
 
@@ -31,7 +31,7 @@ def explain(row: Row, guarantee: str, tell: Callable[[str], object]) -> None:
     tried = "states with unfinished work" if guarantee == "stuck" else "interleavings"
     tried = f"{cell['schedules']:,} {tried}"
     print(colored(f"{name}, {guarantee}: {cell['verdict']}", BOLD))
-    print(f"\nViolation: {EXPLAINED[guarantee]}")
+    print(f"\nViolation: {PROPERTY_DESCRIPTIONS[guarantee]}")
     if cell["verdict"] == "holds":
         print(colored(f"This occurs in none of the {tried}.", GREEN))
     elif cell["verdict"] == "unknown":
@@ -42,13 +42,13 @@ def explain(row: Row, guarantee: str, tell: Callable[[str], object]) -> None:
         print(COUNTEREXAMPLE_LEGEND)
         if row.case:
             print(RESTORE_LEGEND)
-        start = Seen("released, epoch 1", "p, epoch 1") if row.case else NOTHING
-        show_table(lanes(cell["shortest"], start))
+        start = TableLabels("released, epoch 1", "p, epoch 1") if row.case else EMPTY_TABLES
+        show_table(trace_table(cell["shortest"], start))
         print()
-        print(colored(what_went_wrong(guarantee, cell["shortest"], bool(row.case)), RED))
+        print(colored(describe_violation(guarantee, cell["shortest"], bool(row.case)), RED))
 
 
-def what_went_wrong(guarantee: str, events: list[Document], past: bool) -> str:
+def describe_violation(guarantee: str, events: list[Document], past: bool) -> str:
     """Return a sentence on what went wrong in a schedule, at its last call.
 
     `past`: a predecessor P has claimed, written and released in epoch 1 before.
@@ -60,7 +60,9 @@ def what_went_wrong(guarantee: str, events: list[Document], past: bool) -> str:
         result, value = result_and_value_after(events, "p" if past else None)
         return f'The recorded result is "{result}" but the document is "{value}", undetected.'
     if guarantee == "overwrite":
-        return f"{write} after one with epoch {max(map(epoch_of, filter(accepted, events)))}."
+        return (
+            f"{write} after one with epoch {max(map(epoch_of, filter(is_accepted_write, events)))}."
+        )
     if guarantee == "window":
         newer = max(claims, key=epoch_of)
         return f"{write} after {newer['actor']} had acquired epoch {epoch_of(newer)}."
@@ -70,8 +72,10 @@ def what_went_wrong(guarantee: str, events: list[Document], past: bool) -> str:
     if guarantee == "twice":
         others = [one["actor"] for one in claims if epoch_of(one) == epoch and one["actor"] != who]
         return f"{who} acquired epoch {epoch}, which {(others or ['P'])[0]} had already acquired."
-    stopped = next(one for one in events if one["actor"] == who and refused(one))
-    return f"New worker {who} cannot finish although all leases have expired: {phrase(stopped)}."
+    stopped = next(one for one in events if one["actor"] == who and is_refused(one))
+    return (
+        f"New worker {who} cannot finish although all leases have expired: {format_event(stopped)}."
+    )
 
 
 def result_and_value_after(
@@ -82,7 +86,7 @@ def result_and_value_after(
     saved: Document = {}
     for event in events:
         asked, call = event["arguments"], event["call"]
-        if accepted(event):
+        if is_accepted_write(event):
             now["sink"] = asked.get("value", event["actor"].lower())
         elif call == "complete" and event["answer"] is True:
             now["lease"] = asked["result"]
@@ -101,12 +105,12 @@ def epoch_of(event: Document) -> int:
     return 0
 
 
-def accepted(event: Document) -> bool:
+def is_accepted_write(event: Document) -> bool:
     """Return whether a call was a write that was accepted."""
     return event["answer"] in ("written", "committed")
 
 
-def refused(event: Document) -> bool:
+def is_refused(event: Document) -> bool:
     """Return whether a call asked for something and did not get it."""
     got = ("written", "committed", "sealed", True)
     return event["call"] != "get" and not is_lease(event["answer"]) and event["answer"] not in got

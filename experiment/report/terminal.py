@@ -7,14 +7,14 @@ import os
 import re
 import sys
 
-from experiment.checker.properties import EXPLAINED, IDS
-from experiment.checker.world import CASES, Row
-from experiment.report.outcomes import ends, outcome, verdict
-from experiment.report.traces import aligned, lanes
+from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
+from experiment.checker.world import RESTORE_CASES, Row
+from experiment.report.outcomes import ends, final_state_line, outcome
+from experiment.report.traces import aligned, trace_table
 from run_experiment import (
+    DESCRIPTIONS,
     FINAL_VALUES_LEGEND,
     INTRODUCTION,
-    NAMES,
     SCENARIOS,
     Document,
     print_heading,
@@ -75,10 +75,10 @@ def colored(line: str, color: str) -> str:
     return line
 
 
-def painted(line: str) -> str:
+def highlight_verdicts(line: str) -> str:
     """Return a line with the words in color that say what is wrong and what is right."""
-    words = rf"\b({'|'.join(COLORS)})\b"
-    return re.sub(words, lambda word: colored(word[0], COLORS[word[0]]), line)
+    verdict_row = rf"\b({'|'.join(COLORS)})\b"
+    return re.sub(verdict_row, lambda word: colored(word[0], COLORS[word[0]]), line)
 
 
 def progress(line: str) -> None:
@@ -90,7 +90,7 @@ def progress(line: str) -> None:
 def show_table(table: list[list[str]]) -> None:
     """Show rows as aligned columns, the head in bold."""
     head, *lines = aligned(table)
-    print(colored(head, BOLD), *map(painted, lines), sep="\n")
+    print(colored(head, BOLD), *map(highlight_verdicts, lines), sep="\n")
 
 
 def show_legend(title: str, definitions: dict[str, str]) -> None:
@@ -114,20 +114,22 @@ def show_model_legend(workers: int) -> None:
     print_heading("Model checker")
     print(f"The model checker explores every interleaving of {workers} workers and the clock.\n")
     show_legend("Strategies (how a worker protects its write):", STRATEGY_DESCRIPTIONS)
-    show_legend("Properties (each is named after the failure that violates it):", EXPLAINED)
+    show_legend(
+        "Properties (each is named after the failure that violates it):", PROPERTY_DESCRIPTIONS
+    )
     show_legend("Verdicts:", VERDICTS)
 
 
-def arms_of(scenario: Document) -> dict[str, Document]:
+def variants_of(scenario: Document) -> dict[str, Document]:
     """Return what came of each of a scenario's arms, by its name; of a single one, by none."""
     return {"": scenario} if "events" in scenario else scenario
 
 
 def show_scenario(name: str, scenario: Document) -> None:
     """Show a scenario: each arm as lanes with its verdict, or many arms with a verdict each."""
-    arms = arms_of(scenario)
+    arms = variants_of(scenario)
     if len(arms) > 2:
-        print(colored(f"{name}: {NAMES[name]}", BOLD), end="\n\n")
+        print(colored(f"{name}: {DESCRIPTIONS[name]}", BOLD), end="\n\n")
         rows = [[arm, ends(one), outcome(one)] for arm, one in arms.items()]
         show_table([["strategy and where A is paused", "result / document", "outcome"], *rows])
         print()
@@ -136,7 +138,7 @@ def show_scenario(name: str, scenario: Document) -> None:
     for arm, result in arms.items():
         title, way = (f"{name}, {arm}", f"{name}.{arm}") if arm else (name, name)
         print(colored(f"{title}: {SCENARIOS[way].shows}", BOLD), end="\n\n")
-        show_table(lanes(result["events"]))
+        show_table(trace_table(result["events"]))
         print()
         show_verdict(result)
         print()
@@ -144,10 +146,10 @@ def show_scenario(name: str, scenario: Document) -> None:
 
 def show_verdict(result: Document) -> None:
     """Show what the lease table says and what the document, in red if they differ."""
-    print(colored(verdict(result), COLORS[outcome(result)]))
+    print(colored(final_state_line(result), COLORS[outcome(result)]))
 
 
-def show_story(scenarios: Document) -> None:
+def show_main_traces(scenarios: Document) -> None:
     """Print the same interleaving twice: without a fence, and with one."""
     for name in ("unfenced", "fenced"):
         show_scenario(name, scenarios[name])
@@ -157,7 +159,7 @@ def show_overview(scenarios: Document, story: bool) -> None:
     """Print the scenario summary, preceded by the two main traces if `story` is true."""
     if story and {"unfenced", "fenced"} <= {*scenarios}:
         show_introduction()
-        show_story(scenarios)
+        show_main_traces(scenarios)
     print_heading("Scenario summary")
     show_table(overview(scenarios))
     print(f"\n{FINAL_VALUES_LEGEND}\n")
@@ -171,39 +173,39 @@ def overview(scenarios: Document) -> list[list[str]]:
     """
     table = [["scenario", "what it shows", "result / document", "outcome"]]
     for name, scenario in scenarios.items():
-        arms = arms_of(scenario).values()
+        arms = variants_of(scenario).values()
         said, came = ([how(arm) for arm in arms] for how in (ends, outcome))
         if len(arms) > 2:
             bugs = came.count("bug")
             told = [f"differ in {bugs} of {len(arms)}", f"bug in {bugs}"]
         else:
-            told = ["; ".join(dict.fromkeys(words)) for words in (said, came)]
-        table.append([name, NAMES[name], *told])
+            told = ["; ".join(dict.fromkeys(verdict_row)) for verdict_row in (said, came)]
+        table.append([name, DESCRIPTIONS[name], *told])
     return table
 
 
 def guarantee_table(tables: Document) -> list[list[str]]:
     """Return the first table: which strategy gives which guarantee, and what it costs."""
     found = tables.get("guarantees", {})
-    rows = [[name, *words(cells), COSTS[name]] for name, cells in found.items()]
-    return [["strategy", *IDS, "requires"], *rows]
+    rows = [[name, *verdict_row(cells), COSTS[name]] for name, cells in found.items()]
+    return [["strategy", *PROPERTY_NAMES, "requires"], *rows]
 
 
 def restore_table(tables: Document) -> list[list[str]]:
     """Return the second table: what is left of it after a restore, and after reconcile."""
-    table = [["strategy: restored", *IDS, "with reconcile"]]
+    table = [["strategy: restored", *PROPERTY_NAMES, "with reconcile"]]
     for strategy, cases in tables.get("restores", {}).items():
-        unharmed = words(tables["guarantees"][strategy])
-        for case in CASES:
-            mended = words(cases.get(f"{case}_reconciled", {}))
+        unharmed = verdict_row(tables["guarantees"][strategy])
+        for case in RESTORE_CASES:
+            mended = verdict_row(cases.get(f"{case}_reconciled", {}))
             told = "same as normal operation" if mended == unharmed else " ".join(mended)
-            table.append([f"{strategy}: {case}", *words(cases[case]), told])
+            table.append([f"{strategy}: {case}", *verdict_row(cases[case]), told])
     return table
 
 
-def words(cells: Document) -> list[str]:
+def verdict_row(cells: Document) -> list[str]:
     """Return a row of verdicts, with a dash for each that is left out."""
-    return [cells[name]["verdict"] if name in cells else "-" for name in IDS]
+    return [cells[name]["verdict"] if name in cells else "-" for name in PROPERTY_NAMES]
 
 
 def show_tables(tables: Document) -> None:
@@ -218,7 +220,7 @@ def show_tables(tables: Document) -> None:
         show_table(restored)
 
 
-def show_schedules(tables: Document) -> None:
+def show_counterexamples(tables: Document) -> None:
     """Print a shortest counterexample for every broken property."""
     print("Shortest counterexamples:\n")
     print('"N of M" counts the interleavings (for stuck, the states) that violate the property.')
@@ -237,5 +239,5 @@ def show_schedules(tables: Document) -> None:
                 schedules.setdefault(json.dumps(cells[name]["shortest"]), []).append(told)
         for schedule, names in schedules.items():
             print(colored(f"{row}: breaks {', '.join(names)}", BOLD), end="\n\n")
-            show_table(lanes(json.loads(schedule)))
+            show_table(trace_table(json.loads(schedule)))
             print()

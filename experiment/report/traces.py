@@ -23,7 +23,7 @@ def aligned(table: list[list[str]]) -> Iterator[str]:
             yield (" " + "  ".join(map(str.ljust, line, widths))).rstrip()
 
 
-class Seen(NamedTuple):
+class TableLabels(NamedTuple):
     """What the tables hold, in words, as far as the calls and their answers tell it."""
 
     lease: str = "-"
@@ -32,10 +32,10 @@ class Seen(NamedTuple):
     saved: tuple[str, str] = ("-", "-")  # the backups
 
 
-NOTHING = Seen()
+EMPTY_TABLES = TableLabels()
 
 
-def lanes(events: Iterable[Document], start: Seen = NOTHING) -> list[list[str]]:
+def trace_table(events: Iterable[Document], start: TableLabels = EMPTY_TABLES) -> list[list[str]]:
     """Return a row a call: the tick, who made it, and what it changed in the tables.
 
     The first actor has a lane of its own, the others share the second. `start` is what the tables
@@ -44,21 +44,21 @@ def lanes(events: Iterable[Document], start: Seen = NOTHING) -> list[list[str]]:
     events = list(events)
     first, *others = sorted({event["actor"] for event in events})
     rows = [["tick", *filter(None, (first, ", ".join(others))), "lease table", "document"]]
-    if start != NOTHING:
+    if start != EMPTY_TABLES:
         rows.append(["", *["" for _ in rows[0][1:-2]], start.lease, start.sink])
     seen = start
     for event in events:
-        actor, told = event["actor"], phrase(event)
+        actor, told = event["actor"], format_event(event)
         told = told if actor in (first, *others[:1]) else f"{actor}: {told}"
         cells = [told, ""] if actor == first else ["", told]
-        before, seen = seen, after(event, seen)
+        before, seen = seen, apply_event(event, seen)
         lease = seen.lease if seen.lease != before.lease else ""
         sink = seen.sink if seen.sink != before.sink else ""
         rows.append([f"{event['tick']:4}", *cells[: len(rows[0]) - 3], lease, sink])
     return rows
 
 
-def after(event: Document, seen: Seen) -> Seen:
+def apply_event(event: Document, seen: TableLabels) -> TableLabels:
     """Return what the tables hold after a call."""
     asked, answer, (lease, sink, pending, saved) = event["arguments"], event["answer"], seen
     both = asked.get("of") == "both"
@@ -84,10 +84,10 @@ def after(event: Document, seen: Seen) -> Seen:
             sink = f"restored: {saved[1]}" if both or asked["of"] == "sink" else sink
         case "reconcile" | "put_back, reconcile":
             lease = sink = "reconciled"
-    return Seen(lease, pending if answer == "committed" else sink, pending, saved)
+    return TableLabels(lease, pending if answer == "committed" else sink, pending, saved)
 
 
-def phrase(event: Document) -> str:
+def format_event(event: Document) -> str:
     """Return a call and its answer in a few words."""
     asked, answer = event["arguments"], event["answer"]
     words = [event["call"]]
@@ -100,14 +100,14 @@ def phrase(event: Document) -> str:
         shown = {"fence": "fence", "epoch": "epoch", "deadline": "until"}
         told = ", ".join(f"{word} {answer[key]}" for key, word in shown.items() if key in answer)
     elif isinstance(answer, list):
-        told = "; ".join(map(finding, answer))
+        told = "; ".join(map(format_item, answer))
     else:
         nothing = "nothing" if event["call"] == "get" else "refused"
         told = str({None: nothing, True: "yes", False: "no"}.get(answer, answer))
     return " ".join(words) + (f": {told}" if event["actor"] != "operator" or answer else "")
 
 
-def finding(one: Document | list[str]) -> str:
+def format_item(one: Document | list[str]) -> str:
     """Return in words what reconcile has found, or what a block has read."""
     if isinstance(one, dict):
         return f"{one['what']} at {one['found']}, should be {one['expected']}"

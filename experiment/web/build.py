@@ -9,9 +9,9 @@ import zlib
 from collections.abc import Callable
 from pathlib import Path
 
-from experiment.checker.tables import side_by_side
-from experiment.checker.world import CASES, RESTORED, Row
-from experiment.web.story import nights
+from experiment.checker.tables import explore_in_parallel
+from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
+from experiment.web.story import record_walkthrough
 from run_experiment import STRATEGIES, Document, ExperimentError
 
 HERE = Path(__file__).resolve().parent
@@ -28,17 +28,17 @@ RECORD = re.compile(r'(<script type="application/octet-stream" id="record">)([^<
 def rows() -> dict[str, Row]:
     """Return every strategy and restore case, keyed by its name in the page's URLs."""
     found = {strategy: Row(strategy) for strategy in STRATEGIES}
-    for strategy in RESTORED:
-        for case in CASES:
+    for strategy in RESTORE_STRATEGIES:
+        for case in RESTORE_CASES:
             found[f"{strategy}.{case}"] = Row(strategy, case)
             found[f"{strategy}.{case}_reconciled"] = Row(strategy, case, True)
     return found
 
 
-def recorded(archive: Document, tell: Callable[[str], object]) -> Document:
+def record_page_data(archive: Document, tell: Callable[[str], object]) -> Document:
     """Record the data that the page replays, and check it against the saved results."""
     named, games, cells = rows(), {}, {}
-    found = side_by_side([*named.values()], tell, "experiment.web.recording")
+    found = explore_in_parallel([*named.values()], tell, "experiment.web.recording")
     for name, row in named.items():
         verdicts, _, games[name] = found[row]
         strategy, _, case = name.partition(".")
@@ -52,10 +52,10 @@ def recorded(archive: Document, tell: Callable[[str], object]) -> Document:
             guarantee: {key: cell[key] for key in ("verdict", "schedules", "broken")}
             for guarantee, cell in verdicts.items()
         }
-    return {"story": nights(archive["scenarios"]), "cells": cells, "games": games}
+    return {"story": record_walkthrough(archive["scenarios"]), "cells": cells, "games": games}
 
 
-def joined() -> str:
+def bundle_sources() -> str:
     """Return the HTML with all styles and scripts inlined, without comments or imports."""
     page = (HERE / "page.html").read_text(encoding="utf-8")
     sources = [(HERE / f"{name}.js").read_text(encoding="utf-8") for name in MODULES]
@@ -66,10 +66,10 @@ def joined() -> str:
     return page
 
 
-def make(archive: Document, tell: Callable[[str], object]) -> str:
+def build_page(archive: Document, tell: Callable[[str], object]) -> str:
     """Return the complete page, passing progress messages to `tell`."""
-    record = packed(recorded(archive, tell))
-    return RECORD.sub(lambda found: found[1] + record, joined())
+    record = packed(record_page_data(archive, tell))
+    return RECORD.sub(lambda found: found[1] + record, bundle_sources())
 
 
 def packed(record: Document) -> str:

@@ -11,7 +11,13 @@ from html import escape
 
 from run_experiment import Document
 
-A, B, HARM, NOBODY, TITLE = "#8a4b00", "#1f57b8", "#b0122b", "#6b675e", "#3a3833"
+COLOR_A, COLOR_B, COLOR_ERROR, COLOR_NEUTRAL, COLOR_TITLE = (
+    "#8a4b00",
+    "#1f57b8",
+    "#b0122b",
+    "#6b675e",
+    "#3a3833",
+)
 TITLES = {
     "unfenced": (
         "Lease only: a paused worker silently overwrites newer data",
@@ -28,20 +34,22 @@ DESCRIPTION = (
     " With a lease only, A overwrites B's result. With fencing tokens, the storage rejects A's"
     " write because A's token is lower than B's."
 )
-LANES = {"Worker A": A, "Worker B": B, "Storage": NOBODY}
+LANES = {"Worker A": COLOR_A, "Worker B": COLOR_B, "Storage": COLOR_NEUTRAL}
 EDGES = (130, 310, 490, 650, 780, 1000)  # the left edge of each call's column, then the right edge
-HIGH, GAP, NIGHT = 66, 6, 312
+BOX_HEIGHT, GAP, SCENARIO_HEIGHT = 66, 6, 312
 LINE_HEIGHT, BASELINE_OFFSET = 27, 7
 
 
-def picture(archive: Document) -> str:
+def draw_diagram(archive: Document) -> str:
     """Return the SVG diagram of the `unfenced` and `fenced` scenarios in the given results."""
     drawn = [
         piece
         for place, name in enumerate(TITLES)
-        for piece in night(name, archive["scenarios"][name]["events"], place * NIGHT)
+        for piece in draw_scenario(
+            name, archive["scenarios"][name]["events"], place * SCENARIO_HEIGHT
+        )
     ]
-    size = f'viewBox="0 0 1000 {NIGHT + 4 * HIGH + 3 * GAP}"'
+    size = f'viewBox="0 0 1000 {SCENARIO_HEIGHT + 4 * BOX_HEIGHT + 3 * GAP}"'
     return "\n".join(
         [
             f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img" aria-labelledby="told"',
@@ -53,38 +61,40 @@ def picture(archive: Document) -> str:
     )
 
 
-def night(name: str, events: list[Document], top: int) -> Iterator[str]:
+def draw_scenario(name: str, events: list[Document], top: int) -> Iterator[str]:
     """Draw one scenario, from A's claim to its stale write."""
-    rows = [top + row * (HIGH + GAP) for row in range(4)]
+    rows = [top + row * (BOX_HEIGHT + GAP) for row in range(4)]
     calls = events[:5]  # A's claim, B's three calls, A's write
     fenced = name == "fenced"
-    yield box(0, EDGES[-1], rows[0], TITLE, *TITLES[name], heading=True)
+    yield draw_box(0, EDGES[-1], rows[0], COLOR_TITLE, *TITLES[name], heading=True)
     for row, (label, color) in zip(rows[1:], LANES.items(), strict=True):
-        yield box(0, EDGES[0] - GAP, row, color, label)
-    yield box(EDGES[1], EDGES[4] - GAP, rows[1], NOBODY, "is paused, and its lease expires")
+        yield draw_box(0, EDGES[0] - GAP, row, color, label)
+    yield draw_box(
+        EDGES[1], EDGES[4] - GAP, rows[1], COLOR_NEUTRAL, "is paused, and its lease expires"
+    )
     for place, event in enumerate(calls):
         is_a = event["actor"] == "A"
         harm = is_a and event["answer"] == "written"
-        color = HARM if harm else A if is_a else B
+        color = COLOR_ERROR if harm else COLOR_A if is_a else COLOR_B
         row, end = rows[1 if is_a else 2], EDGES[place + 1] - GAP * (place < 4)
-        yield box(EDGES[place], end, row, color, *told(event, fenced))
+        yield draw_box(EDGES[place], end, row, color, *call_label(event, fenced))
     writes = [place for place, event in enumerate(calls) if event["call"] == "write"]
     fence = calls[writes[0]]["arguments"].get("epoch")
     for place, until in zip(writes, [*writes[1:], 5], strict=True):
         event = calls[place]
         if event["answer"] == "stale":
             epoch = event["arguments"]["epoch"]
-            color, lines = B, [f"rejects A ({epoch} < {fence}),", "keeps B's result"]
+            color, lines = COLOR_B, [f"rejects A ({epoch} < {fence}),", "keeps B's result"]
         elif event["actor"] == "A":
-            color, lines = HARM, ["accepts A's write:", "B's result is lost"]
+            color, lines = COLOR_ERROR, ["accepts A's write:", "B's result is lost"]
         else:
-            color, lines = B, ["stores B's result"]
+            color, lines = COLOR_B, ["stores B's result"]
             if fenced:
                 lines.append(f"and token {fence}")
-        yield box(EDGES[place], EDGES[until] - GAP * (until < 5), rows[3], color, *lines)
+        yield draw_box(EDGES[place], EDGES[until] - GAP * (until < 5), rows[3], color, *lines)
 
 
-def told(event: Document, numbered: bool) -> tuple[str, str]:
+def call_label(event: Document, numbered: bool) -> tuple[str, str]:
     """Return the two-line label of a worker's call, with its token if `numbered` is true."""
     is_a = event["actor"] == "A"
     if event["call"] == "claim":
@@ -100,11 +110,13 @@ def told(event: Document, numbered: bool) -> tuple[str, str]:
     return "marks", "job done"
 
 
-def box(left: int, right: int, top: int, color: str, *lines: str, heading: bool = False) -> str:
+def draw_box(
+    left: int, right: int, top: int, color: str, *lines: str, heading: bool = False
+) -> str:
     """Draw a box with centered lines of text. `heading` makes the first line bold."""
-    bounds = f'x="{left}" y="{top}" width="{right - left}" height="{HIGH}"'
+    bounds = f'x="{left}" y="{top}" width="{right - left}" height="{BOX_HEIGHT}"'
     elements = [f'<rect {bounds} rx="8" fill="{color}"/>']
-    baseline = top + (HIGH - LINE_HEIGHT * (len(lines) - 1)) / 2 + BASELINE_OFFSET
+    baseline = top + (BOX_HEIGHT - LINE_HEIGHT * (len(lines) - 1)) / 2 + BASELINE_OFFSET
     for index, line in enumerate(lines):
         position = f'x="{(left + right) / 2:g}" y="{baseline + index * LINE_HEIGHT:g}"'
         font = ' font-size="25" font-weight="600"' if heading and index == 0 else ""

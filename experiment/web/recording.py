@@ -12,37 +12,48 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import closing
 from typing import Any, NamedTuple, TypeVar
 
-from experiment.checker.properties import Past
+from experiment.checker.properties import History
 from experiment.checker.search import Search
 from experiment.checker.state import Event
-from experiment.checker.transitions import LAST, Move, Operator, Scene, Worker, attempt
-from experiment.checker.world import Call, Half, Row, World
-from run_experiment import Document, ExperimentError, plain, say
+from experiment.checker.transitions import (
+    LAST_TICK,
+    Move,
+    Operator,
+    SharedState,
+    WorkerState,
+    replay_step,
+)
+from experiment.checker.world import Call, Row, Snapshot, World
+from run_experiment import Document, ExperimentError, plain, send_message
 
 _Key = TypeVar("_Key", bound=Hashable)
 _Value = TypeVar("_Value")
-Belief = tuple[int, int] | str | None  # epoch and deadline of the lease that a worker believes in
+LeaseView = (
+    tuple[int, int] | str | None
+)  # epoch and deadline of the lease that a worker believes in
 Found = tuple[Document, int, Document]  # a row's cells, its states, and the entries of its moves
 
 
-class Deed(NamedTuple):
+class PropertyInputs(NamedTuple):
     """All of a move that a guarantee can depend on."""
 
-    past: Past
+    past: History
     tick: int
-    before: Belief
-    after: Belief
+    before: LeaseView
+    after: LeaseView
     answer: Any
-    leases: Half
-    sink: Half
+    leases: Snapshot
+    sink: Snapshot
 
 
-class Numbers(dict[str, int]):
+class ValueTable(dict[str, int]):
     """Numbers each distinct value, as JSON has it, so that an entry is a few small numbers."""
 
     def of(self, value: object) -> int:
         """Give a value's number."""
-        short = tuple(value) if type(value) is Half else value  # its names stand in the page once
+        short = (
+            tuple(value) if type(value) is Snapshot else value
+        )  # its names stand in the page once
         return self.setdefault(json.dumps(plain(short)), len(self))
 
     def values_in_order(self) -> list[Any]:
@@ -56,52 +67,56 @@ class Recorder(Search):
     def __init__(self, row: Row, world: World) -> None:
         super().__init__(row, world)
         self.namings = self.namings[:1]  # on the page, either worker may be the first
-        self.made: dict[tuple[Half, Call], tuple[Any, Half]] = {}
-        self.read: dict[tuple[Worker, int], Worker] = {}
-        self.told: dict[tuple[Worker, Any], Worker] = {}
-        self.mended: dict[tuple[Half, Half], tuple[Any, Half, Half]] = {}
-        self.deeds: dict[Deed, Past] = {}
-        self.alone: dict[tuple[Half, Half], list[Event]] = {}
+        self.made: dict[tuple[Snapshot, Call], tuple[Any, Snapshot]] = {}
+        self.read: dict[tuple[WorkerState, int], WorkerState] = {}
+        self.told: dict[tuple[WorkerState, Any], WorkerState] = {}
+        self.mended: dict[tuple[Snapshot, Snapshot], tuple[Any, Snapshot, Snapshot]] = {}
+        self.deeds: dict[PropertyInputs, History] = {}
+        self.alone: dict[tuple[Snapshot, Snapshot], list[Event]] = {}
 
-    def worked(self, scene: Scene, worker: Worker) -> Iterator[Move[Worker]]:
+    def worked(self, scene: SharedState, worker: WorkerState) -> Iterator[Move[WorkerState]]:
         """Let a worker make its move, and take that apart."""
         for event, after, went_on in super().worked(scene, worker):
             if event is None:
-                keep(self.read, (worker, scene.tick), went_on)
+                record_entry(self.read, (worker, scene.tick), went_on)
             else:
-                call: Any = attempt(worker)[0]  # there is one, since it was answered
+                call: Any = replay_step(worker)[0]  # there is one, since it was answered
                 old, new = ((one.leases, one.sink)[call.store == "sink"] for one in (scene, after))
-                keep(self.made, (old, call), (event.answer, new))
-                keep(self.told, (worker, event.answer), went_on)
-                self.remember(scene, event, after, (belief(worker), belief(went_on)))
+                record_entry(self.made, (old, call), (event.answer, new))
+                record_entry(self.told, (worker, event.answer), went_on)
+                self.remember(scene, event, after, (lease_view(worker), lease_view(went_on)))
             yield event, after, went_on
 
-    def restored(self, scene: Scene, operator: Operator) -> Iterator[Move[Operator]]:
+    def restored(self, scene: SharedState, operator: Operator) -> Iterator[Move[Operator]]:
         """Let the operator go on; remember what was put back, and what `reconcile` made of it."""
         for event, after, went_on in super().restored(scene, operator):
             if event and went_on.ended:
                 if self.row.mended:
                     halves = operator.lease or scene.leases, operator.sink or scene.sink
-                    keep(self.mended, halves, (event.answer, after.leases, after.sink))
+                    record_entry(self.mended, halves, (event.answer, after.leases, after.sink))
                 self.remember(scene, event, after, ("operator", None))
             yield event, after, went_on
 
     def remember(
-        self, scene: Scene, event: Event, after: Scene, beliefs: tuple[Belief, Belief]
+        self,
+        scene: SharedState,
+        event: Event,
+        after: SharedState,
+        beliefs: tuple[LeaseView, LeaseView],
     ) -> None:
         """Remember what a move has broken."""
         answer = tuple(event.answer) if type(event.answer) is list else event.answer
-        deed = Deed(scene.past, scene.tick, *beliefs, answer, after.leases, after.sink)
-        keep(self.deeds, deed, after.past)
+        deed = PropertyInputs(scene.past, scene.tick, *beliefs, answer, after.leases, after.sink)
+        record_entry(self.deeds, deed, after.past)
 
-    def left_alone(self, leases: Half, sink: Half) -> list[Event]:
+    def left_alone(self, leases: Snapshot, sink: Snapshot) -> list[Event]:
         """Remember where a fresh worker would be stuck."""
         if events := super().left_alone(leases, sink):
             self.alone[leases, sink] = events
         return events
 
 
-def keep(known: dict[_Key, _Value], key: _Key, value: _Value) -> None:
+def record_entry(known: dict[_Key, _Value], key: _Key, value: _Value) -> None:
     """Remember a value; the same key may never have another."""
     if known.setdefault(key, value) != value:
         raise ExperimentError(
@@ -110,36 +125,36 @@ def keep(known: dict[_Key, _Value], key: _Key, value: _Value) -> None:
         )
 
 
-def belief(worker: Worker) -> Belief:
+def lease_view(worker: WorkerState) -> LeaseView:
     """Give the lease that a worker believes in."""
     lease = worker.memory.lease
     return (lease.epoch, lease.deadline) if lease else None
 
 
-def next_call(worker: Worker) -> Document:
+def next_call(worker: WorkerState) -> Document:
     """Give the call that a worker makes next."""
-    call, _ = attempt(worker)
-    return written(call) if call else {}
+    call, _ = replay_step(worker)
+    return call_to_json(call) if call else {}
 
 
-def written(call: Call) -> Document:
+def call_to_json(call: Call) -> Document:
     """Give a call as the page has it."""
     return {"store": call.store, "name": call.name, "arguments": dict(call.arguments)}
 
 
-class Casting:
+class WorkerAutomaton:
     """The workers as the page has them: one that may yet do this or that is one worker.
 
     Whether a worker renews is settled in the search before it begins, and on the page by whoever
     plays, at the moment when it matters.
     """
 
-    def __init__(self, search: Recorder, numbers: Numbers) -> None:
+    def __init__(self, search: Recorder, numbers: ValueTable) -> None:
         self.search, self.numbers = search, numbers
-        self.places: dict[frozenset[Worker], int] = {}
+        self.places: dict[frozenset[WorkerState], int] = {}
         self.nodes: list[Document] = []
 
-    def place(self, workers: frozenset[Worker]) -> int:
+    def place(self, workers: frozenset[WorkerState]) -> int:
         """Give the number of a worker that is one of these."""
         if workers not in self.places:
             self.places[workers] = len(self.nodes)
@@ -147,14 +162,14 @@ class Casting:
             self.nodes[self.places[workers]].update(self.node(workers))
         return self.places[workers]
 
-    def node(self, workers: frozenset[Worker]) -> Document:
+    def node(self, workers: frozenset[WorkerState]) -> Document:
         """Say what a worker believes, and where the clock and each call's answer lead it."""
-        (believed,) = {belief(worker) for worker in workers}
-        clock: dict[int, set[Worker]] = {}
+        (believed,) = {lease_view(worker) for worker in workers}
+        clock: dict[int, set[WorkerState]] = {}
         for (worker, tick), after in self.search.read.items():
             if worker in workers:
                 clock.setdefault(tick, set()).add(after)
-        calls: dict[int, dict[int, set[Worker]]] = {}
+        calls: dict[int, dict[int, set[WorkerState]]] = {}
         for (worker, answer), after in self.search.told.items():
             if worker in workers:
                 answers = calls.setdefault(self.numbers.of(next_call(worker)), {})
@@ -178,7 +193,7 @@ def record(row: Row, tell: Callable[[int], object] = lambda _: None) -> Found:
 
 def work(row: Document) -> Found:
     """Record a row in a process of its own, telling how many states it has seen."""
-    return record(Row(**row), say)
+    return record(Row(**row), send_message)
 
 
 def columns(entries: Iterable[Iterable[int]]) -> list[list[int]]:
@@ -191,21 +206,25 @@ def entries(search: Recorder) -> Document:
 
     Columns are what a compressor makes the least of.
     """
-    numbers, pasts = Numbers(), Numbers()
-    of, casting, beginnings = numbers.of, Casting(search, numbers), list(search.beginnings())
-    begun: Scene = search.parts[beginnings[0].scene]
+    numbers, pasts = ValueTable(), ValueTable()
+    of, casting, beginnings = (
+        numbers.of,
+        WorkerAutomaton(search, numbers),
+        list(search.beginnings()),
+    )
+    begun: SharedState = search.parts[beginnings[0].scene]
     movers = ([search.parts[mover] for mover in state.movers] for state in beginnings)
     _, *actors, _ = zip(*movers, strict=True)  # the clock, the workers, the operator
     pasts.of(begun.past)
     return {
         "case": search.row.case,
         "mended": search.row.mended,
-        "last": LAST,
+        "last": LAST_TICK,
         "start": [of(begun.leases), of(begun.sink)],
         "workers": [casting.place(frozenset(workers)) for workers in actors],
         "nodes": casting.nodes,
         "made": columns(
-            [of(half), of(written(call)), of(answer), of(left)]
+            [of(half), of(call_to_json(call)), of(answer), of(left)]
             for (half, call), (answer, left) in search.made.items()
         ),
         "restored": columns(map(of, (*key, *found)) for key, found in search.mended.items()),

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from experiment.web.build import make
-from experiment.web.diagram import picture
-from run_experiment import read, save
+from experiment.web.build import build_page
+from experiment.web.diagram import draw_diagram
+from run_experiment import load_results, save
 
 RESULTS = Path(__file__).resolve().parents[2] / "results.json"
 
@@ -15,8 +15,8 @@ RESULTS = Path(__file__).resolve().parents[2] / "results.json"
 def write_page(path: Path, tell: Callable[[str], object]) -> None:
     """Write the interactive page to `path`, or the diagram if `path` ends in `.svg`."""
     save("", path)
-    archive, _ = read(RESULTS)
-    text = picture(archive) if path.suffix == ".svg" else make(archive, tell)
+    archive, _ = load_results(RESULTS)
+    text = draw_diagram(archive) if path.suffix == ".svg" else build_page(archive, tell)
     tell("")
     save(text, path)
     print(f"wrote {path}, {len(text.encode()):,} bytes (self-contained, works offline)")

@@ -7,9 +7,8 @@ import io
 import unittest
 
 import run_experiment
-from experiment.adapters import process
-from experiment.adapters import sink_only as sink_alone
-from experiment.checker.capabilities import left_out
+from experiment.adapters import process, sink_only
+from experiment.checker.capabilities import skipped_results
 from tests.support.core import ANSWERING, HERE, behind
 
 RESULTS = HERE / "results.json"
@@ -78,7 +77,7 @@ class PartTest(unittest.TestCase):
         self.assertRegex(self.told("none leases sink")[1], "neither `claim` nor `write`")
 
     def test_only_what_needs_a_call_is_left_out_for_want_of_it(self) -> None:
-        every = (process.__name__, sink_alone.__name__)
+        every = (process.__name__, sink_only.__name__)
         for lacks, store, out, kept in (
             (
                 "sink",
@@ -104,7 +103,7 @@ class PartTest(unittest.TestCase):
             ("above", every[0], "guarantees.sealed scenarios.sealed", "guarantees.fenced"),
         ):
             with self.subTest(lacks), behind(f"{ANSWERING} none {lacks}"):
-                found = left_out(store)
+                found = skipped_results(store)
                 self.assertLessEqual({*out.split()}, {*found})
                 self.assertFalse({*kept.split()} & {*found})
 

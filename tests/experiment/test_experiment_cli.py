@@ -22,7 +22,7 @@ from typing import Any
 from unittest import mock
 
 import run_experiment
-from experiment import cli as command
+from experiment import cli
 from experiment.report.terminal import (
     EXPLAIN_HINT,
     show_introduction,
@@ -31,7 +31,7 @@ from experiment.report.terminal import (
     show_scenario,
     show_tables,
 )
-from run_experiment import NAMES, ExperimentError, save
+from run_experiment import DESCRIPTIONS, ExperimentError, save
 from tests.experiment.test_printed_output import printed
 from tests.support.core import HERE, mounted
 from tests.support.spawned import FOREVER
@@ -92,7 +92,7 @@ class ExperimentTest(unittest.TestCase):
 
     @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "this platform has no SIGSTOP")
     def test_stopping_by_signals_gives_the_same_results(self) -> None:
-        names = list(NAMES)
+        names = list(DESCRIPTIONS)
         done = self.run_it(*names, "--pause", "sigstop", "--check", RESULTS, "--quiet")
         self.assertEqual((done.returncode, done.stderr), (0, ""))
         self.assertEqual(len(done.stdout.strip().splitlines()), 2)
@@ -303,10 +303,10 @@ class ExperimentTest(unittest.TestCase):
             return ((name, archive["scenarios"][name]) for name in names)
 
         with (
-            mock.patch.object(command, "search", return_value=(tables, "7 calls")),
-            mock.patch.object(command, "play", play),
-            mock.patch.object(command, "time", clock),
-            mock.patch.dict(run_experiment.LEFT_OUT, clear=True),
+            mock.patch.object(cli, "check_all", return_value=(tables, "7 calls")),
+            mock.patch.object(cli, "run_scenarios", play),
+            mock.patch.object(cli, "time", clock),
+            mock.patch.dict(run_experiment.PLATFORM_SKIPS, clear=True),
         ):
             yield archive
 
@@ -326,7 +326,7 @@ class ExperimentTest(unittest.TestCase):
         self.assertEqual(named, f"{printed(show_introduction)}{told}Checked 1 scenario{ending}")
 
     def test_progress_is_shown_unless_quiet(self) -> None:
-        with self.played(), mock.patch.object(command, "progress") as tell:
+        with self.played(), mock.patch.object(cli, "progress") as tell:
             self.call_it("window", "fenced", "--quiet")
             self.assertEqual(tell.mock_calls, [])
             self.call_it("window", "fenced")
@@ -341,22 +341,22 @@ class ExperimentTest(unittest.TestCase):
                     "",
                 ],
             )
-            with mock.patch.object(command, "explain") as explain:
+            with mock.patch.object(cli, "explain") as explain:
                 for options in ((), ("--quiet",)):
                     done = self.call_it("--explain", "fenced", "late", *options)
                     self.assertEqual(done.returncode, 0)
-        self.assertEqual([call.args[2] for call in explain.mock_calls], [tell, command.silent])
+        self.assertEqual([call.args[2] for call in explain.mock_calls], [tell, cli.no_progress])
 
     def test_what_is_left_out_is_named_with_its_reason(self) -> None:
         out = {"scenarios.fenced": "it can't", "scenarios.window": "it can't"}
-        with self.played(), mock.patch.object(command, "left_out", return_value=out):
+        with self.played(), mock.patch.object(cli, "skipped_results", return_value=out):
             done = self.call_it("fenced")
         told = "skipped: scenarios.fenced, scenarios.window (it can't)\n"
         self.assertTrue(done.stdout.startswith(told), done.stdout)
 
     def test_an_interrupt_is_told_in_a_line(self) -> None:
-        with mock.patch.object(command, "search", side_effect=KeyboardInterrupt):
-            with mock.patch.object(command, "play", return_value=()):
+        with mock.patch.object(cli, "check_all", side_effect=KeyboardInterrupt):
+            with mock.patch.object(cli, "run_scenarios", return_value=()):
                 done = self.call_it("--quiet")
         told = (130, "", "run_experiment.py: interrupted\n")
         self.assertEqual((done.returncode, done.stdout, done.stderr), told)
@@ -377,13 +377,13 @@ class ExperimentTest(unittest.TestCase):
     def test_signals_are_refused_where_there_are_none(self) -> None:
         with mock.patch.object(run_experiment, "signal", mock.Mock(spec=[])):
             self.assert_refused(self.call_it("--pause", "sigstop"), "--pause")
-            self.assertEqual(run_experiment.parse(["--pause", "gate"]).pause, "gate")
+            self.assertEqual(run_experiment.parse_arguments(["--pause", "gate"]).pause, "gate")
 
     def test_two_workers_play_the_scenarios_and_three_do_not(self) -> None:
         for workers, played in ((2, True), (3, False)):
             with self.played():
                 done = self.call_it("--workers", workers)
-                self.assertEqual(command.search.call_args.args[0], workers)  # type: ignore[attr-defined]
+                self.assertEqual(cli.check_all.call_args.args[0], workers)  # type: ignore[attr-defined]
             self.assertIs(" two_files " in done.stdout, played)
         self.assert_refused(self.call_it("--workers", "1"), "--workers")
 
@@ -398,7 +398,7 @@ class ExperimentTest(unittest.TestCase):
         self.assertEqual(len(quiet.stdout.splitlines()), 2)
 
     def test_only_a_bug_of_the_experiment_gives_a_traceback(self) -> None:
-        with mock.patch.object(command, "play", side_effect=ZeroDivisionError("odd")):
+        with mock.patch.object(cli, "run_scenarios", side_effect=ZeroDivisionError("odd")):
             with self.assertRaises(ZeroDivisionError):
                 self.call_it("fenced")
             self.assert_refused(self.call_it("fenced", "--store", "leases"), "odd")

@@ -18,13 +18,13 @@ from unittest import mock
 
 import experiment.cli
 import run_experiment
-from experiment.checker.properties import IDS
-from experiment.checker.world import CASES, Row
-from experiment.web import build as making
-from experiment.web.build import RECORD, joined, packed, rows, unpacked
-from experiment.web.diagram import picture
-from experiment.web.recording import keep, record
-from experiment.web.story import ARCHIVED, nights, played
+from experiment.checker.properties import PROPERTY_NAMES
+from experiment.checker.world import RESTORE_CASES, Row
+from experiment.web import build
+from experiment.web.build import RECORD, bundle_sources, packed, rows, unpacked
+from experiment.web.diagram import draw_diagram
+from experiment.web.recording import record, record_entry
+from experiment.web.story import WALKTHROUGH_STRATEGIES, record_walkthrough, run_schedule
 from run_experiment import STRATEGIES, ExperimentError
 from tests.support.core import HERE
 
@@ -55,12 +55,14 @@ def command(*arguments: object) -> tuple[int, str]:
 class PageTest(unittest.TestCase):
     def test_it_is_joined_from_its_source(self) -> None:
         page = PAGE.read_text(encoding="utf-8")
-        self.assertTrue(RECORD.sub(r"\1", page) == joined(), "run python3 -m tools.regenerate")
+        self.assertTrue(
+            RECORD.sub(r"\1", page) == bundle_sources(), "run python3 -m tools.regenerate"
+        )
         self.assertNotRegex(page, r"(?m)^(import|export) |/\* page\.(css|js) \*/")
 
     def test_it_is_small_and_asks_for_nothing(self) -> None:
         self.assertLessEqual(PAGE.stat().st_size, LIMIT)
-        self.assertEqual(re.findall(r"(?:https?:)?//\w[\w-]*\.\w+", joined()), [])
+        self.assertEqual(re.findall(r"(?:https?:)?//\w[\w-]*\.\w+", bundle_sources()), [])
 
     def test_its_cells_are_the_archives(self) -> None:
         for name, cells in recorded()["cells"].items():
@@ -79,8 +81,8 @@ class PageTest(unittest.TestCase):
             self.assertEqual(recorded()["games"][name], json.loads(json.dumps(entries)), name)
 
     def test_its_nights_are_the_librarys(self) -> None:
-        self.assertEqual(recorded()["story"], nights(RESULTS["scenarios"]))
-        for name in ARCHIVED:
+        self.assertEqual(recorded()["story"], record_walkthrough(RESULTS["scenarios"]))
+        for name in WALKTHROUGH_STRATEGIES:
             (row,) = RESULTS["scenarios"][name]["sink"]
             last = recorded()["story"]["11"][name][-1]
             self.assertLessEqual(row.items(), last["sink"][0].items())
@@ -95,16 +97,16 @@ class PageTest(unittest.TestCase):
         self.assertEqual(lost, [("11", "unfenced")])
 
     def test_the_picture_is_the_archives(self) -> None:
-        self.assertEqual(PICTURE.read_text(encoding="utf-8"), picture(RESULTS))
+        self.assertEqual(PICTURE.read_text(encoding="utf-8"), draw_diagram(RESULTS))
 
 
 class WordsTest(unittest.TestCase):
     def test_there_are_words_for_all_that_is_judged_and_played(self) -> None:
         for language in ("english", "chinese"):
-            words = (making.HERE / f"{language}.js").read_text(encoding="utf-8")
+            words = (build.HERE / f"{language}.js").read_text(encoding="utf-8")
             for part, names in (
-                ("promises", IDS), ("harm", IDS), ("why", IDS), ("ways", STRATEGIES),
-                ("cases", CASES),
+                ("promises", PROPERTY_NAMES), ("harm", PROPERTY_NAMES), ("why", PROPERTY_NAMES), ("ways", STRATEGIES),
+                ("cases", RESTORE_CASES),
             ):  # fmt: skip
                 found = re.search(rf"(?ms)^  {part}: \{{\n(.*?)^  \}},", words)
                 keys = re.findall(r"(?m)^    (\w+):", found[1] if found else "")
@@ -116,7 +118,7 @@ class WordsTest(unittest.TestCase):
             made = (one for one in game["values"] if isinstance(one, dict) and "store" in one)
             calls |= {one["name"] for one in made} - {"get"}  # `check` or `fence`, by the store
         for language in ("english", "chinese"):
-            words = (making.HERE / f"{language}.js").read_text(encoding="utf-8")
+            words = (build.HERE / f"{language}.js").read_text(encoding="utf-8")
             found = re.search(r"(?ms)^  calls: \{\n(.*?)^  \},", words)
             keys = re.findall(r'(?m)^    "?([\w ]+)"?:', found[1] if found else "")
             self.assertEqual(sorted(keys), sorted(calls), language)
@@ -126,33 +128,33 @@ class PictureTest(unittest.TestCase):
     def test_it_says_what_the_archive_says(self) -> None:
         events = json.loads(json.dumps(RESULTS))
         events["scenarios"]["fenced"]["events"][4]["answer"] = "written"
-        self.assertEqual(picture(RESULTS).count("result is lost"), 1)
-        self.assertEqual(picture(events).count("result is lost"), 2)
+        self.assertEqual(draw_diagram(RESULTS).count("result is lost"), 1)
+        self.assertEqual(draw_diagram(events).count("result is lost"), 2)
 
 
 class MakingTest(unittest.TestCase):
     def test_other_verdicts_than_the_archives_are_no_page(self) -> None:
         with (
-            mock.patch.object(making, "rows", lambda: {"unfenced": Row("unfenced")}),
+            mock.patch.object(build, "rows", lambda: {"unfenced": Row("unfenced")}),
             self.assertRaisesRegex(
                 ExperimentError, "verdicts for unfenced differ from results.json"
             ),
         ):
-            making.recorded({"guarantees": {"unfenced": {}}}, lambda _: None)
+            build.record_page_data({"guarantees": {"unfenced": {}}}, lambda _: None)
 
     def test_another_story_than_the_archives_is_no_page(self) -> None:
         scenarios = json.loads(json.dumps(RESULTS["scenarios"]))
         scenarios["fenced"]["events"][0]["answer"] = None
         with self.assertRaisesRegex(ExperimentError, "scenario fenced differs from results.json"):
-            nights(scenarios)
+            record_walkthrough(scenarios)
         with self.assertRaisesRegex(ExperimentError, "worker A has no calls left"):
-            [*played("fenced", ", ".join(["0 A"] * 4))]
+            [*run_schedule("fenced", ", ".join(["0 A"] * 4))]
 
     def test_one_call_with_two_answers_is_no_record(self) -> None:
         known = {"claim": 1}
-        keep(known, "claim", 1)
+        record_entry(known, "claim", 1)
         with self.assertRaisesRegex(ExperimentError, "claim produced both 1 and 2"):
-            keep(known, "claim", 2)
+            record_entry(known, "claim", 2)
 
     def test_a_record_is_unpacked_as_it_was(self) -> None:
         page = f'<script type="application/octet-stream" id="record">{packed({"a": [1]})}</script>'
@@ -177,11 +179,11 @@ class CommandTest(unittest.TestCase):
         self.assertEqual(status, 0)
         self.assertIn(f"wrote {path}, {path.stat().st_size:,} bytes", said)
         self.assertIn(f"open {path.as_uri()} in a browser", said)
-        self.assertEqual(path.read_text(encoding="utf-8"), picture(RESULTS))
+        self.assertEqual(path.read_text(encoding="utf-8"), draw_diagram(RESULTS))
 
     def test_it_records_what_the_page_plays(self) -> None:
         path = self.folder / "page.html"
-        with mock.patch.object(making, "rows", lambda: {"unfenced": Row("unfenced")}):
+        with mock.patch.object(build, "rows", lambda: {"unfenced": Row("unfenced")}):
             status, said = command("--page", path)
         self.assertEqual(status, 0, said)
         found = RECORD.search(unpacked(path.read_text(encoding="utf-8")))

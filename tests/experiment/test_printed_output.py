@@ -14,28 +14,28 @@ from typing import Any
 from unittest import mock
 
 import run_experiment
-from experiment import cli as command
-from experiment.checker.properties import EXPLAINED, IDS
+from experiment import cli
+from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
 from experiment.checker.world import Row
-from experiment.report import explain as explaining
-from experiment.report.explain import what_went_wrong
-from experiment.report.outcomes import outcome, verdict
+from experiment.report import explain
+from experiment.report.explain import describe_violation
+from experiment.report.outcomes import final_state_line, outcome
 from experiment.report.terminal import (
     COLORS,
     COSTS,
     STRATEGY_DESCRIPTIONS,
-    arms_of,
+    highlight_verdicts,
     overview,
-    painted,
     progress,
     restore_table,
+    show_counterexamples,
     show_overview,
     show_scenario,
-    show_schedules,
     show_tables,
+    variants_of,
 )
-from experiment.report.traces import WIDTH, aligned, lanes
-from run_experiment import NAMES, STRATEGIES
+from experiment.report.traces import WIDTH, aligned, trace_table
+from run_experiment import DESCRIPTIONS, STRATEGIES
 from tests.support.core import HERE
 
 RESULTS = HERE / "results.json"
@@ -84,17 +84,17 @@ class ScreenTest(unittest.TestCase):
     def test_full_run_has_headings_and_defines_its_terms(self) -> None:
         tables = {name: self.archive[name] for name in ("guarantees", "restores")}
         with (
-            mock.patch.object(command, "play", return_value=self.archive["scenarios"].items()),
-            mock.patch.object(command, "search", return_value=(tables, "all")),
+            mock.patch.object(cli, "run_scenarios", return_value=self.archive["scenarios"].items()),
+            mock.patch.object(cli, "check_all", return_value=(tables, "all")),
         ):
             told = printed(run_experiment.main, ["--check", str(RESULTS)]).splitlines()
         headings = [told[index - 1] for index, line in enumerate(told) if line.startswith("==")]
         self.assertEqual(headings, ["Scenario traces", "Scenario summary", "Model checker"])
         self.assertLessEqual(max(map(len, told)), WIDTH)
         self.assertRegex(told[-1], "^REPRODUCED")
-        for term in (*STRATEGIES, *IDS, *COLORS, "epoch", "sink", "fence", "tick"):
+        for term in (*STRATEGIES, *PROPERTY_NAMES, *COLORS, "epoch", "sink", "fence", "tick"):
             self.assertTrue([line for line in told if line.startswith(f"  {term}  ")], term)
-        for name in (*NAMES, *STRATEGIES):
+        for name in (*DESCRIPTIONS, *STRATEGIES):
             self.assertTrue([line for line in told if line.startswith(f" {name} ")], name)
 
     def test_the_scenarios_say_which_is_the_bug_and_which_is_safe(self) -> None:
@@ -126,7 +126,7 @@ class ScreenTest(unittest.TestCase):
             ("a", None, "recorded result = a, document = none"),
         ):
             result = {"lease": [{"result": says}], "sink": [{"value": holds}], "events": []}
-            self.assertEqual(verdict(result), f"Final state: {told}")
+            self.assertEqual(final_state_line(result), f"Final state: {told}")
             self.assertEqual(outcome(result), "bug" if "OVERWRITTEN" in told else "safe")
 
     def test_a_write_is_stale_only_after_a_newer_claim(self) -> None:
@@ -164,7 +164,7 @@ class ScreenTest(unittest.TestCase):
     def test_each_strategy_and_property_is_described(self) -> None:
         self.assertEqual(list(STRATEGY_DESCRIPTIONS), list(STRATEGIES))
         self.assertEqual(list(COSTS), list(STRATEGIES))
-        self.assertEqual(list(EXPLAINED), list(IDS))
+        self.assertEqual(list(PROPERTY_DESCRIPTIONS), list(PROPERTY_NAMES))
 
     def test_an_empty_line_stands_between_the_tables(self) -> None:
         _, first, _, then = printed(show_tables, self.archive).split("\n\n")
@@ -174,7 +174,7 @@ class ScreenTest(unittest.TestCase):
         )
 
     def test_the_schedules_end_in_an_empty_line(self) -> None:
-        self.assertRegex(printed(show_schedules, self.archive), r"[^\n]\n\n\Z")
+        self.assertRegex(printed(show_counterexamples, self.archive), r"[^\n]\n\n\Z")
 
     def test_progress_is_shown_on_a_terminal_alone(self) -> None:
         self.assertEqual(printed(progress, "3 of 12"), "")
@@ -209,9 +209,9 @@ class ScreenTest(unittest.TestCase):
         with mock.patch("sys.stdout.isatty", return_value=True, create=True):
             with mock.patch.dict(os.environ):
                 os.environ.pop("NO_COLOR", None)
-                colored = painted("fenced  broken  holds  bug; safe  gap")
+                colored = highlight_verdicts("fenced  broken  holds  bug; safe  gap")
             with mock.patch.dict(os.environ, NO_COLOR="1"):
-                self.assertEqual(painted("broken"), "broken")
+                self.assertEqual(highlight_verdicts("broken"), "broken")
         red, green, yellow = "\x1b[31m", "\x1b[32m", "\x1b[33m"
         for word, color in {"broken": red, "bug": red, "holds": green, "gap": yellow}.items():
             self.assertIn(f"{color}{word}\x1b[0m", colored)
@@ -222,14 +222,14 @@ class LanesTest(unittest.TestCase):
     def schedules(self) -> Iterator[Any]:
         document = archive()
         for scenario in document["scenarios"].values():
-            for result in arms_of(scenario).values():
+            for result in variants_of(scenario).values():
                 yield result["events"]
         for _, _, cell in broken_cells():
             yield cell["shortest"]
 
     def test_no_lane_passes_the_width_and_no_word_is_lost(self) -> None:
         for events in self.schedules():
-            table = lanes(events)
+            table = trace_table(events)
             told = list(aligned(table))
             self.assertLessEqual(max(map(len, told)), WIDTH)
             words = sorted(word for row in table for cell in row for word in cell.split())
@@ -237,25 +237,25 @@ class LanesTest(unittest.TestCase):
             self.assertEqual(len(table), len(events) + 1)
 
     def test_a_row_shows_only_what_its_call_has_changed(self) -> None:
-        rows = lanes(archive()["scenarios"]["fenced"]["events"])
+        rows = trace_table(archive()["scenarios"]["fenced"]["events"])
         self.assertEqual(rows[0], ["tick", "A", "B", "lease table", "document"])
         self.assertEqual([row[3] for row in rows[1:]].count(""), 3)
         self.assertEqual([row[4] for row in rows if row[4]], ["document", "new, epoch 2"])
 
     def test_a_third_actor_shares_a_lane_under_its_name(self) -> None:
-        rows = lanes(archive()["scenarios"]["rollback"]["killed"]["events"])
+        rows = trace_table(archive()["scenarios"]["rollback"]["killed"]["events"])
         self.assertEqual(rows[0][1:3], ["A", "B, C"])
         self.assertEqual(rows[-1][2], "C: commit: committed")
 
     def test_a_release_is_shown_with_its_epoch(self) -> None:
         asked = {"lease": {"resource": "r", "owner": "A", "epoch": 3, "deadline": 9}}
         event = {"tick": 1, "actor": "A", "call": "release", "arguments": asked, "answer": True}
-        self.assertIn("released, epoch 3", " ".join(aligned(lanes([event]))))
-        self.assertEqual(explaining.epoch_of(event), 3)
-        self.assertEqual(explaining.epoch_of({"arguments": {}, "answer": None}), 0)
+        self.assertIn("released, epoch 3", " ".join(aligned(trace_table([event]))))
+        self.assertEqual(explain.epoch_of(event), 3)
+        self.assertEqual(explain.epoch_of({"arguments": {}, "answer": None}), 0)
 
     def test_a_long_run_of_everything_stays_within_the_width(self) -> None:
-        told = printed(show_schedules, archive()).splitlines()
+        told = printed(show_counterexamples, archive()).splitlines()
         self.assertLessEqual(max(map(len, told)), WIDTH)
         self.assertGreater(len(told), 200)
 
@@ -276,7 +276,7 @@ class ExplainTest(unittest.TestCase):
     def test_each_broken_cell_says_what_went_wrong_in_it(self) -> None:
         seen = set()
         for case, name, cell in broken_cells():
-            told = what_went_wrong(name, cell["shortest"], bool(case))
+            told = describe_violation(name, cell["shortest"], bool(case))
             epochs = [int(epoch) for epoch in re.findall(r"epoch (\d+)", told)]
             if name == "split":
                 says, holds = re.findall(r'(?:result|document) is "(\w+)"', told)
@@ -296,11 +296,11 @@ class ExplainTest(unittest.TestCase):
                 )
             self.assertLessEqual(len(told), WIDTH)
             seen.add(name)
-        self.assertEqual(seen, {*IDS})
+        self.assertEqual(seen, {*PROPERTY_NAMES})
 
     def explained(self, cells: Any, row: Row, *arguments: str) -> str:
         """Return what --explain prints where the search of this row finds these cells."""
-        with mock.patch.object(explaining, "explore", return_value=(cells, 0, 0)) as search:
+        with mock.patch.object(explain, "explore", return_value=(cells, 0, 0)) as search:
             told = printed(run_experiment.main, ["--explain", *arguments])
         self.assertEqual(search.call_args.args[0], row)
         return told
@@ -309,10 +309,10 @@ class ExplainTest(unittest.TestCase):
         cell = archive()["guarantees"]["fenced"]["window"]
         told = printed(run_experiment.main, ["--explain", "fenced", "window"])
         self.assertIn(f"in {cell['broken']:,} of {cell['schedules']:,} interleavings", told)
-        for line in aligned(lanes(cell["shortest"])):
+        for line in aligned(trace_table(cell["shortest"])):
             self.assertIn(line, told)
-        verdict = "A's write with epoch 1 was accepted after B had acquired epoch 2."
-        self.assertEqual(told.splitlines()[-1], verdict)
+        final_state_line = "A's write with epoch 1 was accepted after B had acquired epoch 2."
+        self.assertEqual(told.splitlines()[-1], final_state_line)
 
     def test_a_cell_that_holds_says_how_many_were_tried(self) -> None:
         cells, row = archive()["guarantees"]["guarded"], Row("guarded")

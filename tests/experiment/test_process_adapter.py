@@ -14,9 +14,15 @@ from typing import Any, ClassVar
 from unittest import mock
 
 import run_experiment
-from experiment import cli as command
+from experiment import cli
 from experiment.adapters import process
-from experiment.adapters.jsonl import SAID, Failed, ProtocolError, Skipped, Speaker
+from experiment.adapters.jsonl import (
+    RECENT_EXCHANGES,
+    ProtocolError,
+    Skipped,
+    Speaker,
+    TransientFailure,
+)
 from experiment.adapters.process import FencedSink, LeaseTable, fresh
 from leases import Lease, OutcomeUnknown
 from run_experiment import ExperimentError
@@ -45,9 +51,9 @@ class ProtocolTest(unittest.TestCase):
         self.assertEqual(self.claim(lease), Lease("r", "A", 1, 10))
         self.assertEqual(self.claim(lease, ends="exec sleep 60"), Lease("r", "A", 1, 10))  # killed
         self.assertIsNone(self.claim('{"id": 1, "answer": null}'))
-        self.assertTrue(SAID)
+        self.assertTrue(RECENT_EXCHANGES)
         with fresh():  # what is said of one test is no other's affair
-            self.assertFalse(SAID)
+            self.assertFalse(RECENT_EXCHANGES)
 
     def test_anything_else_is_told_with_what_was_sent_and_what_came(self) -> None:
         sent = r'^sent \{"id": 1, "store": "leases", "call": "claim", "arguments": \{.*\}\}, got '
@@ -134,7 +140,7 @@ class ProtocolTest(unittest.TestCase):
             self.assertRaisesRegex(ProtocolError, "the program exited with status 3$", table.rows)
 
     def test_a_line_has_an_end(self) -> None:
-        with mock.patch("experiment.adapters.jsonl.LONGEST", 20):
+        with mock.patch("experiment.adapters.jsonl.MAX_LINE_BYTES", 20):
             with self.assertRaisesRegex(ProtocolError, "exceeds the limit of 20 bytes"):
                 self.claim("x" * 20)
 
@@ -168,7 +174,7 @@ class ProtocolTest(unittest.TestCase):
             self.assertEqual(table.speaker.hear(), Lease("r", "A", 1, 10))
         always = json.dumps(failed.replace("1", "$n"))  # in a shell's quotes
         fails = f"n=1; while read asked; do n=$((n + 1)); echo {always}; done"
-        with self.assertRaisesRegex(Failed, "^claim of 'r': busy$"):
+        with self.assertRaisesRegex(TransientFailure, "^claim of 'r': busy$"):
             with mock.patch.object(Speaker, "watch"):  # limit the retries, not each reply
                 self.claim(failed, ends=fails, patience=0.1)
         with self.assertRaisesRegex(Skipped, "^leases.claim: not here$"):
@@ -216,8 +222,8 @@ class ProtocolTest(unittest.TestCase):
         ):
             told = io.StringIO()
             with contextlib.redirect_stderr(told), behind("cat"):
-                with mock.patch.object(command, "do", side_effect=error):
-                    with mock.patch.object(command, "store_of", return_value=process.__name__):
+                with mock.patch.object(cli, "run_mode", side_effect=error):
+                    with mock.patch.object(cli, "process_store", return_value=process.__name__):
                         with mock.patch("os.dup2"):
                             self.assertEqual(run_experiment.main(["--process", "cat"]), 2)
             self.assertEqual(told.getvalue().removeprefix("run_experiment.py: "), said)

@@ -5,24 +5,26 @@ from __future__ import annotations
 import unittest
 
 from experiment.checker.properties import (
-    Moment,
-    Past,
-    beaten,
-    judged,
+    History,
+    Observation,
     late,
     overwrite,
     split,
     stuck,
     twice,
+    update_history,
+    window,
 )
 
-NOTHING = Past()
+NOTHING = History()
 OLD, NEW = "old", "".join(["n", "ew"])  # the same value, though not the same object
 
 
-def moment(past: Past = NOTHING, epoch: int = 0, tick: int = 0, deadline: int = 9) -> Moment:
+def moment(
+    past: History = NOTHING, epoch: int = 0, tick: int = 0, deadline: int = 9
+) -> Observation:
     """Return the moment after a call; `epoch` is that of a write that was accepted."""
-    return Moment(past, tick, None, None, epoch, deadline)
+    return Observation(past, tick, None, None, epoch, deadline)
 
 
 class GuaranteesTest(unittest.TestCase):
@@ -36,18 +38,18 @@ class GuaranteesTest(unittest.TestCase):
             (None, None, False),
         ):
             for named in (False, True):
-                now = Moment(Past(named=named), 0, result, value)
+                now = Observation(History(named=named), 0, result, value)
                 self.assertIs(split(now), broken and not named, now)
 
     def test_overwrite_is_a_write_below_an_accepted_one(self) -> None:
         for epoch, broken in ((0, False), (1, True), (999, True), (1000, False), (1001, False)):
-            self.assertIs(overwrite(moment(Past(accepted=int("1000")), epoch)), broken, epoch)
+            self.assertIs(overwrite(moment(History(accepted=int("1000")), epoch)), broken, epoch)
         self.assertIs(overwrite(moment(epoch=1)), False)
 
     def test_window_is_a_write_below_an_announced_takeover(self) -> None:
         for epoch, broken in ((0, False), (1, True), (999, True), (1000, False), (1001, False)):
-            self.assertIs(beaten(moment(Past((2, int("1000"))), epoch)), broken, epoch)
-        self.assertIs(beaten(moment(epoch=1)), False)
+            self.assertIs(window(moment(History((2, int("1000"))), epoch)), broken, epoch)
+        self.assertIs(window(moment(epoch=1)), False)
 
     def test_late_is_a_write_at_or_after_its_deadline(self) -> None:
         for tick, broken in ((8, False), (9, True), (10, True)):
@@ -55,7 +57,7 @@ class GuaranteesTest(unittest.TestCase):
             self.assertIs(late(moment(epoch=0, tick=tick)), False, tick)
 
     def test_twice_is_an_epoch_that_was_announced_before(self) -> None:
-        past = Past(announced=(1, 3))
+        past = History(announced=(1, 3))
         broken = [twice(moment(past)._replace(announced=epoch)) for epoch in range(5)]
         self.assertEqual(broken, [False, True, False, True, False])
 
@@ -66,10 +68,12 @@ class GuaranteesTest(unittest.TestCase):
 
     def test_what_was_broken_announced_and_accepted_is_remembered(self) -> None:
         self.assertEqual(NOTHING, ((), 0, False, ()))
-        self.assertEqual(judged(Moment(NOTHING, 0, None, None)), NOTHING)
-        second = judged(Moment(Past(named=True), 5, None, None, 2, 9, 2))
+        self.assertEqual(update_history(Observation(NOTHING, 0, None, None)), NOTHING)
+        second = update_history(Observation(History(named=True), 5, None, None, 2, 9, 2))
         self.assertEqual(second, ((2,), 2, True, ()))
-        first = judged(Moment(second, 12, None, None, 1, 9, 1))
+        first = update_history(Observation(second, 12, None, None, 1, 9, 1))
         self.assertEqual(first, ((1, 2), 2, True, ("overwrite", "window", "late")))
-        self.assertEqual(judged(Moment(first, 13, None, None)), first)
-        self.assertEqual(judged(Moment(first, 13, None, None, announced=2)).broken[-1], "twice")
+        self.assertEqual(update_history(Observation(first, 13, None, None)), first)
+        self.assertEqual(
+            update_history(Observation(first, 13, None, None, announced=2)).broken[-1], "twice"
+        )

@@ -9,7 +9,7 @@ from typing import Any
 from experiment.adapters import process
 from experiment.checker.search import explore
 from experiment.checker.world import Row
-from experiment.report.summary import BOTH, report, schedule
+from experiment.report.summary import BROKEN_AS_EXPECTED, compare_counterexample, report_lines
 from tests.support.core import ANSWERING, HERE, behind
 
 RESULTS = HERE / "results.json"
@@ -20,7 +20,7 @@ class ReportTest(unittest.TestCase):
 
     def rows(self, tables: Any, out: dict[str, str]) -> list[list[str]]:
         """Return the cells of the rows."""
-        told = [*report("a|b", tables, out, "much")]
+        told = [*report_lines("a|b", tables, out, "much")]
         head, line, *rows = (row for row in told if row.startswith("|"))
         self.assertEqual({row.count(" | ") for row in (head, *rows)}, {3})
         self.assertEqual(line, "|---|---|---|---|")
@@ -51,7 +51,7 @@ class ReportTest(unittest.TestCase):
         late: Any = {"tick": 2, "actor": "A", "call": "write", "answer": "written"}
         late["arguments"] = {"resource": "report", "epoch": 1, "value": "a"}
         newer = {**late, "actor": "B", "arguments": {**late["arguments"], "epoch": 2}}
-        told = schedule(Row("fenced"), [newer, late, late])[1]
+        told = compare_counterexample(Row("fenced"), [newer, late, late])[1]
         self.assertEqual(told.count("`leases.py`: stale"), 1)
 
     def test_a_backup_that_is_put_back_and_reconciled_is_played_again(self) -> None:
@@ -66,7 +66,9 @@ class ReportTest(unittest.TestCase):
             {"call": "put_back, reconcile", "arguments": {"of": "lease"}, "answer": [found]},
         ]
         events = [{"tick": 0, "actor": "A", **event} for event in events]
-        self.assertEqual(schedule(Row("fenced", "lease", True), events)[0], BOTH)
+        self.assertEqual(
+            compare_counterexample(Row("fenced", "lease", True), events)[0], BROKEN_AS_EXPECTED
+        )
 
     def test_what_is_left_out_has_its_reason_as_it_was_written(self) -> None:
         tables = json.loads(RESULTS.read_text())

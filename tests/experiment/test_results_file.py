@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from run_experiment import ExperimentError, judge, leaves, read, save, text
+from run_experiment import ExperimentError, check_results, flatten, load_results, save, text
 from tests.support.core import HERE
 
 RESULTS = HERE / "results.json"
@@ -75,7 +75,7 @@ class LeavesTest(unittest.TestCase):
     def test_a_change_of_any_leaf_is_found_and_named(self) -> None:
         changed, seen = 0, []
         for where, section in self.sections():
-            tampered, true_leaves = copy.deepcopy(section), dict(leaves(section))
+            tampered, true_leaves = copy.deepcopy(section), dict(flatten(section))
             for path in paths(section):
                 parent = tampered
                 for key in path[:-1]:
@@ -83,7 +83,7 @@ class LeavesTest(unittest.TestCase):
                 true = parent[path[-1]]
                 for other in others(true):
                     parent[path[-1]] = other
-                    found = {way for way, _ in {*leaves(tampered)} ^ {*true_leaves.items()}}
+                    found = {way for way, _ in {*flatten(tampered)} ^ {*true_leaves.items()}}
                     self.assertTrue(found, (path, other))
                     self.assertTrue(all(way.startswith(spell(path)) for way in found), found)
                     changed += 1
@@ -91,12 +91,12 @@ class LeavesTest(unittest.TestCase):
                 seen.append((*where, *path))
         self.assertGreater(changed, 20_000)
         self.assertEqual(seen, [*paths(self.archived)])
-        self.assertEqual([*map(spell, seen)], [way for way, _ in leaves(self.archived)])
+        self.assertEqual([*map(spell, seen)], [way for way, _ in flatten(self.archived)])
 
     def test_no_key_can_pass_for_a_way(self) -> None:
         nested: list[Any] = [{"a": {"b": 1}}, {"a.b": 1}, {'a."b"': 1}, {"a": [1]}, {"a[0]": 1}]
         nested += [{"": 1}, 1, {"a": {"": 1}}, {"a.": 1}, {"a": {}}, {"a": []}, {"a": None}]
-        self.assertEqual(len({tuple(leaves(one)) for one in nested}), len(nested))
+        self.assertEqual(len({tuple(flatten(one)) for one in nested}), len(nested))
 
 
 class JudgeTest(unittest.TestCase):
@@ -119,10 +119,12 @@ class JudgeTest(unittest.TestCase):
         """Compare an archive, parsed or written, with what was run."""
         written = archive if isinstance(archive, str) else text(archive) + "\n"
         self.path.write_text(written, encoding="utf-8", newline="\n")
-        options = argparse.Namespace(check=self.path, archive=read(self.path), scenario=[*names])
+        options = argparse.Namespace(
+            check=self.path, archive=load_results(self.path), scenario=[*names]
+        )
         options.verbose = verbose
         with contextlib.redirect_stdout(io.StringIO()) as told:
-            status = judge(options, found or self.found, out)
+            status = check_results(options, found or self.found, out)
         return status, told.getvalue().replace(str(self.path), "archive").splitlines()
 
     def test_a_change_anywhere_is_judged_different(self) -> None:
@@ -234,15 +236,15 @@ class FileTest(unittest.TestCase):
 
     def test_an_archive_has_at_most_a_mebibyte(self) -> None:
         self.path.write_text("{}".ljust(2**20), encoding="utf-8")
-        self.assertEqual(read(self.path), ({}, b"{}".ljust(2**20)))
+        self.assertEqual(load_results(self.path), ({}, b"{}".ljust(2**20)))
         self.path.write_text("{}".ljust(2**20 + 1), encoding="utf-8")
-        self.assertRaisesRegex(ExperimentError, "1,048,576 bytes", read, self.path)
+        self.assertRaisesRegex(ExperimentError, "1,048,576 bytes", load_results, self.path)
 
     def test_an_archive_may_be_in_any_encoding_that_json_has(self) -> None:
         """As editors and PowerShell save it: with a byte-order mark, or in UTF-16."""
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"):
             self.path.write_text('{"new": "\u65b0"}\r\n', encoding=encoding)
-            self.assertEqual(read(self.path)[0], {"new": "\u65b0"}, encoding)
+            self.assertEqual(load_results(self.path)[0], {"new": "\u65b0"}, encoding)
 
     def test_a_killed_run_of_the_same_id_stops_no_save(self) -> None:
         self.part.write_text("half", encoding="utf-8")

@@ -12,14 +12,13 @@ from unittest import mock
 
 import leases
 import run_experiment
-from experiment.checker import state as steps
-from experiment.checker import transitions as moves
-from experiment.checker.properties import IDS, judged
+from experiment.checker import state, transitions
+from experiment.checker.properties import PROPERTY_NAMES, update_history
 from experiment.checker.search import Search, explore
 from experiment.checker.world import Row, World
-from experiment.report.explain import what_went_wrong
-from experiment.report.terminal import guarantee_table, restore_table, show_table, words
-from experiment.report.traces import lanes
+from experiment.report.explain import describe_violation
+from experiment.report.terminal import guarantee_table, restore_table, show_table, verdict_row
+from experiment.report.traces import trace_table
 from leases import LeaseTable
 from run_experiment import ExperimentError
 from tests.conformance import broken_stores as broken
@@ -53,7 +52,7 @@ class SearchTest(unittest.TestCase):
 
     def forget(self) -> None:
         """What a step or a guarantee has answered is remembered: not over a planted bug."""
-        for remembers in (moves.attempt, moves.answered, judged):
+        for remembers in (transitions.replay_step, transitions.apply_response, update_history):
             remembers.cache_clear()
 
     def test_the_archived_tables_are_those_of_the_contract(self) -> None:
@@ -73,7 +72,7 @@ class SearchTest(unittest.TestCase):
         rows += [cells for cases in archived["restores"].values() for cells in cases.values()]
         self.assertEqual(len(rows), 17)
         for cells in rows:
-            self.assertEqual(list(cells), list(IDS))
+            self.assertEqual(list(cells), list(PROPERTY_NAMES))
             for cell in cells.values():
                 broken = cell["verdict"] == "broken"
                 self.assertEqual(broken, 0 < cell["broken"] <= cell["schedules"])
@@ -82,7 +81,7 @@ class SearchTest(unittest.TestCase):
     def letters(self, *row: Any) -> tuple[str, Any]:
         self.forget()
         cells = explore(Row(*row))[0]
-        return "".join(map(self.LETTERS.__getitem__, words(cells))), cells
+        return "".join(map(self.LETTERS.__getitem__, verdict_row(cells))), cells
 
     def assert_found(self, broken: str, *row: Any) -> str:
         """The search of this row breaks this guarantee; answer its schedule as it is printed.
@@ -90,12 +89,12 @@ class SearchTest(unittest.TestCase):
         A tick less than the tables' search has is enough for each planted bug.
         """
         held = self.TABLES[row[0]] if len(row) == 1 or row[2] else self.TABLES[", ".join(row[:2])]
-        with mock.patch.object(moves, "LAST", 2):
+        with mock.patch.object(transitions, "LAST_TICK", 2):
             letters, cells = self.letters(*row)
-        at = IDS.index(broken)
+        at = PROPERTY_NAMES.index(broken)
         self.assertEqual((held[at], letters[at]), ("H", "b"), f"{broken}: {letters}")
         with contextlib.redirect_stdout(io.StringIO()) as told:
-            show_table(lanes(cells[broken]["shortest"]))
+            show_table(trace_table(cells[broken]["shortest"]))
         self.assertGreater(len(told.getvalue().splitlines()), 2)
         return told.getvalue()
 
@@ -116,7 +115,7 @@ class SearchTest(unittest.TestCase):
     def test_each_planted_bug_breaks_its_guarantee(self) -> None:
         for bug, guarantee, row, shown in self.PLANTED:
             name = replaced(bug)
-            room = {"take_over": run_experiment, "reconcile": moves}.get(name, leases)
+            room = {"take_over": run_experiment, "reconcile": transitions}.get(name, leases)
             with self.subTest(bug.__name__), mock.patch.object(room, name, bug):
                 self.assertIn(shown, self.assert_found(guarantee, *row))
 
@@ -135,7 +134,7 @@ class SearchTest(unittest.TestCase):
                 """Make no call."""
 
         with (
-            mock.patch.object(steps, "Worker", Idle),
+            mock.patch.object(state, "Worker", Idle),
             mock.patch.dict(run_experiment.STRATEGIES, fenced="idle"),
             self.assertRaisesRegex(ExperimentError, "a step of worker A makes no store call"),
         ):
@@ -144,7 +143,7 @@ class SearchTest(unittest.TestCase):
     def test_the_schedules_are_counted_exactly(self) -> None:
         """Count a small graph of states again, by walking every schedule of it."""
         row = Row("fenced")
-        with mock.patch.object(moves, "LAST", 1):
+        with mock.patch.object(transitions, "LAST_TICK", 1):
             cells, states, _ = explore(row)
             with closing(World(row, ":memory:", ":memory:")) as world:
                 search = Search(row, world)
@@ -156,7 +155,7 @@ class SearchTest(unittest.TestCase):
     def test_it_is_the_same_whoever_is_called_what(self) -> None:
         """Go on from each state under its own names, and compare."""
         for row in Row("sealed", "both", True), Row("fenced", "both", workers=3):
-            with mock.patch.object(moves, "LAST", 0):
+            with mock.patch.object(transitions, "LAST_TICK", 0):
                 found = explore(row)
                 with closing(World(row, ":memory:", ":memory:")) as world:
                     search = Search(row, world)
@@ -165,9 +164,9 @@ class SearchTest(unittest.TestCase):
                     self.assertEqual(found[2], len(world.known))
 
     def test_the_fresh_worker_among_three_is_none_of_them(self) -> None:
-        with mock.patch.object(moves, "LAST", 0):
+        with mock.patch.object(transitions, "LAST_TICK", 0):
             stuck = explore(Row("fenced", "both", workers=3))[0]["stuck"]
-        told = what_went_wrong("stuck", stuck["shortest"], True)
+        told = describe_violation("stuck", stuck["shortest"], True)
         self.assertRegex(told, '^New worker D cannot finish .*: write "d" .*: conflict.$')
 
     def test_a_store_that_prefers_a_name_is_refused(self) -> None:

@@ -17,16 +17,16 @@ from unittest import mock
 import run_experiment
 from leases import STORE
 from run_experiment import (
-    LEFT_OUT,
-    NAMES,
+    DESCRIPTIONS,
+    PLATFORM_SKIPS,
     SCENARIOS,
     Stage,
-    finish,
-    in_words,
-    parse,
-    play,
-    shown,
+    finish_run,
+    format_value,
+    parse_arguments,
+    run_scenarios,
     summary_line,
+    trace_lines,
 )
 from tests.support.core import HERE
 from tests.support.spawned import FOREVER
@@ -83,38 +83,41 @@ class ShownTest(unittest.TestCase):
 
     def test_a_line_says_how_a_scenario_ends(self) -> None:
         for name, end in ENDS.items():
-            line = f" {name:16}  {NAMES[name]:47}  {end}"
+            line = f" {name:16}  {DESCRIPTIONS[name]:47}  {end}"
             self.assertEqual(summary_line(name, self.found[name]), line)
 
     def test_trace_names_each_variant_and_shows_operator_actions(self) -> None:
-        lines = [*shown("restored", self.found["restored"])]
+        lines = [*trace_lines("restored", self.found["restored"])]
         titles = [line.partition(":")[0] for line in lines if line.startswith("restored")]
         self.assertEqual(titles, ["restored, as it is", "restored, reconciled"])
         self.assertIn("operator backup of sink\n", "\n".join(lines))
         self.assertIn("operator reconcile: ", "\n".join(lines))
 
     def test_calls_are_shown_where_their_worker_stands(self) -> None:
-        self.assertEqual("\n".join(shown("window", self.found["window"])), WINDOW)
+        self.assertEqual("\n".join(trace_lines("window", self.found["window"])), WINDOW)
 
     def test_what_is_left_out_stands_beside_its_reason(self) -> None:
         out = {"a": "slow", "b": "busy", "c": "".join(["sl", "ow"])}
         with contextlib.redirect_stdout(io.StringIO()) as told:
-            finish(parse([]), {}, out, "took")
+            finish_run(parse_arguments([]), {}, out, "took")
         self.assertEqual(
             told.getvalue().splitlines()[:2],
             ["skipped: a, c (slow)", "skipped: b (busy)"],
         )
 
     def test_an_answer_of_several_is_told_one_after_the_other(self) -> None:
-        self.assertEqual(in_words([{"epoch": 1, "now": 2}, True, None]), "epoch 1; yes; no")
+        self.assertEqual(format_value([{"epoch": 1, "now": 2}, True, None]), "epoch 1; yes; no")
 
     def test_workers_are_stopped_by_signals_if_that_is_asked_for(self) -> None:
         with mock.patch.object(Path, "is_file", return_value=False):  # as if alone
-            given = {pause: parse(["window", "--pause", pause]) for pause in ("gate", "sigstop")}
+            given = {
+                pause: parse_arguments(["window", "--pause", pause])
+                for pause in ("gate", "sigstop")
+            }
         for pause, options in given.items():
             found = [("window", self.found["window"])]
             with (
-                mock.patch.object(run_experiment, "play", return_value=found) as played,
+                mock.patch.object(run_experiment, "run_scenarios", return_value=found) as played,
                 contextlib.redirect_stdout(io.StringIO()) as told,
             ):
                 self.assertEqual(options.run(options), 0)
@@ -122,7 +125,7 @@ class ShownTest(unittest.TestCase):
             self.assertIn(f"\n\n{WINDOW}\nScenario summary\n", told.getvalue())
 
     def test_a_scenario_of_which_nothing_can_be_played_is_none(self) -> None:
-        self.assertEqual([*play(["replaced"], False, out=["scenarios.replaced"])], [])
+        self.assertEqual([*run_scenarios(["replaced"], False, out=["scenarios.replaced"])], [])
 
 
 class AloneTest(unittest.TestCase):
@@ -154,7 +157,7 @@ class AloneTest(unittest.TestCase):
         reason = "the model checker needs the experiment/ directory"
         self.assertIn(f"skipped: guarantees, restores ({reason})", told)
         stored_reason = "all orders are tried by experiment/, which isn't here"
-        left_out = dict.fromkeys(LEFT_OUT, "Windows replaces no open file")
+        left_out = dict.fromkeys(PLATFORM_SKIPS, "Windows replaces no open file")
         left_out |= dict.fromkeys(("guarantees", "restores"), stored_reason)
         self.assertEqual(
             told[-1], f"REPRODUCED: results.json (all results; skipped: {', '.join(left_out)})"

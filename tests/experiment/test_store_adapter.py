@@ -12,7 +12,7 @@ from unittest import mock
 
 import run_experiment
 from experiment.adapters.stores import fresh, load_store
-from experiment.checker.capabilities import left_out
+from experiment.checker.capabilities import skipped_results
 from tests.support.core import HERE
 
 RESULTS = HERE / "results.json"
@@ -68,7 +68,9 @@ class StoresTest(unittest.TestCase):
 
     def test_what_a_store_holds_is_read_through_its_own_objects(self) -> None:
         names = ("fenced", "rollback", "every_pause", "restored")
-        with mock.patch.dict(run_experiment.LEFT_OUT, clear=True):  # the platform's own omissions
+        with mock.patch.dict(
+            run_experiment.PLATFORM_SKIPS, clear=True
+        ):  # the platform's own omissions
             status, told = self.run_it(*names, "--store", self.store("places"))
         self.assertEqual(status, 0, told)
         self.assertIn(
@@ -79,8 +81,10 @@ class StoresTest(unittest.TestCase):
     def test_on_a_store_without_blocks_they_are_left_out(self) -> None:
         status, told = self.run_it("unfenced", "rollback", "--quiet", "--store", self.store("bare"))
         self.assertEqual(status, 0, told)
-        with mock.patch.dict(run_experiment.LEFT_OUT, clear=True):  # the platform's own omissions
-            out = left_out(self.store("bare"))
+        with mock.patch.dict(
+            run_experiment.PLATFORM_SKIPS, clear=True
+        ):  # the platform's own omissions
+            out = skipped_results(self.store("bare"))
         self.assertEqual(
             {path: why for path, why in out.items() if "every_pause" not in path},
             {
@@ -100,7 +104,7 @@ class StoresTest(unittest.TestCase):
         )
 
     def test_what_the_system_cannot_do_is_left_out_too(self) -> None:
-        with mock.patch.dict(run_experiment.LEFT_OUT, {"scenarios.window": "it can't be"}):
+        with mock.patch.dict(run_experiment.PLATFORM_SKIPS, {"scenarios.window": "it can't be"}):
             status, told = self.run_it("window", "fenced", "--quiet")
         self.assertEqual(status, 0, told)
         self.assertIn("skipped: scenarios.window (it can't be)", told)

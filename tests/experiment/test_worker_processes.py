@@ -18,7 +18,16 @@ import run_experiment
 from experiment.checker import tables
 from experiment.checker.world import Row
 from leases import FencedSink, LeaseTable
-from run_experiment import RESOURCE, Actor, Calls, ExperimentError, Worker, make, perform, serve
+from run_experiment import (
+    RESOURCE,
+    ExperimentError,
+    StoreProxy,
+    Worker,
+    WorkerProcess,
+    call_store,
+    call_when_allowed,
+    serve,
+)
 
 KILLED = 1 if os.name == "nt" else -9  # the return code after Popen.kill()
 
@@ -29,7 +38,7 @@ class ActorTest(unittest.TestCase):
     def setUp(self) -> None:
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(folder.cleanup)
-        self.actor = Actor("A")
+        self.actor = WorkerProcess("A")
         self.addCleanup(self.actor.end, "whatever became of the test")
         places = [f"{folder.name}/{name}.db" for name in ("leases", "sink")]
         self.job = {"steps": "clock claim write", "store": "", "places": places, "fenced": True}
@@ -62,7 +71,7 @@ class ActorTest(unittest.TestCase):
             self.run_it(steps="nonsense")
 
     def test_one_that_is_silent_for_too_long_is_killed(self) -> None:
-        with mock.patch.object(run_experiment, "LIMIT", 0.05):
+        with mock.patch.object(run_experiment, "CHILD_TIMEOUT_SECONDS", 0.05):
             with self.assertRaisesRegex(
                 ExperimentError, r"process A to speak, but it did not respond within 0.05 s"
             ):
@@ -97,17 +106,17 @@ class ActorTest(unittest.TestCase):
     def test_each_of_them_is_ended_when_a_run_fails(self) -> None:
         started = list[Any]()
 
-        class Noted(Actor):
+        class Noted(WorkerProcess):
             def __init__(self, name: str) -> None:
                 super().__init__(name)
                 started.append(self.process)
 
-        with mock.patch.object(run_experiment, "Actor", Noted):
+        with mock.patch.object(run_experiment, "WorkerProcess", Noted):
             with mock.patch.object(run_experiment.Stage, "job", side_effect=KeyError("odd")):
                 with self.assertRaises(KeyError):
-                    next(run_experiment.play(["unfenced"], False))
+                    next(run_experiment.run_scenarios(["unfenced"], False))
             self.assertEqual([process.returncode for process in started], [KILLED] * 2)
-            self.assertEqual(len([*run_experiment.play(["unfenced"], False)]), 1)
+            self.assertEqual(len([*run_experiment.run_scenarios(["unfenced"], False)]), 1)
         self.assertEqual([process.returncode for process in started[2:]], [0] * 2)  # by themselves
 
     def test_one_that_has_died_before_it_is_told_is_named(self) -> None:
@@ -121,7 +130,7 @@ class ActorTest(unittest.TestCase):
     def test_nothing_is_said_to_a_parent_that_is_gone(self) -> None:
         gone = mock.Mock(**{"write.side_effect": BrokenPipeError})
         with mock.patch.object(sys, "stdout", gone):
-            run_experiment.say("write")
+            run_experiment.send_message("write")
         gone.write.assert_called_once()
 
 
@@ -130,7 +139,7 @@ class ChildTest(unittest.TestCase):
 
     def setUp(self) -> None:
         self.told = list[Any]()
-        self.patch(run_experiment, "say", self.told.append)
+        self.patch(run_experiment, "send_message", self.told.append)
         self.patch(sys, "stdin", io.StringIO("3\n" * 10))  # it may go on, at tick 3
         self.leases, self.sink = LeaseTable(":memory:"), FencedSink(":memory:")
         self.addCleanup(self.leases.close)
@@ -142,16 +151,18 @@ class ChildTest(unittest.TestCase):
         self.addCleanup(patched.stop)
 
     def test_it_stands_still_before_each_call(self) -> None:
-        lease = make(self.leases, "claim", {"resource": RESOURCE, "owner": "A", "now": 0, "ttl": 1})
+        lease = call_when_allowed(
+            self.leases, "claim", {"resource": RESOURCE, "owner": "A", "now": 0, "ttl": 1}
+        )
         self.assertEqual(self.told[0], "claim")
         self.assertEqual(self.told[1][0::2], ("claim", lease))
-        self.assertEqual(run_experiment.stand_before("clock"), 3)
+        self.assertEqual(run_experiment.wait_for_parent("clock"), 3)
 
     def test_it_ends_when_its_parent_is_gone(self) -> None:
         self.patch(sys, "stdin", io.StringIO())
         with mock.patch.object(os, "_exit", side_effect=SystemExit):
             with self.assertRaises(SystemExit):
-                make(self.leases, "get", {"resource": RESOURCE})
+                call_when_allowed(self.leases, "get", {"resource": RESOURCE})
 
     def test_a_job_that_fails_is_reported_and_the_next_one_done(self) -> None:
         self.patch(sys, "stdin", io.StringIO('{"job": 1}\n{"job": 21}\n'))
@@ -166,15 +177,15 @@ class ChildTest(unittest.TestCase):
 
     def test_an_error_of_the_store_is_reported_and_no_answer(self) -> None:
         self.leases._db.connection.close()
-        self.assertIsNone(make(self.leases, "get", {"resource": RESOURCE}))
+        self.assertIsNone(call_when_allowed(self.leases, "get", {"resource": RESOURCE}))
         self.assertEqual(self.told, ["get", ("get", {"resource": RESOURCE}, "error")])
 
     def test_a_call_with_wrong_arguments_raises(self) -> None:
         with self.assertRaises(TypeError):
-            make(self.leases, "get", {"resource": 1})
+            call_when_allowed(self.leases, "get", {"resource": 1})
         self.assertEqual(self.told, ["get"])
         with self.assertRaises(TypeError):
-            perform(self.leases, "guard", {"lease": None, "now": 0, "sql": ()})
+            call_store(self.leases, "guard", {"lease": None, "now": 0, "sql": ()})
 
     def test_blocks_say_whether_they_were_admitted_and_how_they_ended(self) -> None:
         lease = self.leases.claim(RESOURCE, "A", now=0, ttl=1)
@@ -185,7 +196,7 @@ class ChildTest(unittest.TestCase):
             (self.leases, "guard", {"lease": lease, "now": 0, "sql": ("nonsense",)}, None),
             (self.leases, "guard", {"lease": lease, "now": 0, "sql": ()}, "committed"),
         ):
-            self.assertEqual(make(store, name, asked), answer)
+            self.assertEqual(call_when_allowed(store, name, asked), answer)
         ways = [(told[0], told[2]) for told in self.told if isinstance(told, tuple)]
         self.assertEqual(
             ways,
@@ -203,7 +214,9 @@ class ChildTest(unittest.TestCase):
             path = f"{folder}/sink.db"
             with FencedSink(path) as sink:
                 lease = self.leases.claim(RESOURCE, "A", now=0, ttl=1)
-                Worker(None, Calls(partial(make, sink)), value="new", lease=lease).crash()
+                Worker(
+                    None, StoreProxy(partial(call_when_allowed, sink)), value="new", lease=lease
+                ).crash()
             with closing(sqlite3.connect(path)) as plain:
                 self.assertEqual(plain.execute("SELECT * FROM sink").fetchall(), [])
                 made = plain.execute("SELECT 1 FROM sqlite_master WHERE name = 'document'")
@@ -216,11 +229,11 @@ class SideBySideTest(unittest.TestCase):
 
     def test_a_search_that_fails_in_its_process_is_named(self) -> None:
         with self.assertRaisesRegex(ExperimentError, "to check .*no such.* failed: KeyError"):
-            tables.side_by_side([Row("no such strategy")], lambda _: None)
+            tables.explore_in_parallel([Row("no such strategy")], lambda _: None)
 
     def test_it_tells_how_far_it_is(self) -> None:
         told = list[str]()
         rows = [Row("unfenced"), Row("fenced"), Row("check_then_write")]
-        self.assertEqual({*tables.side_by_side(rows, told.append)}, {*rows})
+        self.assertEqual({*tables.explore_in_parallel(rows, told.append)}, {*rows})
         # The third one's search begins when another has ended.
         self.assertRegex(told[-1], r"\Achecking: [12] of 3 rows, [\d,]+ states\Z")
