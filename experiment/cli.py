@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import argparse
 import time
-from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 from experiment.adapters import process
-from experiment.adapters.stores import stage_of
+from experiment.adapters.stores import CustomBackend
 from experiment.checker.capabilities import (
     OPTIONAL_STEPS,
     omitted_calls,
@@ -20,7 +18,7 @@ from experiment.checker.capabilities import (
     skipped_results,
 )
 from experiment.checker.properties import PROPERTY_NAMES
-from experiment.checker.tables import check_all
+from experiment.checker.tables import ProgressCallback, check_all
 from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
 from experiment.report.explain import explain
 from experiment.report.terminal import (
@@ -38,6 +36,8 @@ from run_experiment import (
     STRATEGIES,
     Document,
     ExperimentError,
+    ScenarioBackend,
+    Skips,
     count_scenarios,
     finish_run,
     is_broken_pipe,
@@ -47,17 +47,17 @@ from run_experiment import (
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options for what is done here."""
-    cases = [f"{case}{end}" for case in RESTORE_CASES for end in ("", "_reconciled")]
-    add = parser.add_argument_group("model checker").add_argument
-    add(
+    """Extend the parser of run_experiment.py, and make it dispatch to this module's `run`."""
+    cases = [f"{case}{suffix}" for case in RESTORE_CASES for suffix in ("", "_reconciled")]
+    group = parser.add_argument_group("model checker")
+    group.add_argument(
         "--explain",
         nargs=2,
         metavar=("STRATEGY", "PROPERTY"),
         help="check one property and print a shortest counterexample if it is broken "
         f"(strategies: {', '.join(STRATEGIES)}; properties: {', '.join(PROPERTY_NAMES)})",
     )
-    add(
+    group.add_argument(
         "--restored",
         choices=cases,
         default="",
@@ -65,40 +65,40 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="with --explain, restore the lease table, the sink or both from a backup, and "
         f"optionally run reconcile (cases: {', '.join(cases)})",
     )
-    add(
+    group.add_argument(
         "--workers",
         type=int,
         choices=(2, 3),
         default=2,
         help="number of workers in the model (default: 2); 3 is much slower and runs no scenarios",
     )
-    add(
+    group.add_argument(
         "--page",
         metavar="FILE",
         type=Path,
         help="write the interactive web page to FILE, or the diagram if FILE ends in .svg",
     )
-    add = parser.add_argument_group("testing another store").add_argument
-    add(
+    group = parser.add_argument_group("testing another store")
+    group.add_argument(
         "--store",
         metavar="MODULE",
         default="",
         help="test this Python store (import name or .py path) instead of leases.py",
     )
-    add(
+    group.add_argument(
         "--process",
         metavar="COMMAND",
         type=process.command,
         help="test a program that implements the protocol in docs/reference/json-protocol.md",
     )
-    add(
+    group.add_argument(
         "--patience",
         metavar="SECONDS",
         type=float,
         default=15,
         help="timeout for each response from the --process program (default: 15)",
     )
-    add(
+    group.add_argument(
         "--report",
         nargs="?",
         const="",
@@ -109,155 +109,185 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Do what was asked for, and show it; return the exit status."""
-    for wrong, told in misfits(options):
-        if wrong:
-            raise ExperimentError(told)
-    tell: Callable[[str], object] = no_progress if options.quiet else progress
+    """Execute the parsed command line, and return the exit status."""
+    validate_options(options)
+    on_progress = no_progress if options.quiet else progress
     try:
         if options.process:
             options.store = process_store(options.process, options.patience)
-        return run_mode(options, tell)
+        return run_mode(options, on_progress)
     except Exception as error:
-        unread = options.process and is_broken_pipe(error)  # standard output was closed
-        if (store := options.process or options.store) and not unread:  # it is no bug of ours
-            told = str(error).rpartition("ProtocolError: ")[2]  # no matter who has heard it
-            raise ExperimentError(f"{store}: {told}") from error
-        raise
+        custom_store = options.process or options.store
+        stdout_closed = options.process and is_broken_pipe(error)
+        if not custom_store or stdout_closed:
+            raise
+        # Attribute the error to the store, without a traceback. A protocol error gets the same
+        # message whether this process or a child detected it.
+        _, _, message = str(error).rpartition("ProtocolError: ")
+        raise ExperimentError(f"{custom_store}: {message}") from error
 
 
-def process_store(command: str, patience: float) -> str:
-    """Return the store that forwards to a process; for one that is a sink alone, ours is beside."""
-    store, lacks = process.use(command, patience), process.lacking()
-    if "claim" not in lacks:
-        return store
-    if "write" in lacks:
-        raise ExperimentError(
-            f"the program supports neither `claim` nor `write` ({lacks['claim']})"
-        )
-    return "experiment.adapters.sink_only"
-
-
-def run_mode(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
-    """Write the page, explain a cell, or run all that was asked for."""
-    if options.page:
-        from experiment.web.writing import write_page  # no other run needs it
-
-        write_page(options.page, tell)
-    elif options.explain:
-        explain_cell(options, tell)
-    elif options.report is not None:
-        return report_all(options, tell)
-    else:
-        return run_all(options, tell)
-    return 0
-
-
-def misfits(options: argparse.Namespace) -> Iterator[tuple[object, str]]:
-    """Yield what may be wrong with the options: whether it is, and how to say it."""
-    compared = options.scenario or options.check or options.output
+def validate_options(options: argparse.Namespace) -> None:
+    """Raise ExperimentError if options conflict or name an unknown strategy or property."""
     run_options = "--check, --output or scenario names"
-    reports, stored = options.report is not None, options.store or options.process
-    yield options.process and options.store, "--process cannot be combined with --store"
-    alone = compared or options.explain or stored or reports
-    yield (
-        options.page and alone,
-        f"--page cannot be combined with --explain, --report, --store, --process, {run_options}",
-    )
-    yield options.workers == 3 and compared, f"--workers 3 cannot be combined with {run_options}"
-    yield (
-        reports and (compared or options.explain),
-        f"--report cannot be combined with --explain, {run_options}",
-    )
-    yield options.explain and compared, f"--explain cannot be combined with {run_options}"
-    strategy, guarantee = options.explain or ("sealed", "split")
-    yield (
-        strategy not in STRATEGIES,
-        f"unknown strategy {strategy!r} (choose from {', '.join(STRATEGIES)})",
-    )
-    yield (
-        guarantee not in PROPERTY_NAMES,
-        f"unknown property {guarantee!r} (choose from {', '.join(PROPERTY_NAMES)})",
-    )
-    yield options.restored and not options.explain, "--restored requires --explain"
-    under = options.restored and strategy not in RESTORE_STRATEGIES
-    yield under, f"--restored requires the strategy {' or '.join(RESTORE_STRATEGIES)}"
+    has_run_options = options.scenario or options.check or options.output
+    has_report = options.report is not None
+    has_store = options.store or options.process
+    if options.process and options.store:
+        raise ExperimentError("--process cannot be combined with --store")
+    if options.page and (has_run_options or options.explain or has_store or has_report):
+        raise ExperimentError(
+            f"--page cannot be combined with --explain, --report, --store, --process, {run_options}"
+        )
+    if options.workers == 3 and has_run_options:
+        raise ExperimentError(f"--workers 3 cannot be combined with {run_options}")
+    if has_report and (has_run_options or options.explain):
+        raise ExperimentError(f"--report cannot be combined with --explain, {run_options}")
+    if options.explain:
+        strategy, property_name = options.explain
+        if has_run_options:
+            raise ExperimentError(f"--explain cannot be combined with {run_options}")
+        if strategy not in STRATEGIES:
+            raise ExperimentError(
+                f"unknown strategy {strategy!r} (choose from {', '.join(STRATEGIES)})"
+            )
+        if property_name not in PROPERTY_NAMES:
+            raise ExperimentError(
+                f"unknown property {property_name!r} (choose from {', '.join(PROPERTY_NAMES)})"
+            )
+        if options.restored and strategy not in RESTORE_STRATEGIES:
+            raise ExperimentError(
+                f"--restored requires the strategy {' or '.join(RESTORE_STRATEGIES)}"
+            )
+    elif options.restored:
+        raise ExperimentError("--restored requires --explain")
 
 
 def no_progress(line: str) -> None:
     """Show no progress."""
 
 
-def explain_cell(options: argparse.Namespace, tell: Callable[[str], object]) -> None:
-    """Show what is behind one cell of the tables."""
-    strategy, guarantee = options.explain
-    case, _, mended = options.restored.partition("_")
-    row = Row(
-        strategy, case, bool(mended), options.workers, options.store, omitted_calls(options.store)
+def process_store(command: str, timeout_seconds: float) -> str:
+    """Select an external program, and return the import name of the store that forwards to it."""
+    store = process.use(command, timeout_seconds)
+    unsupported = process.lacking()
+    if "claim" not in unsupported:
+        return store
+    if "write" in unsupported:
+        raise ExperimentError(
+            f"the program supports neither `claim` nor `write` ({unsupported['claim']})"
+        )
+    return "experiment.adapters.sink_only"
+
+
+def run_mode(options: argparse.Namespace, on_progress: ProgressCallback) -> int:
+    """Run the mode that the options select, and return the exit status."""
+    if options.page:
+        from experiment.web.writing import write_page  # only this mode needs it
+
+        write_page(options.page, on_progress)
+        return 0
+    if options.explain:
+        run_explain(options, on_progress)
+        return 0
+    if options.report is not None:
+        return run_report(options, on_progress)
+    return run_default(options, on_progress)
+
+
+def run_explain(options: argparse.Namespace, on_progress: ProgressCallback) -> None:
+    """Implement --explain."""
+    strategy, property_name = options.explain
+    config = Row(
+        strategy,
+        case=options.restored.removesuffix("_reconciled"),
+        reconciled=options.restored.endswith("_reconciled"),
+        workers=options.workers,
+        store=options.store,
+        omitted_calls=omitted_calls(options.store),
     )
-    if why := skip_reason(f"{row.way}.{guarantee}", skipped_results(options.store)):
-        raise ExperimentError(f"cannot check {strategy} {guarantee}: {why}")
-    explain(row, guarantee, tell)
+    if reason := skip_reason(f"{config.path}.{property_name}", skipped_results(options.store)):
+        raise ExperimentError(f"cannot check {strategy} {property_name}: {reason}")
+    explain(config, property_name, on_progress)
 
 
-def report_all(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
-    """Search every order, and print what that says of a store; return the exit status."""
-    from experiment.report.summary import PASSED, report_lines  # no other run needs it
+def run_report(options: argparse.Namespace, on_progress: ProgressCallback) -> int:
+    """Implement --report, and return the exit status."""
+    from experiment.report.summary import PASSED, report_lines  # only this mode needs it
 
-    out = skipped_results(options.store)
-    tables, took = check_all(options.workers, options.store, out, tell)
+    skipped = skipped_results(options.store)
+    tables, work_done = check_all(options.workers, options.store, skipped, on_progress)
     if options.process:
-        took += f"; {process.usage_summary()}"
-    tell("")
+        work_done += f"; {process.usage_summary()}"
+    on_progress("")
     name = options.report or options.process or options.store or "leases.py"
-    verdict, *rest = report_lines(name, tables, out, took)
-    print(verdict, *rest, sep="\n")
-    return int(PASSED not in verdict)
+    verdict, *details = report_lines(name, tables, skipped, work_done)
+    print(verdict, *details, sep="\n")
+    return 0 if PASSED in verdict else 1
 
 
-def compare_verdicts(archive: Document, tables: Document) -> None:
-    """Have the tables compared by their verdicts: who makes fewer calls has other counts."""
-    print("note: the store lacks renew or complete, so strategies are compared by verdict only")
-    for strategy, cells in tables.get("guarantees", {}).items():
-        archived = archive.get("guarantees", {}).get(strategy, {})
-        for name in cells.keys() & archived.keys():
-            archived[name] = {**cells[name], "verdict": archived[name]["verdict"]}
-
-
-def run_all(options: argparse.Namespace, tell: Callable[[str], object]) -> int:
-    """Play the scenarios, then search every order; show, archive and compare what came of it."""
-    out, began = skipped_results(options.store), time.perf_counter()
-    prepare_files(options, out)
-    names = options.scenario or [*DESCRIPTIONS] * (options.workers == 2)
-    names = [name for name in DESCRIPTIONS if name in names and f"scenarios.{name}" not in out]
-    found, took = {"scenarios": dict[str, Any]()} if names else {}, count_scenarios(len(names))
-    lanes = not options.quiet and (options.verbose or options.scenario)
-    for name, scenario in run_scenarios(
-        names, options.pause == "sigstop", stage_of(options.store), out
-    ):
-        found["scenarios"][name] = scenario
-        tell(f"finished scenario {len(found['scenarios'])} of {len(names)}: {name}")
-        if lanes:
-            tell("")
-            if len(found["scenarios"]) == 1:
-                show_introduction()
-            show_scenario(name, scenario)
-    tell("")
-    if not options.scenario:
-        if names and not options.quiet:
-            show_overview(found["scenarios"], story=not lanes)
+def run_default(options: argparse.Namespace, on_progress: ProgressCallback) -> int:
+    """Run the scenarios and, unless some were named, the model checker. Return the exit status."""
+    skipped = skipped_results(options.store)
+    started = time.perf_counter()
+    recorded = prepare_files(options, skipped)
+    scenarios = run_and_show_scenarios(options, skipped, on_progress)
+    results = {"scenarios": scenarios} if scenarios else {}
+    if options.scenario:
+        work_done = count_scenarios(len(scenarios))
+    else:
         if not options.quiet:
+            if scenarios:
+                show_overview(scenarios, with_traces=not options.verbose)
             show_model_legend(options.workers)
-        tables, took = check_all(options.workers, options.store, out, tell)
-        tell("")
-        found |= tables
-        if lanes:
-            show_counterexamples(tables)
+        tables, work_done = check_all(options.workers, options.store, skipped, on_progress)
+        on_progress("")
+        results |= tables
         if not options.quiet:
+            if options.verbose:
+                show_counterexamples(tables)
             show_tables(tables)
             print(f"\n{EXPLAIN_HINT}\n")
-        if options.check and {*OPTIONAL_STEPS} & {*omitted_calls(options.store).split()}:
-            compare_verdicts(options.archive[0], tables)
+        if recorded and set(OPTIONAL_STEPS) & set(omitted_calls(options.store)):
+            expect_verdicts_only(recorded.results, tables)
     if options.process and options.check:
         print(f"store under test: {options.process}")
-    return finish_run(options, found, out, f"{took} in {time.perf_counter() - began:.1f} s")
+    work_done += f" in {time.perf_counter() - started:.1f} s"
+    return finish_run(options, results, skipped, work_done, recorded)
+
+
+def run_and_show_scenarios(
+    options: argparse.Namespace, skipped: Skips, on_progress: ProgressCallback
+) -> Document:
+    """Run the selected scenarios, print their traces if requested, and return their results."""
+    requested = options.scenario or (DESCRIPTIONS if options.workers == 2 else ())
+    names = [
+        name for name in DESCRIPTIONS if name in requested and f"scenarios.{name}" not in skipped
+    ]
+    backend = CustomBackend(options.store) if options.store else ScenarioBackend()
+    show_traces = not options.quiet and (options.verbose or options.scenario)
+    scenarios = {}
+    for name, results in run_scenarios(
+        names, backend, use_signals=options.pause == "sigstop", skipped=skipped
+    ):
+        scenarios[name] = results
+        on_progress(f"finished scenario {len(scenarios)} of {len(names)}: {name}")
+        if show_traces:
+            on_progress("")
+            if len(scenarios) == 1:
+                show_introduction()
+            show_scenario(name, results)
+    on_progress("")
+    return scenarios
+
+
+def expect_verdicts_only(expected: Document, tables: Document) -> None:
+    """Copy everything except the verdicts into `expected`, so that only they can differ.
+
+    Workers that omit a step have different interleavings, and so different counts.
+    """
+    print("note: the store lacks renew or complete, so strategies are compared by verdict only")
+    for strategy, cells in tables.get("guarantees", {}).items():
+        expected_cells = expected.get("guarantees", {}).get(strategy, {})
+        for name in cells.keys() & expected_cells.keys():
+            expected_cells[name] = {**cells[name], "verdict": expected_cells[name]["verdict"]}

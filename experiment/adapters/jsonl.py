@@ -17,31 +17,31 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
-from typing import Any, ClassVar, Literal, get_args, get_origin, get_type_hints
+from typing import IO, Any, ClassVar, Literal, cast, get_args, get_origin, get_type_hints
 from unittest import SkipTest
 
 import leases
 from leases import OutcomeUnknown
 from run_experiment import Document, reject_duplicate_keys
 
-MAX_LINE_BYTES = 2**26  # bytes in a line
-RECENT_EXCHANGES: deque[tuple[int, bytes, bytes]] = deque(
-    maxlen=6
-)  # the last calls: to whom, and both lines
+MAX_LINE_BYTES = 2**26
+MAX_QUOTED_CHARACTERS = 300
+RETRY_DELAY_SECONDS = 0.01
+RECENT_EXCHANGES: deque[tuple[int, bytes, bytes]] = deque(maxlen=6)  # (PID, request, response)
 DECODER = json.JSONDecoder(object_pairs_hook=reject_duplicate_keys)
 PROTOCOLS = {"leases": leases.Leases, "sink": leases.Sink}
 
 
 class ProtocolError(RuntimeError):
-    """What came is no answer to what was sent, so that nothing can be said of this process."""
+    """The program violated the protocol, so its behavior as a store cannot be tested."""
 
 
 class Skipped(SkipTest, RuntimeError):
-    """There is no such call; a test that asks for it is left out."""
+    """The program does not support the call. A test that makes it is skipped."""
 
 
 class TransientFailure(Exception):
-    """A call has failed for now, and has changed nothing."""
+    """The call failed without changing anything, and can be retried."""
 
 
 ERRORS = {
@@ -53,35 +53,45 @@ ERRORS = {
 
 
 class Speaker:
-    """A process at work in a folder, for one lease table and one sink."""
+    """A connection to one instance of the program, for at most one lease table and one sink."""
 
     running: ClassVar[list[Speaker]] = []
 
-    def __init__(self, command: str, folder: str) -> None:
-        self.folder, self.serves = folder, set[str]()
-        self.patience = float(os.environ.get("LEASES_PATIENCE", 15))
-        self.asked, self.since, self.ended = Document(id=0), 0.0, threading.Event()
-        # In a session of its own, so that whatever it starts is killed with it.
-        more: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "start_new_session": True}
-        more["env"] = {**os.environ, "LEASES_LOCATION": folder}
-        self.process: Any = subprocess.Popen(split_command(command), **more)
+    def __init__(self, command: str, directory: str) -> None:
+        self.directory = directory
+        self.open_stores: set[str] = set()
+        self.timeout_seconds = float(os.environ.get("LEASES_PATIENCE", 15))
+        self.last_request: Document = {"id": 0}
+        self.last_request_line = b""
+        self.waiting_since: float | None = None
+        self.closed = threading.Event()
+        self.process = subprocess.Popen(
+            split_command(command),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env={**os.environ, "LEASES_LOCATION": directory},
+            start_new_session=True,  # so that its children can be killed with it
+        )
+        self.stdin = cast(IO[bytes], self.process.stdin)
+        self.stdout = cast(IO[bytes], self.process.stdout)
         self.running.append(self)
-        self.watcher = threading.Thread(target=self.watch, daemon=True)
-        self.watcher.start()
+        self.watchdog = threading.Thread(target=self.kill_on_timeout, daemon=True)
+        self.watchdog.start()
 
-    def watch(self) -> None:
-        """Kill the process as soon as somebody has waited for too long."""
-        while not self.ended.wait(self.patience / 10):
-            if self.is_late():
+    def kill_on_timeout(self) -> None:
+        """Kill the process when a response is overdue, which unblocks the reader."""
+        while not self.closed.wait(self.timeout_seconds / 10):
+            if self.timed_out():
                 self.kill()
                 break
 
-    def is_late(self) -> bool:
-        """Return whether somebody has waited for too long."""
-        return self.since > 0 and time.monotonic() - self.since > self.patience
+    def timed_out(self) -> bool:
+        """Return whether the current wait has exceeded the timeout."""
+        since = self.waiting_since  # read once, because another thread resets it
+        return since is not None and time.monotonic() - since > self.timeout_seconds
 
     def kill(self) -> None:
-        """Kill the process, and whatever it has started."""
+        """Kill the process and, on POSIX, its children."""
         if sys.platform == "win32":
             self.process.kill()
         elif self.process.returncode is None:
@@ -89,172 +99,186 @@ class Speaker:
                 os.killpg(self.process.pid, signal.SIGKILL)
 
     def end(self) -> None:
-        """Kill it, as anybody may at any moment: what it has answered must be there."""
+        """Kill the process and clean up. Acknowledged changes must survive a kill at any time."""
         self.running.remove(self)
-        self.ended.set()
+        self.closed.set()
         self.kill()
-        for pipe in (self.process.stdin, self.process.stdout):
-            with suppress(OSError):  # there is something that it was not sent any more
+        for pipe in (self.stdin, self.stdout):
+            with suppress(OSError):  # buffered input can no longer be delivered
                 pipe.close()
         self.process.wait()
-        self.watcher.join()
-        if tally := os.environ.get("LEASES_TALLY"):
-            with open(tally, "a", encoding="utf-8") as file:
-                print(self.asked["id"], file=file)
+        self.watchdog.join()
+        if tally_path := os.environ.get("LEASES_TALLY"):
+            with open(tally_path, "a", encoding="utf-8") as file:
+                print(self.last_request["id"], file=file)
 
-    def hang_up(self) -> None:
-        """Close its input, on which it must end by itself, and say nothing more."""
-        self.since = time.monotonic()
-        self.process.stdin.close()
-        rest = self.process.stdout.read(MAX_LINE_BYTES)
+    def check_clean_exit(self) -> None:
+        """Close the program's input, and check that it exits without further output."""
+        self.waiting_since = time.monotonic()
+        self.stdin.close()
+        output = self.stdout.read(MAX_LINE_BYTES)
         self.process.wait()
-        if self.is_late():
+        if self.timed_out():
             raise ProtocolError(
-                f"the program did not exit within {self.patience:g} s of end of input"
+                f"the program did not exit within {self.timeout_seconds:g} s of end of input"
             )
-        if rest:
-            raise ProtocolError(f"unexpected output after the last response: {abbreviate(rest)}")
+        if output:
+            raise ProtocolError(f"unexpected output after the last response: {abbreviate(output)}")
 
-    def ask(self, store: str, call: str, arguments: Document) -> Any:
-        """Make a call; return its answer, or raise what is said instead."""
+    def request(self, store: str, call: str, arguments: Document) -> Any:
+        """Make a call, and return its result or raise the error that the program reports."""
         self.tell(store, call, arguments)
         return self.hear()
 
     def tell(self, store: str, call: str, arguments: Document) -> None:
-        """Send a call, and don't wait for its answer."""
-        asked = {"id": self.asked["id"] + 1, "store": store, "call": call, "arguments": arguments}
-        self.asked, self.sent, self.since = asked, json.dumps(asked).encode(), time.monotonic()
-        with suppress(OSError):  # it has died, as `hear` will tell
-            self.process.stdin.write(self.sent + b"\n")
-            self.process.stdin.flush()
+        """Send a request without waiting for the response."""
+        request_id = self.last_request["id"] + 1
+        self.last_request = {"id": request_id, "store": store, "call": call, "arguments": arguments}
+        self.last_request_line = json.dumps(self.last_request).encode()
+        self.waiting_since = time.monotonic()
+        with suppress(OSError):  # the program has died, which `read_response` reports
+            self.stdin.write(self.last_request_line + b"\n")
+            self.stdin.flush()
 
     def hear(self) -> Any:
-        """Return the answer to the last call; while that only fails, make it again."""
-        began = time.monotonic()
+        """Return the result of the last request, retrying transient failures until the timeout."""
+        started = time.monotonic()
         while True:
             try:
-                return self.heard()
+                return self.read_response()
             except TransientFailure:
-                if time.monotonic() - began > self.patience:
+                if time.monotonic() - started > self.timeout_seconds:
                     raise
-                time.sleep(0.01)
-                self.tell(*(self.asked[part] for part in ("store", "call", "arguments")))
+                time.sleep(RETRY_DELAY_SECONDS)
+                request = self.last_request
+                self.tell(request["store"], request["call"], request["arguments"])
 
-    def heard(self) -> Any:
-        """Return what comes next as an answer to the last call, or raise what is said instead."""
-        came = self.process.stdout.readline(MAX_LINE_BYTES)
+    def read_response(self) -> Any:
+        """Read one response, and return its result or raise the error that it reports."""
+        line = self.stdout.readline(MAX_LINE_BYTES)
         try:
-            if not came.endswith(b"\n"):
-                raise ValueError(self.silence(came))
-            answer, told = parse_response(came, self.asked)
+            if not line.endswith(b"\n"):
+                raise ValueError(self.diagnose_incomplete_line(line))
+            result, reported_error = parse_response(line, self.last_request)
         except (TypeError, ValueError) as error:
             raise ProtocolError(
-                f"sent {abbreviate(self.sent)}, got {abbreviate(came)}: {error}"
+                f"sent {abbreviate(self.last_request_line)}, got {abbreviate(line)}: {error}"
             ) from None
         finally:
-            self.since = 0.0
-            if b'"skipped"' not in came:
-                RECENT_EXCHANGES.append((self.process.pid, self.sent, came))
-        if told:
-            raise told
-        return answer
+            self.waiting_since = None
+            if b'"skipped"' not in line:
+                RECENT_EXCHANGES.append((self.process.pid, self.last_request_line, line))
+        if reported_error:
+            raise reported_error
+        return result
 
-    def silence(self, came: bytes) -> str:
-        """Return why no whole line has come."""
-        if len(came) == MAX_LINE_BYTES:
+    def diagnose_incomplete_line(self, line: bytes) -> str:
+        """Return the reason why a response has no newline."""
+        if len(line) == MAX_LINE_BYTES:
             return f"the response exceeds the limit of {MAX_LINE_BYTES:,} bytes"
-        status = self.process.wait()  # which it keeps waiting for, too, if it only said no more
-        if self.is_late():
-            what = "newline" if came else "response"
-            return f"no {what} within {self.patience:g} s (flush standard output after each line)"
+        status = self.process.wait()  # if it only closed its output, the watchdog ends this wait
+        if self.timed_out():
+            missing = "newline" if line else "response"
+            return (
+                f"no {missing} within {self.timeout_seconds:g} s "
+                "(flush standard output after each line)"
+            )
         return f"the program exited with status {status}"
 
 
 def split_command(command: str) -> list[str]:
     """Split a command as a POSIX shell does, but keep the backslashes of Windows paths."""
     lexer = shlex.shlex(command, posix=True)
-    lexer.whitespace_split, lexer.commenters = True, ""
+    lexer.whitespace_split = True
+    lexer.commenters = ""
     if os.name == "nt":
         lexer.escape = ""
     return list(lexer)
 
 
-def parse_response(came: bytes, asked: Document) -> tuple[Any, Exception | None]:
-    """Return the answer to a call, or what is told instead; raise an error for anything else."""
+def parse_response(line: bytes, request: Document) -> tuple[Any, Exception | None]:
+    """Return (result, None), or (None, the error that the program reports).
+
+    Raise TypeError or ValueError if the line is not a valid response to the request.
+    """
     try:
-        said = DECODER.decode(came.decode())
+        response = DECODER.decode(line.decode())
     except (ValueError, RecursionError) as error:
         # The message of a RecursionError depends on the Python version.
         cause = "maximum recursion depth exceeded" if isinstance(error, RecursionError) else error
         raise ValueError(f"invalid JSON ({cause}); write logs to standard error") from None
-    if type(said) is not dict or "id" not in said:
+    if type(response) is not dict or "id" not in response:
         raise ValueError('the response must be an object with an "id"')
-    if type(number := said.pop("id")) is not int or number != asked["id"]:
-        raise ValueError(f'"id" must be {asked["id"]} to match the request')
-    if said.keys() == {"answer"}:
-        return decode_value(
-            "answer", said["answer"], return_type(asked["store"], asked["call"])
-        ), None
-    if said.keys() == {"skipped"}:
-        why = decode_value("skipped", said["skipped"], str)
-        return None, Skipped(f"{asked['store']}.{asked['call']}: {why}")
-    if said.keys() == {"error", "message"} and said["error"] in [*ERRORS]:
-        given = asked["arguments"]
-        name = given["lease"]["resource"] if "lease" in given else given.get("resource", "")
-        told = f"{asked['call']} of {name!r}: {decode_value('message', said['message'], str)}"
-        return None, ERRORS[said["error"]](told)
+    response_id = response.pop("id")
+    if type(response_id) is not int or response_id != request["id"]:
+        raise ValueError(f'"id" must be {request["id"]} to match the request')
+    if response.keys() == {"answer"}:
+        expected_type = return_type(request["store"], request["call"])
+        return decode_value("answer", response["answer"], expected_type), None
+    if response.keys() == {"skipped"}:
+        reason = decode_value("skipped", response["skipped"], str)
+        return None, Skipped(f"{request['store']}.{request['call']}: {reason}")
+    code = response.get("error")
+    if response.keys() == {"error", "message"} and isinstance(code, str) and code in ERRORS:
+        arguments = request["arguments"]
+        resource = arguments.get("lease", arguments).get("resource", "")
+        message = decode_value("message", response["message"], str)
+        return None, ERRORS[code](f"{request['call']} of {resource!r}: {message}")
     raise ValueError(
         'besides "id", expected only "answer", "skipped", or a known "error" with "message"'
     )
 
 
 def last_said() -> list[str]:
-    """Return the last lines to and from processes, if there were any, under a heading."""
+    """Format the most recent requests and responses, if any, for a failure report."""
     lines = [
-        f"to {pid}: {abbreviate(sent)}\nfrom {pid}: {abbreviate(came)}"
-        for pid, sent, came in RECENT_EXCHANGES
+        f"to {pid}: {abbreviate(request)}\nfrom {pid}: {abbreviate(response)}"
+        for pid, request, response in RECENT_EXCHANGES
     ]
     return ["", "Last requests and responses, by process ID:", *lines] if lines else []
 
 
 def abbreviate(line: bytes) -> str:
-    """Return a line as one that fits on a screen."""
+    """Decode and shorten a line for an error message."""
     text = line.decode(errors="backslashreplace").strip()
-    return (text if len(text) <= 300 else f"{text[:300]} …") or "nothing"
+    if len(text) > MAX_QUOTED_CHARACTERS:
+        return f"{text[:MAX_QUOTED_CHARACTERS]} …"
+    return text or "nothing"
 
 
 @cache
 def return_type(store: str, call: str) -> Any:
-    """Return the type of a call's answer, as the contract has it."""
+    """Return a call's return annotation in the `Leases` or `Sink` protocol."""
     return get_type_hints(getattr(PROTOCOLS[store], call))["return"]
 
 
 @cache
-def field_types(kind: Any) -> Document:
-    """Return the types of a row's fields."""
-    return get_type_hints(kind)
+def field_types(row_type: Any) -> dict[str, Any]:
+    """Return the annotations of a named tuple's fields."""
+    return get_type_hints(row_type)
 
 
-def decode_value(name: str, value: Any, kind: Any) -> Any:
-    """Return a value of JSON as this type has it; raise TypeError or ValueError for another."""
-    if kind in (int, str, bool):
-        if type(value) is not kind:  # isinstance would take true for an int
-            raise TypeError(f"{name} must be of type {kind.__name__}, not {type(value).__name__}")
-    elif get_origin(kind) is Literal:
-        if value not in get_args(kind):
-            raise ValueError(f"{name} must be one of {', '.join(get_args(kind))}")
-    elif get_origin(kind) is Iterator:
+def decode_value(name: str, value: object, annotation: Any) -> Any:
+    """Convert a JSON value to the annotated type. Raise TypeError or ValueError on a mismatch."""
+    if annotation in (int, str, bool):
+        if type(value) is not annotation:  # isinstance would accept True as an int
+            raise TypeError(
+                f"{name} must be of type {annotation.__name__}, not {type(value).__name__}"
+            )
+        return value
+    origin = get_origin(annotation)
+    parameters = get_args(annotation)
+    if origin is Literal:
+        if value not in parameters:
+            raise ValueError(f"{name} must be one of {', '.join(parameters)}")
+        return value
+    if origin is Iterator:
         if type(value) is not list:
             raise TypeError(f"{name} must be a list")
-        return iter([decode_value(name, one, *get_args(kind)) for one in value])
-    elif get_origin(kind):  # or None
-        return value if value is None else decode_value(name, value, get_args(kind)[0])
-    elif type(value) is not dict or value.keys() != field_types(kind).keys():
-        raise TypeError(
-            f"{name} must be null or an object with keys {', '.join(field_types(kind))}"
-        )
-    else:
-        return kind(
-            **{key: decode_value(key, value[key], one) for key, one in field_types(kind).items()}
-        )
-    return value
+        return iter([decode_value(name, item, parameters[0]) for item in value])
+    if origin:  # `X | None`
+        return None if value is None else decode_value(name, value, parameters[0])
+    fields = field_types(annotation)
+    if type(value) is not dict or value.keys() != fields.keys():
+        raise TypeError(f"{name} must be null or an object with keys {', '.join(fields)}")
+    return annotation(**{key: decode_value(key, value[key], fields[key]) for key in fields})

@@ -17,11 +17,14 @@ from typing import Any, TypeVar
 from experiment.adapters.jsonl import PROTOCOLS, RECENT_EXCHANGES, Skipped, Speaker
 from experiment.adapters.stores import memory
 from leases import Lease, check_int, check_lease, check_name, check_seconds, check_text
-from run_experiment import Document, plain
+from run_experiment import Document, parameter_names, plain
 
 MINIMUM_VALUES = {"now": 0, "ttl": 1, "above": 0, "epoch": 1, "seq": 0}
-PROBE_ARGUMENTS: Document = {"resource": "r", "owner": "A", "result": "x", "value": "v"}
-PROBE_ARGUMENTS |= {
+PROBE_ARGUMENTS: Document = {
+    "resource": "r",
+    "owner": "A",
+    "result": "x",
+    "value": "v",
     "now": 0,
     "ttl": 10,
     "above": 0,
@@ -33,82 +36,88 @@ _Self = TypeVar("_Self", bound="RemoteTable")
 
 
 def command(text: str) -> str:
-    """Return a COMMAND as it was typed; a shell's empty variable is none, and no other store."""
-    if not text.strip():
+    """Validate COMMAND for argparse, which shows this function's name in its error message."""
+    if not text.strip():  # an unset shell variable must not silently select the default store
         raise ValueError
     return text
 
 
-def use(command: str, patience: float) -> str:
-    """Put COMMAND to the test here and in all processes that are started; return the store."""
-    check_seconds("patience", patience)
-    if patience == 0:
+def use(command: str, timeout_seconds: float) -> str:
+    """Select COMMAND for this process and its children, and return the store's import name."""
+    check_seconds("patience", timeout_seconds)
+    if timeout_seconds == 0:
         raise ValueError("patience must be greater than 0")
-    home = tempfile.mkdtemp(prefix="leases-", dir=memory())
-    atexit.register(shutil.rmtree, home, ignore_errors=True)  # killed processes leave files here
-    os.environ |= {"LEASES_PROCESS": command, "LEASES_PATIENCE": str(patience)}
-    os.environ |= {"TMPDIR": home, "LEASES_TALLY": f"{home}/tally"}
+    directory = tempfile.mkdtemp(prefix="leases-", dir=memory())
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)  # killed processes leave files
+    os.environ["LEASES_PROCESS"] = command
+    os.environ["LEASES_PATIENCE"] = str(timeout_seconds)
+    os.environ["LEASES_TALLY"] = f"{directory}/tally"  # one request count per finished process
+    os.environ["TMPDIR"] = directory
     return __name__
 
 
 def usage_summary() -> str:
-    """Return how often COMMAND was started and called until now."""
+    """Describe how often COMMAND has been started and called."""
     with open(os.environ["LEASES_TALLY"], encoding="utf-8") as file:
-        calls = [int(line) for line in file]
-    return f"the program was started {len(calls):,} times and received {sum(calls):,} requests"
+        counts = [int(line) for line in file]
+    return f"the program was started {len(counts):,} times and received {sum(counts):,} requests"
 
 
-def parameter_names(half: str, call: str) -> tuple[str, ...]:
-    """Return the names of a call's arguments."""
-    names: tuple[str, ...] = getattr(PROTOCOLS[half], call).__code__.co_varnames
-    return names[1:]
+def forwarding_method(store: str, call: str) -> Callable[..., Any]:
+    """Return a method that sends `call` with every argument named and the defaults filled in."""
+    declaration = getattr(PROTOCOLS[store], call)
+    names = parameter_names(declaration)
+    defaults = declaration.__kwdefaults__ or {}
 
-
-def forwarding_method(half: str, call: str) -> Callable[..., Any]:
-    """Return a method that forwards a call of the contract, with all its arguments by name."""
-    names, unsaid = parameter_names(half, call), getattr(PROTOCOLS[half], call).__kwdefaults__ or {}
-
-    def method(self: RemoteTable, *given: Any, **more: Any) -> Any:
-        """Forward the call."""
-        known = {**unsaid, **dict(zip(names, given, strict=False)), **more}
-        return self.ask(call, {name: known[name] for name in names})
+    def method(self: RemoteTable, *args: object, **kwargs: object) -> Any:
+        arguments = {**defaults, **dict(zip(names, args, strict=False)), **kwargs}
+        return self.request(call, {name: arguments[name] for name in names})
 
     return method
 
 
 class RemoteTable:
-    """What a lease table and a sink have in common; one process serves the two of a worker.
+    """The base of the lease table and the sink. One process serves both for each worker.
 
-    For how long a call waits is the process's own affair, whatever the `timeout`.
+    `timeout` is ignored: the program decides how long a call waits for its database.
     """
 
-    half: str
+    half: str  # the "store" field of a request: "leases" or "sink"
 
     def __init__(self, location: str, *, timeout: float = 5.0) -> None:
-        folder = os.path.dirname(location)
-        alike = (one for one in Speaker.running if one.folder == folder)
-        free = (one for one in alike if self.half not in one.serves)
-        self.speaker: Any = next(free, None) or Speaker(os.environ["LEASES_PROCESS"], folder)
-        self.speaker.serves.add(self.half)
+        directory = os.path.dirname(location)
+        for client in Speaker.running:
+            if client.directory == directory and self.half not in client.open_stores:
+                break
+        else:
+            client = Speaker(os.environ["LEASES_PROCESS"], directory)
+        client.open_stores.add(self.half)
+        self.speaker = client
+        self.closed = False
 
-    def ask(self, call: str, arguments: Document) -> Any:
-        """Make a call with arguments of the right kind."""
+    def request(self, call: str, arguments: Document) -> Any:
+        """Validate the arguments as leases.py does, and forward the call."""
         for name, value in arguments.items():
             if name == "lease":
                 check_lease(value, arguments["now"])
             elif name in MINIMUM_VALUES:
                 check_int(name, value, MINIMUM_VALUES[name])
+            elif name in ("value", "result"):
+                check_text(name, value)
             else:
-                (check_text if name in ("value", "result") else check_name)(name, value)
-        return self.speaker.ask(self.half, call, plain(arguments))
+                check_name(name, value)
+        if self.closed:
+            raise RuntimeError(f"cannot call {call} on a closed store")
+        return self.speaker.request(self.half, call, plain(arguments))
 
     def close(self) -> None:
-        """End the process, unless it serves the other half, too; a second time, do nothing."""
-        speaker, self.speaker = self.speaker, None
-        if speaker:
-            speaker.serves.remove(self.half)
-            if not speaker.serves:
-                speaker.end()
+        """Stop the process unless the other table still uses it. Closing again does nothing."""
+        if self.closed:
+            return
+        self.closed = True
+        self.speaker.open_stores.remove(self.half)
+        if not self.speaker.open_stores:
+            self.speaker.end()
 
     def __enter__(self: _Self) -> _Self:
         return self
@@ -118,48 +127,72 @@ class RemoteTable:
 
 
 class LeaseTable(RemoteTable):
-    """The lease table that COMMAND keeps."""
+    """The lease table that COMMAND implements."""
 
-    half, CALLS = "leases", ("claim", "renew", "complete", "release", "advance", "get", "rows")
-    claim, renew, complete, release, advance, get, rows = (
-        forwarding_method("leases", call) for call in CALLS
-    )
+    half = "leases"
+    claim = forwarding_method("leases", "claim")
+    renew = forwarding_method("leases", "renew")
+    complete = forwarding_method("leases", "complete")
+    release = forwarding_method("leases", "release")
+    advance = forwarding_method("leases", "advance")
+    get = forwarding_method("leases", "get")
+    rows = forwarding_method("leases", "rows")
 
 
 class FencedSink(RemoteTable):
-    """The sink that COMMAND keeps."""
+    """The sink that COMMAND implements."""
 
-    half, CALLS = "sink", ("write", "seal", "get", "rows")
-    write, seal, get, rows = (forwarding_method("sink", call) for call in CALLS)
+    half = "sink"
+    write = forwarding_method("sink", "write")
+    seal = forwarding_method("sink", "seal")
+    get = forwarding_method("sink", "get")
+    rows = forwarding_method("sink", "rows")
 
 
 @contextmanager
 def fresh() -> Iterator[tuple[str, str]]:
-    """Lend an empty folder under two names, for the lease table and for the sink."""
+    """Provide locations for the lease table and the sink, in one empty directory."""
     RECENT_EXCHANGES.clear()
-    with tempfile.TemporaryDirectory(prefix="leases-", ignore_cleanup_errors=True) as folder:
-        yield f"{folder}/leases", f"{folder}/sink"
+    with tempfile.TemporaryDirectory(prefix="leases-", ignore_cleanup_errors=True) as directory:
+        yield f"{directory}/leases", f"{directory}/sink"
 
 
 def lacking() -> dict[str, str]:
-    """Return what COMMAND doesn't have, each with the reason that it gives."""
+    """Return the operations that COMMAND does not support, with its reason for each."""
     return probe_unsupported(os.environ["LEASES_PROCESS"])
 
 
 @cache
 def probe_unsupported(command: str) -> dict[str, str]:
-    """Make each call once, and see which are skipped; and that the process ends with its input."""
-    out = dict.fromkeys(
+    """Try each operation once, and return those that the selected program skips.
+
+    This also checks that the program exits at the end of its input. `command` is the cache key.
+    """
+    unsupported = dict.fromkeys(
         ("guard", "transaction", "together"), "the JSON protocol has no transactions"
     )
-    with fresh() as (leases, sink), LeaseTable(leases) as table, FencedSink(sink) as fenced:
-        calls = [(opened, call, "") for opened in (table, fenced) for call in opened.CALLS]
-        for opened, call, more in (*calls, (table, "claim", "above"), (fenced, "write", "seq")):
-            arguments = {name: PROBE_ARGUMENTS[name] for name in parameter_names(opened.half, call)}
-            try:
-                opened.ask(call, {**arguments, **({more: 1} if more else {})})
-            except Skipped as reason:
-                name = f"{opened.half}.{call}" if call in ("get", "rows") else call
-                out[more or name] = str(reason)
-        table.speaker.hang_up()
-    return out
+
+    def probe(operation: str, table: RemoteTable, call: str, **overrides: int) -> None:
+        names = parameter_names(getattr(PROTOCOLS[table.half], call))
+        try:
+            table.request(call, {name: PROBE_ARGUMENTS[name] for name in names} | overrides)
+        except Skipped as reason:
+            unsupported[operation] = str(reason)
+
+    with (
+        fresh() as (lease_location, sink_location),
+        LeaseTable(lease_location) as leases,
+        FencedSink(sink_location) as sink,
+    ):
+        for call in ("claim", "renew", "complete", "release", "advance"):
+            probe(call, leases, call)
+        probe("leases.get", leases, "get")
+        probe("leases.rows", leases, "rows")
+        probe("write", sink, "write")
+        probe("seal", sink, "seal")
+        probe("sink.get", sink, "get")
+        probe("sink.rows", sink, "rows")
+        probe("above", leases, "claim", above=1)
+        probe("seq", sink, "write", seq=1)
+        leases.speaker.check_clean_exit()
+    return unsupported

@@ -15,16 +15,20 @@ from leases import LeaseTable
 
 __all__ = ["FencedSink", "LeaseTable", "fresh", "lacking"]
 
+SINK_OPERATIONS = ("write", "seq", "seal", "sink.get", "sink.rows")
+
 
 @contextmanager
 def fresh() -> Iterator[tuple[str, str]]:
-    """Lend an empty place for each of the two."""
-    with process.fresh() as (_, sink), tempfile.TemporaryDirectory(prefix="leases-") as folder:
-        yield f"{folder}/leases.db", sink
+    """Provide empty locations for the lease table and the sink."""
+    with process.fresh() as (_, sink), tempfile.TemporaryDirectory(prefix="leases-") as directory:
+        yield f"{directory}/leases.db", sink
 
 
 def lacking() -> dict[str, str]:
-    """Return what the sink doesn't have, and that what a lease table says of itself is not its."""
-    kept = ("write", "seq", "seal", "sink.get", "sink.rows")
-    out = {name: why for name, why in process.lacking().items() if name in kept}
-    return {**out, "epochs": process.lacking()["claim"]}
+    """Return the sink's unsupported operations, with the reason for each."""
+    unsupported = process.lacking()
+    reasons = {name: reason for name, reason in unsupported.items() if name in SINK_OPERATIONS}
+    # Checks of the lease table alone would test leases.py instead of the program.
+    reasons["epochs"] = unsupported["claim"]
+    return reasons

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from types import ModuleType
 
 import leases as sqlite_store
@@ -14,106 +14,140 @@ from run_experiment import (
     SCENARIOS,
     STRATEGIES,
     UNFENCED_STRATEGIES,
-    Document,
+    OperatorAction,
+    Scenario,
+    Skips,
+    WorkerSpec,
+    two_workers,
 )
 
-STEP_REQUIREMENTS = {  # what the steps of a worker need of a store
-    "claim": "claim",
-    "take_over": "sink.get claim above seal",
-    "renew": "renew",
-    "check": "leases.get",
-    "write": "write",
-    "guard": "guard",
-    "transaction": "transaction",
-    "crash": "transaction",
-    "look": "sink.get transaction",
-    "complete": "complete",
+# The store operations that each worker step needs. An operation is a method, an optional argument
+# ("above", "seq"), or "epochs", which means that the store under test issues the epochs itself.
+STEP_REQUIREMENTS = {
+    "claim": ["claim"],
+    "take_over": ["sink.get", "claim", "above", "seal"],
+    "renew": ["renew"],
+    "check": ["leases.get"],
+    "write": ["write"],
+    "guard": ["guard"],
+    "transaction": ["transaction"],
+    "crash": ["transaction"],
+    "read": ["sink.get", "transaction"],
+    "complete": ["complete"],
 }
-OPTIONAL_STEPS, OPTIONAL_READS = (
-    ("renew", "complete"),
-    ("leases.get", "sink.get"),
-)  # the search can do without these
+# The model checker can run without these.
+OPTIONAL_STEPS = ("renew", "complete")
+OPTIONAL_READS = ("leases.get", "sink.get")
 
 
 def lacking(store: ModuleType) -> dict[str, str]:
-    """Return the calls that can't be made on a store, each with the reason."""
-    out = dict[str, str]()
+    """Return the operations that a store does not support, with the reason for each."""
+    reasons = {}
     if store is not sqlite_store:
-        out |= dict.fromkeys(
-            ["copy", "put_back"], "only the built-in SQLite store can restore a file"
-        )
+        for operation in ("copy", "put_back"):
+            reasons[operation] = "only the built-in SQLite store can restore a file"
     if not hasattr(store.LeaseTable, "guard"):
-        out["guard"] = "the lease table has no guard"
+        reasons["guard"] = "the lease table has no guard"
     if not hasattr(store.LeaseTable, "together"):
-        out["together"] = "the lease table has no `together` method"
+        reasons["together"] = "the lease table has no `together` method"
     if not hasattr(store.FencedSink, "transaction"):
-        out["transaction"] = "the sink has no transaction"
-    return out | (store.lacking() if hasattr(store, "lacking") else {})
+        reasons["transaction"] = "the sink has no transaction"
+    if hasattr(store, "lacking"):
+        reasons |= store.lacking()
+    return reasons
 
 
-def omitted_calls(name: str) -> str:
-    """Return the calls that the search has to do without on a store, and can."""
-    lacks = lacking(load_store(name))
-    return " ".join(call for call in (*OPTIONAL_STEPS, *OPTIONAL_READS) if call in lacks)
+def omitted_calls(store_name: str) -> tuple[str, ...]:
+    """Return the optional calls that the model checker must avoid on a store."""
+    unsupported = lacking(load_store(store_name))
+    return tuple(call for call in (*OPTIONAL_STEPS, *OPTIONAL_READS) if call in unsupported)
 
 
-def skipped_results(name: str) -> dict[str, str]:
-    """Return what can't be played on a store, by its way in the archive, with the reason."""
-    lacks, out = lacking(load_store(name)), dict(PLATFORM_SKIPS)
-    for way, needs in parts():
-        reasons = [lacks[need] for need in needs if need in lacks]
-        if reasons and not skip_reason(way, out):
-            out[way] = reasons[0]
+def skipped_results(store_name: str) -> Skips:
+    """Return the parts of results.json that a store cannot produce, with the reason for each."""
+    unsupported = lacking(load_store(store_name))
+    skipped = dict(PLATFORM_SKIPS)
+    for path, operations in (*scenario_requirements(), *checker_requirements()):
+        reasons = [unsupported[operation] for operation in operations if operation in unsupported]
+        if reasons and not skip_reason(path, skipped):
+            skipped[path] = reasons[0]
+    # If every variant of a scenario is skipped, list the scenario once.
     for name in DESCRIPTIONS:
-        arms = [f"scenarios.{way}" for way in SCENARIOS if way.partition(".")[0] == name]
-        if {*arms} <= out.keys():
-            reasons = [out.pop(arm) for arm in arms]
-            out[f"scenarios.{name}"] = reasons[0]
-    return out
+        paths = [scenario.path for scenario in SCENARIOS if scenario.name == name]
+        if all(path in skipped for path in paths):
+            reasons = [skipped.pop(path) for path in paths]
+            skipped[f"scenarios.{name}"] = reasons[0]
+    return skipped
 
 
-def skip_reason(way: str, out: Document) -> str:
-    """Return why a part of the archive is left out, or the whole that it belongs to; "" if not."""
-    return next((why for part, why in out.items() if f"{way}.".startswith(f"{part}.")), "")
+def skip_reason(path: str, skipped: Skips) -> str:
+    """Return the reason why a path or one of its ancestors is skipped, or "" if none is."""
+    for skipped_path, reason in skipped.items():
+        if f"{path}.".startswith(f"{skipped_path}."):
+            return reason
+    return ""
 
 
-def parts() -> Iterator[tuple[str, list[str]]]:
-    """Yield the parts of the archive, the whole before its parts, and what each needs."""
+def scenario_requirements() -> Iterator[tuple[str, list[str]]]:
+    """Yield (path, required operations) for each scenario, and then for its variants."""
     for name in DESCRIPTIONS:
-        arms = dict[str, list[str]]()
-        for way, scenario in SCENARIOS.items():
-            if way.partition(".")[0] == name:
-                steps = scenario.workers
-                workers = [steps] if isinstance(steps, str) else [*steps.values()]
-                read = ["leases.rows", *["sink.rows"] * (workers[0] not in UNFENCED_STRATEGIES)]
-                operated = ["put_back"] * ("operator" in scenario.schedule)
-                arms[f"scenarios.{way}"] = [*operated, *needs_of(*workers), *read]
-        first, *others = arms.values()
-        yield f"scenarios.{name}", [need for need in first if all(need in arm for arm in others)]
-        yield from arms.items()
+        variants = {
+            scenario.path: variant_requirements(scenario)
+            for scenario in SCENARIOS
+            if scenario.name == name
+        }
+        first, *others = variants.values()
+        common = [operation for operation in first if all(operation in other for other in others)]
+        yield f"scenarios.{name}", common
+        yield from variants.items()
+
+
+def variant_requirements(scenario: Scenario) -> list[str]:
+    """Return the operations needed to run one scenario and read its tables."""
+    operations = []
+    if any(isinstance(instruction, OperatorAction) for instruction in scenario.schedule):
+        operations.append("put_back")
+    operations += worker_requirements(scenario.workers.values())
+    operations.append("leases.rows")
+    if scenario.fenced:
+        operations.append("sink.rows")
+    return operations
+
+
+def checker_requirements() -> Iterator[tuple[str, list[str]]]:
+    """Yield (path, required operations) for the model checker's results, ancestors first."""
     for strategy in STRATEGIES:
-        needs = [need for need in needs_of(strategy) if need not in OPTIONAL_STEPS]
-        rows = {Row(strategy).way: needs}
+        required = [
+            operation
+            for operation in worker_requirements(two_workers(strategy).values())
+            if operation not in OPTIONAL_STEPS
+        ]
+        by_path = {Row(strategy).path: required}
         if strategy in RESTORE_STRATEGIES:
-            needs = [*needs, *OPTIONAL_READS, "release"]
-            yield f"restores.{strategy}", needs
+            for_restore = [*required, *OPTIONAL_READS, "release"]
+            for_reconcile = [*for_restore, "advance", "seal"]
+            yield f"restores.{strategy}", for_restore
             for case in RESTORE_CASES:
-                rows[Row(strategy, case).way] = needs
-                rows[Row(strategy, case, True).way] = [*needs, "advance", "seal"]
-        judged = ["complete", *OPTIONAL_READS[: 1 + (strategy not in UNFENCED_STRATEGIES)]]
-        for way, needs in rows.items():
-            yield way, needs
-            yield from ((f"{way}.{guarantee}", judged) for guarantee in ("split", "stuck"))
-            yield f"{way}.twice", ["epochs"]
+                by_path[Row(strategy, case).path] = for_restore
+                by_path[Row(strategy, case, reconciled=True).path] = for_reconcile
+        # "split" and "stuck" compare the recorded result with the document.
+        for_comparison = ["complete", "leases.get"]
+        if strategy not in UNFENCED_STRATEGIES:
+            for_comparison.append("sink.get")
+        for path, operations in by_path.items():
+            yield path, operations
+            yield f"{path}.split", for_comparison
+            yield f"{path}.stuck", for_comparison
+            yield f"{path}.twice", ["epochs"]
 
 
-def needs_of(*workers: str) -> list[str]:
-    """Return what workers of these strategies, or with these steps, need of a store."""
-    needs = list[str]()
-    for steps in workers:
-        taken = STRATEGIES.get(steps, steps).split()
-        needs += [need for step in taken for need in STEP_REQUIREMENTS.get(step, "").split()]
-        if steps in UNFENCED_STRATEGIES:  # its sink is no store's
-            needs.remove("write")
-    # Where no sink is asked, it is the lease table alone that is shown.
-    return needs if {"write", "transaction"} & {*needs} else ["epochs", *needs]
+def worker_requirements(workers: Iterable[WorkerSpec]) -> list[str]:
+    """Return the operations that the workers' steps need."""
+    operations = []
+    for worker in workers:
+        for step in worker.steps:
+            if worker.fenced or step != "write":  # the unfenced sink is not part of the store
+                operations += STEP_REQUIREMENTS.get(step, [])
+    if "write" in operations or "transaction" in operations:
+        return operations
+    return ["epochs", *operations]  # these workers exercise only the store's lease table

@@ -11,55 +11,55 @@ from typing import NamedTuple
 
 
 class History(NamedTuple):
-    """What the guarantees need to know of the calls before."""
+    """What the properties need to know about earlier calls."""
 
-    announced: tuple[int, ...] = ()  # the epochs whose takeover was announced to a worker
-    accepted: int = 0  # the highest epoch of an accepted write
-    named: bool = False  # reconcile has named the resource as "value"
-    broken: tuple[str, ...] = ()
+    acquired_epochs: tuple[int, ...] = ()  # returned to a worker by `claim` or `take_over`
+    highest_written_epoch: int = 0
+    mismatch_reported: bool = False  # `reconcile` returned a "value" finding
+    broken: tuple[str, ...] = ()  # the properties violated so far
 
 
 class Observation(NamedTuple):
-    """What a call has just done; `epoch` is that of a write that was accepted, else 0."""
+    """The effect of the latest call."""
 
-    past: History
+    history: History
     tick: int
-    result: str | None
-    value: str | None
-    epoch: int = 0
-    deadline: int = 0
-    announced: int = 0
+    result: str | None  # in the lease table
+    value: str | None  # of the document
+    written_epoch: int = 0  # 0 unless the call was an accepted write
+    deadline: int = 0  # of the caller's lease
+    acquired_epoch: int = 0  # 0 unless the call gave the worker a new lease
 
 
-def split(now: Observation) -> bool:
+def split(call: Observation) -> bool:
     """The recorded result and the document come from different workers, undetected."""
-    both = now.result is not None and now.value is not None
-    return both and now.result != now.value and not now.past.named
+    both_exist = call.result is not None and call.value is not None
+    return both_exist and call.result != call.value and not call.history.mismatch_reported
 
 
-def overwrite(now: Observation) -> bool:
+def overwrite(call: Observation) -> bool:
     """A write is accepted after a write with a higher epoch."""
-    return 0 < now.epoch < now.past.accepted
+    return 0 < call.written_epoch < call.history.highest_written_epoch
 
 
-def window(now: Observation) -> bool:
+def window(call: Observation) -> bool:
     """A write is accepted after another worker has acquired a higher epoch."""
-    return 0 < now.epoch < max(now.past.announced, default=0)
+    return 0 < call.written_epoch < max(call.history.acquired_epochs, default=0)
 
 
-def late(now: Observation) -> bool:
+def late(call: Observation) -> bool:
     """A write is accepted after its lease has expired (harmless by itself)."""
-    return now.epoch > 0 and now.deadline <= now.tick
+    return call.written_epoch > 0 and call.deadline <= call.tick
 
 
-def twice(now: Observation) -> bool:
+def twice(call: Observation) -> bool:
     """Two workers acquire the same epoch."""
-    return now.announced in now.past.announced
+    return call.acquired_epoch in call.history.acquired_epochs
 
 
-def stuck(result: str | None, value: str | None, fresh: str) -> bool:
+def stuck(result: str | None, value: str | None, new_worker_value: str) -> bool:
     """After all leases expire, a new worker cannot finish the work on its first attempt."""
-    return not result == value == fresh
+    return not result == value == new_worker_value
 
 
 SAFETY_PROPERTIES = {
@@ -76,9 +76,15 @@ PROPERTY_DESCRIPTIONS = {
 
 
 @cache
-def update_history(now: Observation) -> History:
-    """Note what a moment has broken, and what the next ones need to know of it."""
-    past = now.past
-    broken = (name for name, rule in SAFETY_PROPERTIES.items() if name in past.broken or rule(now))
-    announced = sorted({*past.announced, now.announced} - {0})
-    return History(tuple(announced), max(past.accepted, now.epoch), past.named, tuple(broken))
+def update_history(call: Observation) -> History:
+    """Evaluate the safety properties for a call, and return the history that includes it."""
+    history = call.history
+    return history._replace(
+        acquired_epochs=tuple(sorted({*history.acquired_epochs, call.acquired_epoch} - {0})),
+        highest_written_epoch=max(history.highest_written_epoch, call.written_epoch),
+        broken=tuple(
+            name
+            for name, is_violated in SAFETY_PROPERTIES.items()
+            if name in history.broken or is_violated(call)
+        ),
+    )

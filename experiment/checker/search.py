@@ -28,162 +28,198 @@ from experiment.adapters.stores import fresh, load_store
 from experiment.checker.properties import PROPERTY_NAMES, SAFETY_PROPERTIES, stuck
 from experiment.checker.state import Event, WorkerVariables
 from experiment.checker.symmetry import WORKER_NAMES, rename_workers
-from experiment.checker.transitions import Model, State
+from experiment.checker.transitions import Model, SharedState, State
 from experiment.checker.world import Row, Snapshot, World, document_value, recorded_result
-from run_experiment import Document, plain
+from run_experiment import Document
+
+TICK_AFTER_ALL_DEADLINES = 100
+IDENTITY = 0  # the index of the permutation that renames no worker
 
 
 class PathNode(NamedTuple):
-    """The shortest way to a state, or to one that is alike but for the workers' names."""
+    """The last move on the shortest path to a state, or to a symmetric one."""
 
-    places: tuple[int, ...]  # where in the state each of the movers stands who go this way
-    before: PathNode | None = None
-    move: int = 0  # which of the moves that were possible led here; first, which beginning it is
+    positions: tuple[int, ...]  # where each of the path's actors is in the canonical state
+    parent: PathNode | None = None
+    move: int = 0  # an index into the parent's moves; at the start, into the initial states
     length: int = 0
 
 
+# States of equal progress, each with the number of paths that reach it and the shortest of them.
+Level = dict[State, tuple[int, PathNode]]
+
+
 class Search(Model):
-    """The search of one row of the tables."""
+    """An exhaustive search of one configuration's states."""
 
-    def __init__(self, row: Row, world: World) -> None:
-        super().__init__(row, world)
-        self.states = 0
-        self.counts = {
-            name: [0, 0] for name in PROPERTY_NAMES
-        }  # schedules (for stuck: states); the broken
+    def __init__(self, config: Row, world: World) -> None:
+        super().__init__(config, world)
+        self.permutations = world.permutations
+        self.state_count = 0
+        # For each property, these count interleavings. For "stuck", they count states.
+        self.checked_counts = dict.fromkeys(PROPERTY_NAMES, 0)
+        self.violation_counts = dict.fromkeys(PROPERTY_NAMES, 0)
         self.shortest: dict[str, PathNode] = {}
-        self.namings = world.namings
-        self.stuck, self.judged = cache(self.left_alone), cache(self.broken_in)
-        self.named, self.chosen = cache(self.names_of), cache(self.lowest)
+        self.judged = cache(self._evaluate)
+        self.stuck_trace = cache(self._stuck_trace)
+        self.permuted_ids = cache(self._permuted_ids)
+        self.canonical_permutations = cache(self._canonical_permutations)
 
-    def names_of(self, part: int) -> list[int]:
-        """Return the numbers of a scene or a mover under each naming of the workers."""
-        return [self.number(rename_workers(self.parts[part], one.names)) for one in self.namings]
+    def run(self, on_progress: Callable[[int], object]) -> Document:
+        """Visit every state, and return the results by property.
 
-    def lowest(self, scene: int) -> list[int]:
-        """Return the namings under which a scene has its lowest number; none for its own alone."""
-        numbers = self.named(scene)
-        found = [one for one, number in enumerate(numbers) if number == min(numbers)]
-        return found if found != [0] else []
-
-    def under(self, naming: int, state: State) -> State:
-        """Return a state as it is under another naming of the workers."""
-        (scene, movers), places = state, self.namings[naming].places
-        order = [self.named(movers[place])[naming] for place in places]
-        return State(self.named(scene)[naming], tuple(order))
-
-    def run(self, tell: Callable[[int], object]) -> Document:
-        """Go through the states by age, and return the row's cells.
-
-        When a state is reached, all that lead to it have been: the count of the schedules that do,
-        and the shortest of them, are final.
+        States are visited in order of progress, and so after all their predecessors. By then, the
+        number of paths to a state and the shortest of them are final.
         """
-        start = PathNode(self.namings[0].places)
-        ages: dict[int, dict[State, tuple[int, PathNode]]] = {0: {}}
-        for number, state in enumerate(self.beginnings()):
-            self.reach(ages[0], state, 1, start, number)
-        while ages:
-            age = min(ages)
-            tell(self.states)
-            for state, (count, node) in ages.pop(age).items():
-                self.note(state, node)
-                ended = True
-                for move, (_, grown, after) in enumerate(self.moves(state, node.places)):
-                    ended = False
-                    self.reach(ages.setdefault(age + grown, {}), after, count, node, move)
-                if ended:
-                    broken = self.parts[state.scene].past.broken
+        root = PathNode(self.permutations[IDENTITY].positions)
+        levels: dict[int, Level] = {0: {}}
+        for index, state in enumerate(self.beginnings()):
+            self.enqueue(levels[0], state, 1, root, index)
+        while levels:
+            progress = min(levels)
+            on_progress(self.state_count)
+            for state, (path_count, node) in levels.pop(progress).items():
+                self.visit(state, node)
+                is_final = True
+                for move, (_, gain, successor) in enumerate(self.moves(state, node.positions)):
+                    is_final = False
+                    level = levels.setdefault(progress + gain, {})
+                    self.enqueue(level, successor, path_count, node, move)
+                if is_final:
                     for name in SAFETY_PROPERTIES:
-                        self.counts[name][0] += count
-                        self.counts[name][1] += count * (name in broken)
-        return {name: self.cell(name) for name in PROPERTY_NAMES}
+                        self.checked_counts[name] += path_count
+                    for name in self.parts[state.scene].history.broken:
+                        self.violation_counts[name] += path_count
+        return {name: self.property_result(name) for name in PROPERTY_NAMES}
 
-    def reach(
-        self,
-        ways: dict[State, tuple[int, PathNode]],
-        state: State,
-        count: int,
-        node: PathNode,
-        move: int,
+    def enqueue(
+        self, level: Level, state: State, path_count: int, parent: PathNode, move: int
     ) -> None:
-        """Count the schedules that lead to a state by this move, and keep the shortest of all.
+        """Add the paths that reach a state by one move, and keep the shortest path overall.
 
-        Of states that are alike but for the workers' names, one stands for all.
+        Symmetric states are represented by the smallest of them, the canonical state.
         """
-        naming = 0
-        if namings := self.chosen(state.scene):
-            state, naming = min([(self.under(naming, state), naming) for naming in namings])
-        before, known = ways.get(state, (0, None))
-        if known is None or node.length + 1 < known.length:
-            places = node.places
-            if naming:
-                places = tuple(map(self.namings[naming].places.index, places))
-            known = PathNode(places, node, move, node.length + 1)
-        ways[state] = before + count, known
+        permutation = IDENTITY
+        if candidates := self.canonical_permutations(state.scene):
+            state, permutation = min([(self.permute(state, index), index) for index in candidates])
+        previous_count, shortest = level.get(state, (0, None))
+        if shortest is None or parent.length + 1 < shortest.length:
+            positions = parent.positions
+            if permutation != IDENTITY:
+                positions = tuple(map(self.permutations[permutation].positions.index, positions))
+            shortest = PathNode(positions, parent, move, parent.length + 1)
+        level[state] = previous_count + path_count, shortest
 
-    def note(self, state: State, node: PathNode) -> None:
-        """Note what is broken in a state, and the shortest way to it."""
-        alike = len(self.namings)
-        if namings := self.chosen(state.scene):  # some of them may change nothing
-            alike //= [self.under(naming, state) for naming in namings].count(state)
-        self.states += alike
-        unfinished, broken = self.judged(state.scene)
-        self.counts["stuck"][0] += alike * unfinished
-        self.counts["stuck"][1] += alike * ("stuck" in broken)
-        for name in broken:
+    def visit(self, state: State, node: PathNode) -> None:
+        """Count the states that a canonical state represents, and record its violations."""
+        represented = len(self.permutations)
+        if candidates := self.canonical_permutations(state.scene):
+            # Permutations that map the state to itself produce no further states.
+            represented //= [self.permute(state, index) for index in candidates].count(state)
+        self.state_count += represented
+        unfinished, violations = self.judged(state.scene)
+        if unfinished:
+            self.checked_counts["stuck"] += represented
+        if "stuck" in violations:
+            self.violation_counts["stuck"] += represented
+        for name in violations:
             if name not in self.shortest or node.length < self.shortest[name].length:
                 self.shortest[name] = node
 
-    def broken_in(self, scene: int) -> tuple[bool, dict[str, list[Event]]]:
-        """Return whether work is unfinished in a scene, and what is broken there.
+    def _evaluate(self, shared_id: int) -> tuple[bool, dict[str, list[Event]]]:
+        """Return whether the work is unfinished, and the violated properties.
 
-        With "stuck" come the calls of a fresh worker, which show it.
+        Each property maps to the further calls that demonstrate it. Only "stuck" has any.
         """
-        _, leases, sink, past = self.parts[scene]
-        broken: dict[str, list[Event]] = {name: [] for name in past.broken}
-        unfinished = recorded_result({"leases": leases}) is None
-        if unfinished and (alone := self.stuck(leases, sink)):
-            broken["stuck"] = alone
-        return unfinished, broken
+        shared: SharedState = self.parts[shared_id]
+        violations: dict[str, list[Event]] = {name: [] for name in shared.history.broken}
+        unfinished = recorded_result(shared.leases) is None
+        if unfinished and (events := self.stuck_trace(shared.leases, shared.sink)):
+            violations["stuck"] = events
+        return unfinished, violations
 
-    def left_alone(self, leases: Snapshot, sink: Snapshot) -> list[Event]:
-        """Let a fresh worker do unfinished work, past every deadline; return its calls if stuck."""
-        halves, events = {"leases": leases, "sink": sink}, list[Event]()
-        fresh = WorkerVariables(name := WORKER_NAMES[self.row.workers], name.lower())
-        self.world.live(fresh, self.program, halves, 100, events)
-        return events if stuck(recorded_result(halves), document_value(halves), fresh.value) else []
+    def _stuck_trace(self, leases: Snapshot, sink: Snapshot) -> list[Event]:
+        """Run a new worker after all leases expire. Return its calls if it fails, otherwise []."""
+        name = WORKER_NAMES[self.row.workers]
+        worker = WorkerVariables(owner=name, value=name.lower())
+        snapshots = {"leases": leases, "sink": sink}
+        events: list[Event] = []
+        self.world.run_uninterrupted(
+            worker, self.program, snapshots, TICK_AFTER_ALL_DEADLINES, events
+        )
+        result = recorded_result(snapshots["leases"])
+        value = document_value(snapshots["leases"], snapshots["sink"])
+        return events if stuck(result, value, worker.value) else []
 
-    def cell(self, name: str) -> Document:
-        """Return the verdict on a guarantee, its counts, and a shortest schedule that breaks it."""
-        verdict = "holds" if self.stale else "unknown"  # where no stale write was ever tried
-        events = list[Event]()
+    def _permuted_ids(self, part_id: int) -> list[int]:
+        """Return the ID of a part of a state under each permutation."""
+        return [
+            self.intern(rename_workers(self.parts[part_id], permutation.names))
+            for permutation in self.permutations
+        ]
+
+    def _canonical_permutations(self, shared_id: int) -> list[int]:
+        """Return the permutations that minimize a shared state's ID; [] if only IDENTITY does."""
+        ids = self.permuted_ids(shared_id)
+        indexes = [index for index, permuted_id in enumerate(ids) if permuted_id == min(ids)]
+        return [] if indexes == [IDENTITY] else indexes
+
+    def permute(self, state: State, permutation: int) -> State:
+        """Return a state with its workers renamed."""
+        shared_id, actors = state
+        positions = self.permutations[permutation].positions
+        permuted = [self.permuted_ids(actors[position])[permutation] for position in positions]
+        return State(self.permuted_ids(shared_id)[permutation], tuple(permuted))
+
+    def property_result(self, name: str) -> Document:
+        """Return a property's verdict, counts and shortest counterexample."""
         if name in self.shortest:
-            verdict, events = "broken", self.played(self.shortest[name], name)
-        told = [plain(event._replace(arguments=dict(event.arguments))) for event in events]
-        schedules, broken = self.counts[name]
-        return {"verdict": verdict, "schedules": schedules, "broken": broken, "shortest": told}
+            verdict = "broken"
+            events = self.counterexample(name)
+        else:
+            verdict = "holds" if self.stale_write_attempted else "unknown"
+            events = []
+        return {
+            "verdict": verdict,
+            "schedules": self.checked_counts[name],
+            "broken": self.violation_counts[name],
+            "shortest": [event.as_json() for event in events],
+        }
 
-    def played(self, node: PathNode, name: str) -> list[Event]:
-        """Go a way again on which a guarantee is broken, and return what happens."""
-        moves = list[int]()
-        while node.before:
+    def counterexample(self, name: str) -> list[Event]:
+        """Replay the shortest path that violates a property, and return its calls."""
+        node = self.shortest[name]
+        moves = []
+        while node.parent:
             moves.append(node.move)
-            node = node.before
-        state, events = [*self.beginnings()][moves.pop()], list[Event]()
-        while moves:
-            event, _, state = [*self.moves(state)][moves.pop()]
-            events += [event] if event else []
-        return events + self.judged(state.scene)[1][name]
+            node = node.parent
+        state = list(self.beginnings())[moves.pop()]
+        events = []
+        for move in reversed(moves):
+            event, _, state = list(self.moves(state))[move]
+            if event:
+                events.append(event)
+        _, violations = self.judged(state.scene)
+        return events + violations[name]
 
 
-def explore(row: Row, tell: Callable[[int], object] = lambda _: None) -> tuple[Document, int, int]:
-    """Search a row; return its cells, how many states it has, and how many calls were made."""
-    memory = nullcontext((":memory:", ":memory:"))  # the answers are the same, the disk is spared
-    places = fresh(load_store(row.store)) if row.store else memory
-    with places as (leases, sink), closing(World(row, leases, sink)) as world:
-        search = Search(row, world)
-        gc.disable()  # all that is made is kept; to look through it again and again takes a third
+class SearchResult(NamedTuple):
+    """The results for one configuration."""
+
+    properties: Document
+    state_count: int
+    call_count: int  # the number of distinct store calls
+
+
+def explore(config: Row, on_progress: Callable[[int], object] = lambda _: None) -> SearchResult:
+    """Check one configuration, periodically passing the number of states to `on_progress`."""
+    in_memory = nullcontext((":memory:", ":memory:"))  # the same responses, without disk I/O
+    locations = fresh(load_store(config.store)) if config.store else in_memory
+    with locations as (leases, sink), closing(World(config, leases, sink)) as world:
+        search = Search(config, world)
+        gc.disable()  # collections free almost nothing here, and would take a third of the time
         try:
-            return search.run(tell), search.states, len(world.known)
+            properties = search.run(on_progress)
+            return SearchResult(properties, search.state_count, len(world.cache))
         finally:
             gc.enable()

@@ -2,44 +2,53 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from run_experiment import STRATEGIES, Worker
+from leases import Lease
+from run_experiment import STRATEGIES, Document, StoreProxy, Worker, plain
 
-CLOCK = "clock"  # reading the clock is a step of its own: `now` is what the worker last read
-Program = tuple[str, ...]
+CLOCK = "clock"  # the step that updates a worker's `now`
+Program = tuple[str, ...]  # a sequence of steps
+Arguments = tuple[tuple[str, object], ...]  # keyword arguments in hashable form
 
 
 class WorkerVariables(NamedTuple):
-    """What a worker keeps in mind from one step to the next."""
+    """The attributes that a `Worker` carries from one step to the next."""
 
     owner: str
     value: str
     ttl: int = 10
     now: int = 0
-    lease: Any = None
+    lease: Lease | None = None
 
 
 class Event(NamedTuple):
-    """One call of a worker: what it asked and what it was told."""
+    """One call in a trace. The field names are keys in results.json."""
 
     tick: int
     actor: str
     call: str
-    arguments: Any
-    answer: Any
+    arguments: Arguments
+    answer: object
+
+    def as_json(self) -> Document:
+        """Return the event as it appears in results.json."""
+        event: Document = plain({**self._asdict(), "arguments": dict(self.arguments)})
+        return event
 
 
-def program_of(strategy: str, without: str = "") -> Program:
-    """Return a strategy's steps, but for those that its store doesn't have."""
+def program_of(strategy: str, omitted_calls: tuple[str, ...] = ()) -> Program:
+    """Return a strategy's steps, without the final `complete` if the store lacks it."""
     steps = STRATEGIES[strategy]
-    if "complete" in without:
-        steps = steps.removesuffix("clock complete")
-    return tuple(steps.split())
+    if "complete" in omitted_calls and steps[-2:] == (CLOCK, "complete"):
+        return steps[:-2]
+    return steps
 
 
-def run_step(step: str, memory: WorkerVariables, leases: Any, sink: Any) -> WorkerVariables:
-    """Take a step on these stores; return what the worker has in mind after it."""
-    worker = Worker(leases, sink, **memory._asdict())
+def run_step(
+    step: str, variables: WorkerVariables, leases: StoreProxy, sink: StoreProxy
+) -> WorkerVariables:
+    """Run one step of the real `Worker`, and return its updated variables."""
+    worker = Worker(leases, sink, **variables._asdict())
     getattr(worker, step)()
-    return WorkerVariables(*(getattr(worker, name) for name in WorkerVariables._fields))
+    return WorkerVariables(worker.owner, worker.value, worker.ttl, worker.now, worker.lease)

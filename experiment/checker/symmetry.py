@@ -1,7 +1,7 @@
 """Symmetry reduction: permute worker names so that equivalent states are explored only once.
 
 This is sound because all workers choose from the same programs and the store treats all names
-alike. `World.make` verifies the second condition for every call.
+alike. `World.execute` verifies the second condition for every call.
 """
 
 from __future__ import annotations
@@ -11,39 +11,40 @@ import re
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-WORKER_NAMES = "ABCD"  # at most three, and a fresh one
+WORKER_NAMES = "ABCD"  # up to three workers, and the new worker of the "stuck" property
 
 
 class Permutation(NamedTuple):
-    """One of the ways in which workers can exchange their names, and so their places."""
+    """A renaming of the workers, which also reorders them within a state."""
 
-    names: str  # the new ones of A, of B and so on
-    before: str  # the names that undo it
-    places: tuple[int, ...]  # where the mover that is now in each place was before
+    names: str  # the new names of A, B and so on
+    inverse: str  # the names that undo this renaming
+    positions: tuple[int, ...]  # the previous position of each actor in the renamed state
 
 
 def name_permutations(workers: int) -> list[Permutation]:
-    """Return every way, that in which all keep their names first."""
-    found = []
+    """Return every permutation of the workers, starting with the identity."""
+    permutations = []
     for order in itertools.permutations(range(workers)):
         names = "".join(WORKER_NAMES[order.index(worker)] for worker in range(workers))
-        before = "".join(WORKER_NAMES[worker] for worker in order)
-        places = (0, *(worker + 1 for worker in order), workers + 1)  # the clock's, the operator's
-        found.append(Permutation(names, before, places))
-    return found
+        inverse = "".join(WORKER_NAMES[worker] for worker in order)
+        # The clock stays first, and the operator last.
+        positions = (0, *(worker + 1 for worker in order), workers + 1)
+        permutations.append(Permutation(names, inverse, positions))
+    return permutations
 
 
 @lru_cache(maxsize=None, typed=True)
-def rename_workers(part: Any, names: str) -> Any:
-    """Return a part of a state, or a call, with the new names in it, in a statement's text too.
+def rename_workers(value: Any, names: str) -> Any:
+    """Rename the workers throughout a call or a part of a state, including in SQL text.
 
-    The values that workers write are their names in small letters.
+    Each worker writes its name in lowercase as the document, so those values are renamed too.
     """
-    if isinstance(part, str):
+    if isinstance(value, str):
         old = WORKER_NAMES[: len(names)]
         table = str.maketrans(old + old.lower(), names + names.lower())
-        return re.sub(r"\b\w\b", lambda name: name[0].translate(table), part)
-    if isinstance(part, tuple):
-        parts = [rename_workers(one, names) for one in part]
-        return part._make(parts) if hasattr(part, "_make") else tuple(parts)
-    return part
+        return re.sub(r"\b\w\b", lambda match: match[0].translate(table), value)
+    if isinstance(value, tuple):
+        items = [rename_workers(item, names) for item in value]
+        return value._make(items) if hasattr(value, "_make") else tuple(items)
+    return value

@@ -5,77 +5,85 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from typing import Any
 
 from experiment.checker.capabilities import omitted_calls, skip_reason
-from experiment.checker.search import explore
+from experiment.checker.search import SearchResult, explore
 from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
-from run_experiment import STRATEGIES, Document, WorkerProcess, send_message
+from run_experiment import STRATEGIES, Document, JobProcess, Skips, send_message
 
-Found = tuple[Document, int, Any]  # a row's cells, its states, and how many calls it took
-
-
-def work(row: Document) -> Found:
-    """Search a row in a process of its own, telling how many states it has seen."""
-    return explore(Row(**row), send_message)
+ProgressCallback = Callable[[str], object]  # shows a status line; "" clears it
 
 
-def all_configs(*more: Any) -> list[Row]:
-    """Return all rows of both tables."""
-    rows = [Row(strategy, "", False, *more) for strategy in STRATEGIES]
-    return rows + [
-        Row(*case, *more)
-        for case in itertools.product(RESTORE_STRATEGIES, RESTORE_CASES, (False, True))
+def run_job(config: Document) -> SearchResult:
+    """Check one configuration in a child process, sending state counts to the parent."""
+    config["omitted_calls"] = tuple(config["omitted_calls"])  # JSON has no tuples
+    return explore(Row(**config), send_message)
+
+
+def all_configs(workers: int = 2, store: str = "") -> list[Row]:
+    """Return every strategy and restore case, in the order of the result tables."""
+    cases = [(strategy, "", False) for strategy in STRATEGIES]
+    cases += itertools.product(RESTORE_STRATEGIES, RESTORE_CASES, (False, True))
+    omitted = omitted_calls(store)
+    return [
+        Row(strategy, case, reconciled, workers, store, omitted)
+        for strategy, case, reconciled in cases
     ]
 
 
 def check_all(
-    workers: int, store: str, out: Document, tell: Callable[[str], object]
+    workers: int, store: str, skipped: Skips, on_progress: ProgressCallback
 ) -> tuple[Document, str]:
-    """Search all rows; return both tables, and what it took."""
-    rows = all_configs(workers, store, omitted_calls(store))
-    found = explore_in_parallel([row for row in rows if not skip_reason(row.way, out)], tell)
+    """Check all that is not skipped. Return the result tables and a summary of the work done."""
+    configs = [
+        config for config in all_configs(workers, store) if not skip_reason(config.path, skipped)
+    ]
+    results = explore_in_parallel(configs, on_progress)
     tables: Document = {}
-    for row in filter(found.get, rows):
-        *above, last = row.way.split(".")
-        table = tables
-        for name in above:
-            table = table.setdefault(name, {})
-        cells = found[row][0]
-        table[last] = {
-            name: cells[name] for name in cells if not skip_reason(f"{row.way}.{name}", out)
-        }
-    schedules = sum(cells["split"]["schedules"] for cells, _, _ in found.values())
-    calls = sum(made for _, _, made in found.values())
-    return tables, f"{schedules:,} interleavings using {calls:,} distinct store calls"
+    interleavings = 0
+    calls = 0
+    for config in configs:
+        result = SearchResult(**results[config])
+        cells = tables
+        for key in config.path.split("."):
+            cells = cells.setdefault(key, {})
+        for name, cell in result.properties.items():
+            if not skip_reason(f"{config.path}.{name}", skipped):
+                cells[name] = cell
+        interleavings += result.properties["split"]["schedules"]
+        calls += result.call_count
+    return tables, f"{interleavings:,} interleavings using {calls:,} distinct store calls"
 
 
 def explore_in_parallel(
-    rows: list[Row], tell: Callable[[str], object], module: str = __name__
-) -> dict[Row, Found]:
-    """Search each row in whichever of two processes is free; return what was found."""
-    waiting = iter(sorted(rows, key=lambda row: row.case != "both"))  # the largest come first
-    found, states = dict[Row, Found](), dict.fromkeys(rows, 0)
+    configs: list[Row], on_progress: ProgressCallback, module: str = __name__
+) -> dict[Row, Document]:
+    """Call a module's `run_job` for each configuration, and return the results as JSON objects.
 
-    def run(actor: WorkerProcess) -> None:
-        """Hand a process one row after the other."""
-        for row in waiting:
-            actor.stands = f"check {row.title!r}"
-            send_message({"row": row}, actor.process.stdin)
-            while isinstance(message := actor.hear(actor.stands), int):
-                states[row] = message
-                tell(f"checking: {len(found)} of {len(rows)} rows, {sum(states.values()):,} states")
-            found[row], states[row] = message, message[1]
-        actor.stands = ""
+    Each result must have a "state_count".
+    """
+    pending = iter(sorted(configs, key=lambda config: config.case != "both"))  # largest first
+    results: dict[Row, Document] = {}
+    state_counts = dict.fromkeys(configs, 0)
 
-    searchers = [WorkerProcess(f"checker-{number}", module) for number in (1, 2)]
-    with ThreadPoolExecutor(len(searchers)) as pool:
-        error: object = True
+    def dispatch_to(process: JobProcess) -> None:
+        for config in pending:
+            process.send({"config": config})
+            while isinstance(message := process.receive(f"check {config.title!r}"), int):
+                state_counts[config] = message
+                total = sum(state_counts.values())
+                on_progress(f"checking: {len(results)} of {len(configs)} rows, {total:,} states")
+            results[config] = message
+            state_counts[config] = message["state_count"]
+
+    processes = [JobProcess(name, module) for name in ("checker-1", "checker-2")]
+    with ThreadPoolExecutor(len(processes)) as pool:
+        finished = False
         try:
-            for done in as_completed([pool.submit(run, searcher) for searcher in searchers]):
-                done.result()
-            error = None
+            for future in as_completed([pool.submit(dispatch_to, child) for child in processes]):
+                future.result()
+            finished = True
         finally:
-            for searcher in searchers:
-                searcher.end(error)
-    return found
+            for process in processes:
+                process.close(kill=not finished)
+    return results

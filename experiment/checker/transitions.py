@@ -14,221 +14,280 @@ from experiment.checker.world import Call, Row, Snapshot, World, document_value,
 from leases import Finding, reconcile
 from run_experiment import Document, ExperimentError, StoreProxy
 
-LAST_TICK, TTL_TICKS = 3, 2  # the ticks are 0 to 3, a ttl is 2
+LAST_TICK = 3
+TTL_TICKS = 2
+
+# Every move increases its actor's `progress`, so total progress sorts the states topologically.
+# A call adds 1. The end of a step rounds up, so that workers merge however many calls it took.
+PROGRESS_PER_STEP = 10
+WORKER_FINISHED = 1000
+OPERATOR_FINISHED = 9
 
 
 class WorkerState(NamedTuple):
-    """A worker between two of its calls; `age` only grows, and orders the states."""
+    """A worker between two calls."""
 
-    memory: WorkerVariables
-    program: Program = ()  # what is left of it
-    answers: tuple[Any, ...] = ()  # those of the step that it is in
-    age: int = 0
-
-
-class StepSuspended(BaseException):
-    """Stops a step at its first call without an answer; a handler for errors doesn't keep it."""
+    variables: WorkerVariables  # as of the start of the current step
+    program: Program = ()  # the remaining steps, starting with the current one
+    responses: tuple[object, ...] = ()  # received so far in the current step
+    progress: int = 0
 
 
-@cache
-def replay_step(worker: WorkerState) -> tuple[Call | None, WorkerVariables]:
-    """Run a worker's step anew on its answers; return its first call without one, or its end."""
-    answers, unanswered = list(worker.answers), list[Call]()
+class ClockState(NamedTuple):
+    """The actor that advances time."""
 
-    def make(store: str, name: str, arguments: Document) -> Any:
-        """Answer from what is recorded, or stop."""
-        if answers:
-            return answers.pop(0)
-        unanswered.append(Call(store, name, tuple(arguments.items())))
-        raise StepSuspended
-
-    stores = (StoreProxy(partial(make, store)) for store in ("leases", "sink"))
-    try:
-        memory = run_step(worker.program[0], worker.memory, *stores)
-    except StepSuspended:
-        return unanswered[0], worker.memory  # what a handler asks for on the way does not count
-    return None, memory
+    progress: int = 0
 
 
-@cache
-def apply_response(worker: WorkerState, answer: Any) -> tuple[WorkerState, int]:
-    """Return the worker after an answer, and the epoch that it has been announced, or 0.
+class OperatorState(NamedTuple):
+    """The actor that backs up each affected store once, and later restores them together."""
 
-    What is of no use any more is forgotten, so that equal states merge.
-    """
-    worker = worker._replace(answers=(*worker.answers, answer), age=worker.age + 1)
-    call, memory = replay_step(worker)
-    if call:
-        return worker, 0
-    announced = memory.lease.epoch if memory.lease and not worker.memory.lease else 0
-    left = worker.program[1:]
-    if not left or not memory.lease:
-        return WorkerState(WorkerVariables(memory.owner, memory.value), age=1000), announced
-    return WorkerState(memory._replace(now=0), left, (), worker.age // 10 * 10 + 10), announced
+    lease_backup: Snapshot | None = None
+    sink_backup: Snapshot | None = None
+    progress: int = 0
+    finished: bool = False
 
 
-class Clock(NamedTuple):
-    """The clock as one of those that can make the next move."""
-
-    age: int = 0
-
-
-class Operator(NamedTuple):
-    """Who takes a backup of each store that is put back, once, and puts them back, once."""
-
-    lease: Snapshot | None = None
-    sink: Snapshot | None = None
-    age: int = 0
-    ended: bool = False
-
-
-Actor = Clock | WorkerState | Operator
+Actor = ClockState | WorkerState | OperatorState
 
 
 class SharedState(NamedTuple):
-    """What all movers share."""
+    """The part of a state that belongs to no single actor."""
 
     tick: int
     leases: Snapshot
     sink: Snapshot
-    past: History
+    history: History
 
 
 class State(NamedTuple):
-    """All that can matter for what comes: a scene and the movers, each by its number.
+    """A state of the model, as indexes into `Model.parts`, which are fast to hash and compare."""
 
-    There are many states, and numbers are compared faster than what they stand for.
+    scene: int  # a SharedState
+    movers: tuple[int, ...]  # the clock, the workers and the operator, in that order
+
+
+_Actor = TypeVar("_Actor", bound=Actor)
+Move = tuple[Event | None, SharedState, _Actor]  # the call, if any, and the states after it
+
+
+class StepSuspended(BaseException):
+    """Aborts a step at its next call. As a BaseException, it bypasses the step's error handling."""
+
+
+@cache
+def replay_step(worker: WorkerState) -> tuple[Call | None, WorkerVariables]:
+    """Return a worker's next call, or None if its step has finished, and its variables.
+
+    A running function cannot be copied, so the step is rerun with the responses received so far.
     """
+    responses = list(worker.responses)
+    pending: list[Call] = []
 
-    scene: int
-    movers: tuple[int, ...]
+    def handle(store: str, method: str, arguments: Document) -> object:
+        if responses:
+            return responses.pop(0)
+        pending.append(Call(store, method, tuple(arguments.items())))
+        raise StepSuspended
+
+    leases = StoreProxy(partial(handle, "leases"))
+    sink = StoreProxy(partial(handle, "sink"))
+    try:
+        return None, run_step(worker.program[0], worker.variables, leases, sink)
+    except StepSuspended:
+        return pending[0], worker.variables  # any further calls came from cleanup handlers
 
 
-_Mover = TypeVar("_Mover", Clock, WorkerState, Operator)
-Move = tuple["Event | None", SharedState, _Mover]  # what it leads to, and how its mover goes on
+def next_call(worker: WorkerState) -> Call:
+    """Return the store call that a worker is about to make."""
+    call, _ = replay_step(worker)
+    if call is None:
+        raise ExperimentError(f"a step of worker {worker.variables.owner} makes no store call")
+    return call
+
+
+@cache
+def apply_response(worker: WorkerState, response: object) -> tuple[WorkerState, int]:
+    """Return the worker after a response, and the epoch that it has just acquired, or 0.
+
+    Variables that are no longer needed are reset, so that equivalent states merge.
+    """
+    worker = worker._replace(responses=(*worker.responses, response), progress=worker.progress + 1)
+    call, variables = replay_step(worker)
+    if call:
+        return worker, 0
+    acquired_epoch = variables.lease.epoch if variables.lease and not worker.variables.lease else 0
+    remaining = worker.program[1:]
+    if not remaining or not variables.lease:
+        variables = WorkerVariables(variables.owner, variables.value)
+        return WorkerState(variables, progress=WORKER_FINISHED), acquired_epoch
+    progress = (worker.progress // PROGRESS_PER_STEP + 1) * PROGRESS_PER_STEP
+    return WorkerState(variables._replace(now=0), remaining, progress=progress), acquired_epoch
 
 
 class Model:
-    """The moves of one row of the tables."""
+    """The initial states and the transitions for one configuration."""
 
-    def __init__(self, row: Row, world: World) -> None:
-        self.row, self.world = row, world
-        self.program = program_of(row.strategy, row.without)
-        self.parts, self.numbers = list[Any](), dict[Any, int]()
-        self.stale = False  # a stale write was attempted
-        self.moved, self.mend = cache(self.moves_of), cache(self.reconciled)
+    def __init__(self, config: Row, world: World) -> None:
+        self.row = config
+        self.world = world
+        self.program = program_of(config.strategy, config.omitted_calls)
+        self.parts: list[Any] = []  # each distinct SharedState and Actor, indexed by its ID
+        self.part_ids: dict[SharedState | Actor, int] = {}
+        self.stale_write_attempted = False
+        self.actor_moves = cache(self._actor_moves)
+        self.run_reconcile = cache(self._run_reconcile)
 
-    def number(self, part: SharedState | Actor) -> int:
-        """Return the number of a scene or a mover, the same for equal ones."""
-        number = self.numbers.setdefault(part, len(self.parts))
-        if number == len(self.parts):
+    def intern(self, part: SharedState | Actor) -> int:
+        """Return the ID of a part of a state. Equal parts have the same ID."""
+        part_id = self.part_ids.setdefault(part, len(self.parts))
+        if part_id == len(self.parts):
             self.parts.append(part)
-        return number
+        return part_id
 
     def beginnings(self) -> Iterator[State]:
-        """Yield the states to begin in: each worker renews or does not, or there is a past.
+        """Yield the initial states: one for each choice of which workers renew their lease.
 
-        Before a restore, a predecessor has claimed, written and released, and nobody renews.
+        In a restore case, no worker renews, and a predecessor P has claimed, written and released.
         """
-        program, halves, past = self.program, dict(self.world.start), History()
-        programs = [program]
-        if "renew" not in self.row.without:
-            programs.append((*program[:2], CLOCK, "renew", *program[2:]))
+        snapshots = dict(self.world.initial)
+        history = History()
+        programs = [self.program]
+        # Every strategy starts by reading the clock and acquiring the lease.
+        acquire, rest = self.program[:2], self.program[2:]
         if self.row.case:
-            left = self.world.live(WorkerVariables("P", "p", TTL_TICKS), program[:3], halves, 0, [])
-            self.world.alone("P", halves, 0, [])[0].release(left.lease, now=0)
-            past, programs = History(announced=(1,), accepted=1), [program]
-        scene = self.number(SharedState(0, halves["leases"], halves["sink"], past))
-        for chosen in itertools.product(programs, repeat=self.row.workers):
-            memories = (WorkerVariables(name, name.lower(), TTL_TICKS) for name in WORKER_NAMES)
-            workers = map(WorkerState, memories, chosen)
-            movers: list[Actor] = [Clock(), *workers, Operator(ended=not self.row.case)]
-            yield State(scene, tuple(self.number(mover) for mover in movers))
+            predecessor = self.world.run_uninterrupted(
+                WorkerVariables("P", "p", TTL_TICKS),
+                (*acquire, "write"),
+                snapshots,
+                tick=0,
+                events=[],
+            )
+            leases, _ = self.world.proxies("P", snapshots, tick=0, events=[])
+            leases.release(predecessor.lease, now=0)
+            history = History(acquired_epochs=(1,), highest_written_epoch=1)
+        elif "renew" not in self.row.omitted_calls:
+            programs.append((*acquire, CLOCK, "renew", *rest))
+        shared_id = self.intern(SharedState(0, snapshots["leases"], snapshots["sink"], history))
+        for choice in itertools.product(programs, repeat=self.row.workers):
+            actors: list[Actor] = [ClockState()]
+            for name, program in zip(WORKER_NAMES, choice, strict=False):
+                actors.append(WorkerState(WorkerVariables(name, name.lower(), TTL_TICKS), program))
+            actors.append(OperatorState(finished=not self.row.case))
+            yield State(shared_id, tuple(self.intern(actor) for actor in actors))
 
     def moves(
-        self, state: State, places: tuple[int, ...] = ()
+        self, state: State, positions: tuple[int, ...] = ()
     ) -> Iterator[tuple[Event | None, int, State]]:
-        """Yield everything that can happen next, and by how much the state's age grows.
+        """Yield (event, progress gained, next state) for each possible move.
 
-        `places` has the movers in another order than the state's own.
+        `positions` overrides the order in which the actors are tried.
         """
-        scene, movers = state
-        for place in places or range(len(movers)):
-            for event, age, after, went_on in self.moved(scene, movers[place]):
-                yield event, age, State(after, (*movers[:place], went_on, *movers[place + 1 :]))
+        shared_id, actors = state
+        for index in positions or range(len(actors)):
+            for event, gain, next_shared, next_actor in self.actor_moves(shared_id, actors[index]):
+                next_actors = (*actors[:index], next_actor, *actors[index + 1 :])
+                yield event, gain, State(next_shared, next_actors)
 
-    def moves_of(self, scene: int, mover: int) -> list[tuple[Event | None, int, int, int]]:
-        """Return the next moves of one mover."""
-        before = self.parts[mover]
-        kinds: Any = {Clock: self.ticked, WorkerState: self.worked, Operator: self.restored}
+    def _actor_moves(
+        self, shared_id: int, actor_id: int
+    ) -> list[tuple[Event | None, int, int, int]]:
+        """Return (event, progress gained, shared ID, actor ID) for each move of one actor."""
+        shared: SharedState = self.parts[shared_id]
+        actor: Actor = self.parts[actor_id]
+        moves: Iterator[Move[Actor]]
+        if isinstance(actor, WorkerState):
+            moves = self.worker_moves(shared, actor)
+        elif isinstance(actor, ClockState):
+            moves = self.clock_moves(shared, actor)
+        else:
+            moves = self.operator_moves(shared, actor)
         return [
-            (event, went_on.age - before.age, self.number(after), self.number(went_on))
-            for event, after, went_on in kinds[type(before)](self.parts[scene], before)
+            (
+                event,
+                next_actor.progress - actor.progress,
+                self.intern(next_shared),
+                self.intern(next_actor),
+            )
+            for event, next_shared, next_actor in moves
         ]
 
-    def ticked(self, scene: SharedState, clock: Clock) -> Iterator[Move[Clock]]:
-        """Let the clock go on."""
-        if scene.tick < LAST_TICK:
-            yield None, scene._replace(tick=scene.tick + 1), Clock(clock.age + 1)
+    def clock_moves(self, shared: SharedState, clock: ClockState) -> Iterator[Move[ClockState]]:
+        """Advance the time by one tick."""
+        if shared.tick < LAST_TICK:
+            yield None, shared._replace(tick=shared.tick + 1), ClockState(clock.progress + 1)
 
-    def worked(self, scene: SharedState, worker: WorkerState) -> Iterator[Move[WorkerState]]:
-        """Let a worker read the clock or make its next call, and judge the guarantees."""
+    def worker_moves(self, shared: SharedState, worker: WorkerState) -> Iterator[Move[WorkerState]]:
+        """Let a worker read the clock or make its next call, and evaluate the properties."""
         if not worker.program:
             return
-        tick, leases, sink, past = scene
+        tick, leases, sink, history = shared
         if worker.program[0] == CLOCK:
-            memory = worker.memory._replace(now=tick)
-            yield None, scene, WorkerState(memory, worker.program[1:], age=worker.age + 10)
+            variables = worker.variables._replace(now=tick)
+            progress = worker.progress + PROGRESS_PER_STEP
+            yield None, shared, WorkerState(variables, worker.program[1:], progress=progress)
             return
-        call, _ = replay_step(worker)
-        if call is None:
-            raise ExperimentError(f"a step of worker {worker.memory.owner} makes no store call")
+
+        call = next_call(worker)
         if call.store == "leases":
-            answer, leases = self.world.make(leases, call)
+            response, leases = self.world.execute(leases, call)
         else:
-            answer, sink = self.world.make(sink, call)
-        went_on, announced = apply_response(worker, answer)
-        lease = worker.memory.lease
-        epoch, deadline = (lease.epoch, lease.deadline) if lease else (0, 0)
-        if call.name in ("write", "guard") and epoch < max(past.announced):
-            self.stale = True
-        if answer not in ("written", "committed"):
-            epoch = 0
-        halves = {"leases": leases, "sink": sink}
-        said = (recorded_result(halves), document_value(halves))
-        past = update_history(Observation(past, tick, *said, epoch, deadline, announced))
-        event = Event(tick, worker.memory.owner, call.name, call.arguments, answer)
-        yield event, SharedState(tick, leases, sink, past), went_on
+            response, sink = self.world.execute(sink, call)
+        next_worker, acquired_epoch = apply_response(worker, response)
 
-    def restored(self, scene: SharedState, operator: Operator) -> Iterator[Move[Operator]]:
-        """Let the operator take a backup that is missing or, if none is, put all of them back."""
-        if operator.ended:
+        lease = worker.variables.lease
+        epoch = lease.epoch if lease else 0
+        if call.name in ("write", "guard") and epoch < max(history.acquired_epochs):
+            self.stale_write_attempted = True
+        written_epoch = epoch if response in ("written", "committed") else 0
+        deadline = lease.deadline if lease else 0
+        result = recorded_result(leases)
+        value = document_value(leases, sink)
+        history = update_history(
+            Observation(history, tick, result, value, written_epoch, deadline, acquired_epoch)
+        )
+        event = Event(tick, worker.variables.owner, call.name, call.arguments, response)
+        yield event, SharedState(tick, leases, sink, history), next_worker
+
+    def operator_moves(
+        self, shared: SharedState, operator: OperatorState
+    ) -> Iterator[Move[OperatorState]]:
+        """Take one of the missing backups or, once all exist, restore them."""
+        if operator.finished:
             return
-        tick, leases, sink, past = scene
-        halves = {"lease": leases, "sink": sink}
-        wanted = [name for name in halves if self.row.case in (name, "both")]
-        missing = [name for name in wanted if getattr(operator, name) is None]
-        for name in missing:
-            saved: Document = {name: halves[name], "age": operator.age + 1}
-            event = Event(tick, "operator", "backup", (("of", name),), None)
-            yield event, scene, operator._replace(**saved)
-        if not missing:
-            leases, sink = operator.lease or leases, operator.sink or sink
-            call, found = "put_back", None
-            if self.row.mended:
-                call, (found, leases, sink) = "put_back, reconcile", self.mend(leases, sink)
-                past = past._replace(named="value" in [finding.what for finding in found])
-            after = {"leases": leases, "sink": sink}
-            past = update_history(
-                Observation(past, tick, recorded_result(after), document_value(after))
-            )
-            event = Event(tick, "operator", call, (("of", self.row.case),), found)
-            yield event, SharedState(tick, leases, sink, past), Operator(age=9, ended=True)
+        tick, leases, sink, history = shared
+        needs_lease_backup = self.row.case in ("lease", "both") and operator.lease_backup is None
+        needs_sink_backup = self.row.case in ("sink", "both") and operator.sink_backup is None
+        progress = operator.progress + 1
+        if needs_lease_backup:
+            event = Event(tick, "operator", "backup", (("of", "lease"),), None)
+            yield event, shared, operator._replace(lease_backup=leases, progress=progress)
+        if needs_sink_backup:
+            event = Event(tick, "operator", "backup", (("of", "sink"),), None)
+            yield event, shared, operator._replace(sink_backup=sink, progress=progress)
+        if needs_lease_backup or needs_sink_backup:
+            return
 
-    def reconciled(
+        leases = operator.lease_backup or leases
+        sink = operator.sink_backup or sink
+        action = "put_back"
+        findings = None
+        if self.row.reconciled:
+            action = "put_back, reconcile"
+            findings, leases, sink = self.run_reconcile(leases, sink)
+            reported = any(finding.what == "value" for finding in findings)
+            history = history._replace(mismatch_reported=reported)
+        history = update_history(
+            Observation(history, tick, recorded_result(leases), document_value(leases, sink))
+        )
+        event = Event(tick, "operator", action, (("of", self.row.case),), findings)
+        finished = OperatorState(progress=OPERATOR_FINISHED, finished=True)
+        yield event, SharedState(tick, leases, sink, history), finished
+
+    def _run_reconcile(
         self, leases: Snapshot, sink: Snapshot
     ) -> tuple[list[Finding], Snapshot, Snapshot]:
-        """Run reconcile on these rows; return what it found, and the rows that it left."""
-        halves = {"leases": leases, "sink": sink}
-        stores: Any = self.world.alone("operator", halves, 0, [])
-        return reconcile(*stores), halves["leases"], halves["sink"]
+        """Run `reconcile`, and return its findings and the resulting snapshots."""
+        snapshots = {"leases": leases, "sink": sink}
+        findings = reconcile(*self.world.proxies("operator", snapshots, tick=0, events=[]))
+        return findings, snapshots["leases"], snapshots["sink"]

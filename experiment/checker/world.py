@@ -6,9 +6,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from experiment.adapters.stores import load_store, read_document
-from experiment.checker.state import CLOCK, Event, Program, WorkerVariables, run_step
+from experiment.checker.state import CLOCK, Arguments, Event, Program, WorkerVariables, run_step
 from experiment.checker.symmetry import name_permutations, rename_workers
-from leases import SinkRow
+from leases import Lease, SinkRow
 from run_experiment import (
     RESOURCE,
     UNFENCED_STRATEGIES,
@@ -20,202 +20,225 @@ from run_experiment import (
     store_document,
 )
 
+RESTORE_CASES = ("lease", "sink", "both")  # which store is restored from a backup
+RESTORE_STRATEGIES = ("fenced", "sealed")  # the strategies that are also checked with a restore
 
-class Snapshot(NamedTuple):
-    """What a store holds of the resource: its row, and the document beside it."""
 
-    row: Any
-    document: str | None = None
+class Row(NamedTuple):
+    """The configuration of one model checker run, which yields one row of the result tables."""
+
+    strategy: str
+    case: str = ""  # one of RESTORE_CASES, or "" for normal operation
+    reconciled: bool = False  # whether `reconcile` runs after the restore
+    workers: int = 2
+    store: str = ""  # the argument of `load_store`
+    omitted_calls: tuple[str, ...] = ()  # optional calls that the store does not support
+
+    @property
+    def title(self) -> str:
+        """The name in printed output, such as "fenced, sink restored"."""
+        if not self.case:
+            return self.strategy
+        restored = "lease table" if self.case == "lease" else self.case
+        suffix = " and reconciled" if self.reconciled else ""
+        return f"{self.strategy}, {restored} restored{suffix}"
+
+    @property
+    def path(self) -> str:
+        """The location of the run's results in results.json."""
+        if not self.case:
+            return f"guarantees.{self.strategy}"
+        suffix = "_reconciled" if self.reconciled else ""
+        return f"restores.{self.strategy}.{self.case}{suffix}"
+
+
+class Call(NamedTuple):
+    """A store call in hashable form."""
+
+    store: str  # "leases" or "sink"
+    name: str
+    arguments: Arguments
 
 
 class OpaqueRow(NamedTuple):
-    """Stands for a row that can't be read: it is known by the calls that led to it."""
+    """A row of a store that has no `get`, identified by the calls that produced it."""
 
-    path: tuple[Call, ...] = ()
+    calls: tuple[Call, ...] = ()
     result: None = None
     value: None = None
 
 
-Snapshots = dict[str, Snapshot]  # by "leases" and "sink"
+class Snapshot(NamedTuple):
+    """What one store contains for the resource."""
 
-RESTORE_CASES = ("lease", "sink", "both")  # what is put back
-RESTORE_STRATEGIES = ("fenced", "sealed")  # and under which strategies
-
-
-class Row(NamedTuple):
-    """A row of the tables: a strategy, and what of it is put back, with reconcile or without."""
-
-    strategy: str
-    case: str = ""
-    mended: bool = False
-    workers: int = 2
-    store: str = ""
-    without: str = ""  # the calls that the store doesn't have, and the search can do without
-
-    @property
-    def title(self) -> str:
-        """Return the row's name in printed output, such as "fenced, sink restored"."""
-        if not self.case:
-            return self.strategy
-        restored = "lease table" if self.case == "lease" else self.case
-        return f"{self.strategy}, {restored} restored{' and reconciled' if self.mended else ''}"
-
-    @property
-    def way(self) -> str:
-        """Return the row's way in the archive."""
-        if not self.case:
-            return f"guarantees.{self.strategy}"
-        return f"restores.{self.strategy}.{self.case}{'_reconciled' * self.mended}"
+    row: Any  # the store's own row type, an OpaqueRow or None
+    document: str | None = None  # the "guarded" strategy keeps it in the lease database
 
 
-class Call(NamedTuple):
-    """A call that can be compared with others and made again."""
-
-    store: str
-    name: str
-    arguments: tuple[tuple[str, Any], ...]
+Snapshots = dict[str, Snapshot]  # with the keys "leases" and "sink"
 
 
 class ReadableUnfencedSink(UnfencedSink):
-    """The sink that takes everything, with its rows to be read."""
+    """An unfenced sink with the `get` method that snapshots need."""
 
     def get(self, resource: str) -> SinkRow | None:
-        """Return what was stored; there is no fence."""
-        read = "SELECT resource, 0, epoch, 0, value FROM sink WHERE resource = ?"
-        row = self.connection.execute(read, (resource,)).fetchone()
-        return row and SinkRow._make(row)
+        """Return the stored row, with a fence of 0."""
+        query = "SELECT resource, 0, epoch, 0, value FROM sink WHERE resource = ?"
+        row = self.connection.execute(query, (resource,)).fetchone()
+        return SinkRow._make(row) if row else None
 
 
 class World:
-    """The real stores: each distinct call on each distinct row is made once, and remembered.
+    """The real stores, as a cached function from (snapshot, call) to (response, new snapshot).
 
-    A call is one transaction and depends on nothing but its arguments and its row. A row is never
-    written: it is reached, on a resource of its own, by the calls that led to it.
+    A call is one transaction and depends only on its arguments and its row. Rows are never written
+    directly: a snapshot is recreated by replaying the calls that produced it on a new resource.
     """
 
-    def __init__(self, row: Row, leases: str, sink: str) -> None:
-        self.namings = name_permutations(row.workers)
-        store, strategy = load_store(row.store), row.strategy
-        fenced = strategy not in UNFENCED_STRATEGIES  # otherwise the sink is none of the store's
-        opened = store.FencedSink(sink) if fenced else ReadableUnfencedSink(":memory:")
-        self.stores: dict[str, Any] = {"leases": store.LeaseTable(leases), "sink": opened}
-        self.reader = None
-        if strategy == "guarded":  # the document is read as it is written: under a lease
-            self.reader = self.stores["leases"].claim("reader", "reader", now=0, ttl=1)
-            self.run_beside(store_document("")[0])
-        self.unread = ["leases"] * ("leases.get" in row.without)
-        self.unread += ["sink"] * (fenced and "sink.get" in row.without)
-        self.start = {store: self.read(store, "nothing", ()) for store in self.stores}
-        self.paths: dict[Any, list[Call]] = {(*start,): [] for start in self.start.items()}
-        self.ready: dict[tuple[str, Snapshot], str] = {}  # a resource that has this row just now
-        self.known: dict[tuple[Snapshot, Call], tuple[Any, Snapshot]] = {}
+    def __init__(self, config: Row, lease_location: str, sink_location: str) -> None:
+        self.permutations = name_permutations(config.workers)
+        module = load_store(config.store)
+        fenced = config.strategy not in UNFENCED_STRATEGIES
+        sink = module.FencedSink(sink_location) if fenced else ReadableUnfencedSink(":memory:")
+        self.stores = {"leases": module.LeaseTable(lease_location), "sink": sink}
+
+        self.reader_lease: Lease | None = None
+        if config.strategy == "guarded":  # reading the document needs `guard`, and so a lease
+            self.reader_lease = self.stores["leases"].claim("reader", "reader", now=0, ttl=1)
+            create_table, _ = store_document("")
+            self.query_lease_database(create_table)
+
+        self.unreadable: set[str] = set()
+        if "leases.get" in config.omitted_calls:
+            self.unreadable.add("leases")
+        if fenced and "sink.get" in config.omitted_calls:
+            self.unreadable.add("sink")
+
+        self.initial = {store: self.take_snapshot(store, "nothing", ()) for store in self.stores}
+        self.cache: dict[tuple[Snapshot, Call], tuple[object, Snapshot]] = {}
+        # For each store and snapshot: the calls that produce it, and a resource now in that state.
+        self.calls_to_reach: dict[tuple[str, Snapshot], tuple[Call, ...]] = dict.fromkeys(
+            self.initial.items(), ()
+        )
+        self.reusable_resources: dict[tuple[str, Snapshot], str] = {}
 
     def close(self) -> None:
         """Close the stores."""
         for store in self.stores.values():
             store.close()
 
-    def run_beside(self, sql: str) -> list[Any]:
-        """Run a statement beside the lease table; return the rows that it reads."""
-        found: list[Any] = []
-        block = {"lease": self.reader, "sql": (sql,), "now": 0}
-        call_store(self.stores["leases"], "guard", block, found.extend)
-        return found
+    def query_lease_database(self, sql: str) -> list[tuple[str, ...]]:
+        """Run a statement in the lease table's database, and return its rows."""
+        rows: list[tuple[str, ...]] = []
+        arguments = {"lease": self.reader_lease, "sql": (sql,), "now": 0}
+        call_store(self.stores["leases"], "guard", arguments, rows.extend)
+        return rows
 
-    def read(self, store: str, resource: str, path: tuple[Call, ...]) -> Snapshot:
-        """Read a resource's row, and the document that is beside it in the same database."""
-        if store in self.unread:
-            return Snapshot(OpaqueRow(path))
+    def take_snapshot(self, store: str, resource: str, calls: tuple[Call, ...]) -> Snapshot:
+        """Read the state in which `calls` have left a resource."""
+        if store in self.unreadable:
+            return Snapshot(OpaqueRow(calls))
         row = renamed(self.stores[store].get(resource), resource, RESOURCE)
-        if store == "sink" or not self.reader:
+        if store == "sink" or not self.reader_lease:
             return Snapshot(row)
-        found = self.run_beside(read_document(resource))
-        return Snapshot(row, found[0][0] if found else None)
+        documents = self.query_lease_database(read_document(resource))
+        return Snapshot(row, documents[0][0] if documents else None)
 
-    def make(self, half: Snapshot, call: Call) -> tuple[Any, Snapshot]:
-        """Return a call's answer on a row, and the row that it leaves.
+    def execute(self, snapshot: Snapshot, call: Call) -> tuple[object, Snapshot]:
+        """Return a call's response and the resulting snapshot.
 
-        It is made under each naming of the workers: that the answers are alike is what the search
-        rests on.
+        A new call is repeated under every permutation of the workers' names, because symmetry
+        reduction is sound only if the results agree.
         """
-        if (half, call) not in self.known:
-            found = self.make_once(half, call)
-            for names, before, _ in self.namings[1:]:
-                other = self.make_once(rename_workers(half, names), rename_workers(call, names))
-                if rename_workers(other, before) != found:
-                    told = f"the result of {call.name} must not depend on the workers' names"
-                    raise ExperimentError(f"{told}: got {found[0]}, then {other[0]}")
-        return self.known[half, call]
+        if (snapshot, call) not in self.cache:
+            response, after = self.execute_once(snapshot, call)
+            for permutation in self.permutations[1:]:
+                other_response, other_after = self.execute_once(
+                    rename_workers(snapshot, permutation.names),
+                    rename_workers(call, permutation.names),
+                )
+                translated = rename_workers((other_response, other_after), permutation.inverse)
+                if translated != (response, after):
+                    raise ExperimentError(
+                        f"the result of {call.name} must not depend on the workers' names: "
+                        f"got {response}, then {other_response}"
+                    )
+        return self.cache[snapshot, call]
 
-    def make_once(self, half: Snapshot, call: Call) -> tuple[Any, Snapshot]:
-        """Do the same under these names alone."""
-        if (half, call) not in self.known:
-            resource = self.ready.pop((call.store, half), "")
-            path = [] if resource else self.paths[call.store, half]
-            resource = resource or f"{RESOURCE} {len(self.known)}"
-            for one in (*path, call):
-                arguments = renamed(dict(one.arguments), RESOURCE, resource)
-                answer = call_store(self.stores[call.store], one.name, arguments)
-            before = self.paths[call.store, half]
-            left = self.read(call.store, resource, (*before, call))
-            self.known[half, call] = renamed(answer, resource, RESOURCE), left
-            self.ready[call.store, left] = resource
-            self.paths.setdefault((call.store, left), [*before, call])
-        return self.known[half, call]
+    def execute_once(self, snapshot: Snapshot, call: Call) -> tuple[object, Snapshot]:
+        """Like `execute`, but without the symmetry check."""
+        if (snapshot, call) not in self.cache:
+            earlier_calls = self.calls_to_reach[call.store, snapshot]
+            resource = self.reusable_resources.pop((call.store, snapshot), None)
+            if resource is None:
+                resource = f"{RESOURCE} {len(self.cache)}"
+                for earlier_call in earlier_calls:
+                    self.call_on_resource(earlier_call, resource)
+            response = self.call_on_resource(call, resource)
+            calls = (*earlier_calls, call)
+            after = self.take_snapshot(call.store, resource, calls)
+            self.cache[snapshot, call] = renamed(response, resource, RESOURCE), after
+            self.reusable_resources[call.store, after] = resource
+            self.calls_to_reach.setdefault((call.store, after), calls)
+        return self.cache[snapshot, call]
 
-    def alone(
-        self, actor: str, halves: Snapshots, tick: int, events: list[Event]
-    ) -> list[StoreProxy]:
-        """Return a lease table and a sink whose calls are made at once, on halves that change."""
+    def call_on_resource(self, call: Call, resource: str) -> object:
+        """Make a call on the real store, with `resource` in place of the model's resource."""
+        arguments = renamed(dict(call.arguments), RESOURCE, resource)
+        return call_store(self.stores[call.store], call.name, arguments)
 
-        def make(store: str, name: str, arguments: Document) -> Any:
-            """Make a call on the row as it is now."""
-            if name == "rows":
-                return [halves[store].row] if halves[store].row else []
-            call = Call(store, name, tuple(arguments.items()))
-            answer, halves[store] = self.make(halves[store], call)
-            events.append(Event(tick, actor, name, arguments, answer))
-            return answer
+    def proxies(
+        self, actor: str, snapshots: Snapshots, tick: int, events: list[Event]
+    ) -> tuple[StoreProxy, StoreProxy]:
+        """Return a lease table and a sink whose calls update `snapshots` and append to `events`."""
 
-        return [StoreProxy(partial(make, store)) for store in halves]
+        def handle(store: str, method: str, arguments: Document) -> object:
+            if method == "rows":
+                return [snapshots[store].row] if snapshots[store].row else []
+            call = Call(store, method, tuple(arguments.items()))
+            response, snapshots[store] = self.execute(snapshots[store], call)
+            events.append(Event(tick, actor, method, call.arguments, response))
+            return response
 
-    def live(
+        return StoreProxy(partial(handle, "leases")), StoreProxy(partial(handle, "sink"))
+
+    def run_uninterrupted(
         self,
-        memory: WorkerVariables,
+        variables: WorkerVariables,
         program: Program,
-        halves: Snapshots,
+        snapshots: Snapshots,
         tick: int,
         events: list[Event],
     ) -> WorkerVariables:
-        """Run a worker alone to its end, at one tick; return what it has in mind then."""
-        leases, sink = self.alone(memory.owner, halves, tick, events)
-        memory = memory._replace(now=tick)
+        """Run a worker's whole program within one tick, and return its final variables."""
+        leases, sink = self.proxies(variables.owner, snapshots, tick, events)
+        variables = variables._replace(now=tick)
         for step in program:
             if step != CLOCK:
-                memory = run_step(step, memory, leases, sink)
-                if not memory.lease:
+                variables = run_step(step, variables, leases, sink)
+                if not variables.lease:
                     break
-        return memory
+        return variables
 
 
-def renamed(value: Any, old: str, new: str) -> Any:
-    """Return a call's arguments or its answer with another resource in them."""
+def renamed(value: object, old: str, new: str) -> Any:
+    """Replace the resource name in a call's arguments or response."""
     if isinstance(value, str):
         return value.replace(old, new)
     if isinstance(value, dict):
         return {key: renamed(child, old, new) for key, child in value.items()}
     if hasattr(value, "_replace"):
         return value._replace(resource=new)
-    return tuple(renamed(child, old, new) for child in value) if type(value) is tuple else value
+    if type(value) is tuple:
+        return tuple(renamed(child, old, new) for child in value)
+    return value
 
 
-def recorded_result(halves: Snapshots) -> str | None:
-    """Return the result that is on record."""
-    row = halves["leases"].row
-    return row.result if row else None
+def recorded_result(leases: Snapshot) -> str | None:
+    """Return the result recorded in the lease table."""
+    return leases.row.result if leases.row else None
 
 
-def document_value(halves: Snapshots) -> str | None:
-    """Return the document's value, wherever the strategy keeps it."""
-    row = halves["sink"].row
-    return row.value if row else halves["leases"].document
+def document_value(leases: Snapshot, sink: Snapshot) -> str | None:
+    """Return the document's value, from whichever store the strategy writes it to."""
+    return sink.row.value if sink.row else leases.document

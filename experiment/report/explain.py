@@ -21,87 +21,93 @@ from experiment.report.traces import EMPTY_TABLES, TableLabels, format_event, tr
 from run_experiment import Document, print_heading
 
 
-def explain(row: Row, guarantee: str, tell: Callable[[str], object]) -> None:
-    """Search a row anew, and show why a guarantee is broken in it, or how much was tried."""
-    name = row.title
-    tell(f"checking: {name}")
-    found, _, _ = explore(row, lambda count: tell(f"checking: {name}, {count:,} states"))
-    tell("")
-    cell = found[guarantee]
-    tried = "states with unfinished work" if guarantee == "stuck" else "interleavings"
-    tried = f"{cell['schedules']:,} {tried}"
-    print(colored(f"{name}, {guarantee}: {cell['verdict']}", BOLD))
-    print(f"\nViolation: {PROPERTY_DESCRIPTIONS[guarantee]}")
+def explain(config: Row, property_name: str, on_progress: Callable[[str], object]) -> None:
+    """Run the model checker, and print one property's verdict with the evidence for it."""
+
+    def report_progress(state_count: int) -> None:
+        on_progress(f"checking: {config.title}, {state_count:,} states")
+
+    on_progress(f"checking: {config.title}")
+    cell = explore(config, report_progress).properties[property_name]
+    on_progress("")
+    unit = "states with unfinished work" if property_name == "stuck" else "interleavings"
+    checked = f"{cell['schedules']:,} {unit}"
+    print(colored(f"{config.title}, {property_name}: {cell['verdict']}", BOLD))
+    print(f"\nViolation: {PROPERTY_DESCRIPTIONS[property_name]}")
     if cell["verdict"] == "holds":
-        print(colored(f"This occurs in none of the {tried}.", GREEN))
+        print(colored(f"This occurs in none of the {checked}.", GREEN))
     elif cell["verdict"] == "unknown":
-        print(colored(f"Inconclusive: no stale write was attempted in {tried}.", YELLOW))
+        print(colored(f"Inconclusive: no stale write was attempted in {checked}.", YELLOW))
     else:
-        print(f"This occurs in {cell['broken']:,} of {tried}.\n")
+        print(f"This occurs in {cell['broken']:,} of {checked}.\n")
         print_heading("Shortest counterexample")
         print(COUNTEREXAMPLE_LEGEND)
-        if row.case:
+        initial = EMPTY_TABLES
+        if config.case:
             print(RESTORE_LEGEND)
-        start = TableLabels("released, epoch 1", "p, epoch 1") if row.case else EMPTY_TABLES
-        show_table(trace_table(cell["shortest"], start))
+            initial = TableLabels(lease="released, epoch 1", sink="p, epoch 1")
+        show_table(trace_table(cell["shortest"], initial))
         print()
-        print(colored(describe_violation(guarantee, cell["shortest"], bool(row.case)), RED))
+        print(colored(describe_violation(property_name, cell["shortest"], bool(config.case)), RED))
 
 
-def describe_violation(guarantee: str, events: list[Document], past: bool) -> str:
-    """Return a sentence on what went wrong in a schedule, at its last call.
+def describe_violation(property_name: str, events: list[Document], has_predecessor: bool) -> str:
+    """Describe in one sentence how the end of a counterexample violates a property.
 
-    `past`: a predecessor P has claimed, written and released in epoch 1 before.
+    `has_predecessor` means that worker P claimed, wrote and released epoch 1 before the trace.
     """
-    last, claims = events[-1], [one for one in events if one["call"] == "claim" and one["answer"]]
-    who, epoch = last["actor"], epoch_of(last)
-    write = f"{who}'s write with epoch {epoch} was accepted"
-    if guarantee == "split":
-        result, value = result_and_value_after(events, "p" if past else None)
+    last = events[-1]
+    actor = last["actor"]
+    epoch = epoch_of(last)
+    claims = [event for event in events if event["call"] == "claim" and event["answer"]]
+    write = f"{actor}'s write with epoch {epoch} was accepted"
+    if property_name == "split":
+        result, value = result_and_value_after(events, "p" if has_predecessor else None)
         return f'The recorded result is "{result}" but the document is "{value}", undetected.'
-    if guarantee == "overwrite":
-        return (
-            f"{write} after one with epoch {max(map(epoch_of, filter(is_accepted_write, events)))}."
-        )
-    if guarantee == "window":
-        newer = max(claims, key=epoch_of)
-        return f"{write} after {newer['actor']} had acquired epoch {epoch_of(newer)}."
-    if guarantee == "late":
-        ends = [one["answer"]["deadline"] for one in events if is_lease(one["answer"], who)]
-        return f"{write} at tick {last['tick']}, but its lease expired at tick {ends[-1]}."
-    if guarantee == "twice":
-        others = [one["actor"] for one in claims if epoch_of(one) == epoch and one["actor"] != who]
-        return f"{who} acquired epoch {epoch}, which {(others or ['P'])[0]} had already acquired."
-    stopped = next(one for one in events if one["actor"] == who and is_refused(one))
-    return (
-        f"New worker {who} cannot finish although all leases have expired: {format_event(stopped)}."
+    if property_name == "overwrite":
+        highest = max(epoch_of(event) for event in events if is_accepted_write(event))
+        return f"{write} after one with epoch {highest}."
+    if property_name == "window":
+        newest = max(claims, key=epoch_of)
+        return f"{write} after {newest['actor']} had acquired epoch {epoch_of(newest)}."
+    if property_name == "late":
+        leases = [event["answer"] for event in events if is_lease(event["answer"], actor)]
+        deadline = leases[-1]["deadline"]
+        return f"{write} at tick {last['tick']}, but its lease expired at tick {deadline}."
+    if property_name == "twice":
+        holders = [claim["actor"] for claim in claims if epoch_of(claim) == epoch]
+        other = next((holder for holder in holders if holder != actor), "P")
+        return f"{actor} acquired epoch {epoch}, which {other} had already acquired."
+    refusal = next(
+        format_event(event) for event in events if event["actor"] == actor and is_refused(event)
     )
+    return f"New worker {actor} cannot finish although all leases have expired: {refusal}."
 
 
 def result_and_value_after(
-    events: list[Document], value: str | None
+    events: list[Document], initial_value: str | None
 ) -> tuple[str | None, str | None]:
-    """Return the result on record and the document's value, of which there was one before."""
-    now: Document = {"lease": None, "sink": value}
-    saved: Document = {}
+    """Return the recorded result and the document's value at the end of a trace."""
+    current = {"lease": None, "sink": initial_value}
+    backups = {}
     for event in events:
-        asked, call = event["arguments"], event["call"]
+        arguments = event["arguments"]
         if is_accepted_write(event):
-            now["sink"] = asked.get("value", event["actor"].lower())
-        elif call == "complete" and event["answer"] is True:
-            now["lease"] = asked["result"]
-        elif call == "backup":
-            saved[asked["of"]] = now[asked["of"]]
-        elif call.startswith("put_back"):
-            now |= saved
-    return now["lease"], now["sink"]
+            current["sink"] = arguments.get("value", event["actor"].lower())
+        elif event["call"] == "complete" and event["answer"] is True:
+            current["lease"] = arguments["result"]
+        elif event["call"] == "backup":
+            backups[arguments["of"]] = current[arguments["of"]]
+        elif event["call"].startswith("put_back"):
+            current |= backups
+    return current["lease"], current["sink"]
 
 
 def epoch_of(event: Document) -> int:
-    """Return the epoch that a call offers or, of a claim, was given; 0 for none."""
-    for one in (event["answer"], event["arguments"].get("lease"), event["arguments"]):
-        if isinstance(one, dict) and "epoch" in one:
-            return int(one["epoch"])
+    """Return the epoch that a call returned or passed, or 0 if there is none."""
+    for source in (event["answer"], event["arguments"].get("lease"), event["arguments"]):
+        if isinstance(source, dict) and "epoch" in source:
+            return int(source["epoch"])
     return 0
 
 
@@ -111,11 +117,12 @@ def is_accepted_write(event: Document) -> bool:
 
 
 def is_refused(event: Document) -> bool:
-    """Return whether a call asked for something and did not get it."""
-    got = ("written", "committed", "sealed", True)
-    return event["call"] != "get" and not is_lease(event["answer"]) and event["answer"] not in got
+    """Return whether the store refused a requested change."""
+    if event["call"] == "get" or is_lease(event["answer"]):
+        return False
+    return event["answer"] not in ("written", "committed", "sealed", True)
 
 
-def is_lease(answer: object, owner: str = "") -> bool:
-    """Return whether an answer is a lease, of this owner if one is named."""
-    return isinstance(answer, dict) and "owner" in answer and owner in ("", answer["owner"])
+def is_lease(response: object, owner: str = "") -> bool:
+    """Return whether a response is a lease and, if `owner` is given, belongs to that owner."""
+    return isinstance(response, dict) and "owner" in response and owner in ("", response["owner"])

@@ -8,23 +8,24 @@ PROJECT = Path(__file__).resolve().parents[2]
 
 
 def put(blocks: dict[str, dict[str, str]], write: bool = True) -> list[str]:
-    """Name each block that doesn't stand in its file as it is made, and write it there.
+    """Return "FILE: NAME" for each outdated block, and update the files if `write` is true.
 
-    They are given by file and by name. Raises ValueError where a file has no place for one.
+    `blocks` maps a file to its blocks by name. Raise ValueError if a marker is missing or repeated.
     """
-    differ = []
-    for file, made in blocks.items():
+    outdated = []
+    for file, file_blocks in blocks.items():
         path = PROJECT / file
         text = path.read_text(encoding="utf-8")
-        for name, block in made.items():
-            begin, end = f"<!-- begin {name} -->", f"<!-- end {name} -->"
+        for name, block in file_blocks.items():
+            begin = f"<!-- begin {name} -->"
+            end = f"<!-- end {name} -->"
             if text.count(begin) != 1 or text.count(end) != 1:
                 raise ValueError(f"{file} must contain {begin} and {end} exactly once")
             head, rest = text.split(begin)
-            before, tail = rest.split(end)
-            if before != f"\n{block}\n":
-                differ.append(f"{file}: {name}")
+            current, tail = rest.split(end)
+            if current != f"\n{block}\n":
+                outdated.append(f"{file}: {name}")
                 text = f"{head}{begin}\n{block}\n{end}{tail}"
         if write:
             path.write_text(text, encoding="utf-8")
-    return differ
+    return outdated

@@ -5,13 +5,8 @@ from __future__ import annotations
 from run_experiment import Document, compare_tables
 
 
-def lost(result: Document) -> bool:
-    """Return whether the document is another than the result on record."""
-    return compare_tables(result)[2]
-
-
 def accepted_stale_write(result: Document) -> bool:
-    """Return whether a write was accepted below an epoch that had been handed out before it."""
+    """Return whether a write was accepted after a higher epoch had been granted."""
     newest = 0
     for event in result["events"]:
         if event["call"] == "claim" and isinstance(event["answer"], dict):
@@ -22,14 +17,10 @@ def accepted_stale_write(result: Document) -> bool:
 
 
 def outcome(result: Document) -> str:
-    """Return a word: the bug, a gap that closed again, or safe."""
-    return "bug" if lost(result) else "gap" if accepted_stale_write(result) else "safe"
-
-
-def ends(result: Document) -> str:
-    """Return what lease table and document say at the end, as two words."""
-    says, holds, _ = compare_tables(result)
-    return f"{says or 'none'} / {holds or 'none'}"
+    """Return "bug" if a stale write survived, "gap" if one was replaced, and otherwise "safe"."""
+    if compare_tables(result).overwritten:
+        return "bug"
+    return "gap" if accepted_stale_write(result) else "safe"
 
 
 def final_state_line(result: Document) -> str:

@@ -9,15 +9,19 @@ import sys
 
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
 from experiment.checker.world import RESTORE_CASES, Row
-from experiment.report.outcomes import ends, final_state_line, outcome
+from experiment.report.outcomes import final_state_line, outcome
 from experiment.report.traces import aligned, trace_table
 from run_experiment import (
     DESCRIPTIONS,
     FINAL_VALUES_LEGEND,
     INTRODUCTION,
-    SCENARIOS,
+    MAIN_SCENARIOS,
+    MAX_LISTED_VARIANTS,
     Document,
+    compare_tables,
     print_heading,
+    trace_title,
+    variants_of,
 )
 
 STRATEGY_DESCRIPTIONS = {
@@ -57,7 +61,12 @@ A restore case starts after an earlier worker has written "p" with epoch 1 and r
 "put_back" is the step that restores the backup.
 """
 EXPLAIN_HINT = "To see a counterexample, run this script with --explain STRATEGY PROPERTY."
-BOLD, RED, YELLOW, GREEN = "1", "31", "33", "32"
+
+# ANSI display attributes
+BOLD = "1"
+RED = "31"
+GREEN = "32"
+YELLOW = "33"
 COLORS = {
     "bug": RED,
     "broken": RED,
@@ -69,28 +78,28 @@ COLORS = {
 
 
 def colored(line: str, color: str) -> str:
-    """Return a line in a color for a terminal, unless NO_COLOR is set."""
+    """Color a line if standard output is a terminal and NO_COLOR is not set."""
     if sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
         return f"\x1b[{color}m{line}\x1b[0m"
     return line
 
 
 def highlight_verdicts(line: str) -> str:
-    """Return a line with the words in color that say what is wrong and what is right."""
-    verdict_row = rf"\b({'|'.join(COLORS)})\b"
-    return re.sub(verdict_row, lambda word: colored(word[0], COLORS[word[0]]), line)
+    """Color each verdict and outcome in a line."""
+    pattern = rf"\b(?:{'|'.join(COLORS)})\b"
+    return re.sub(pattern, lambda match: colored(match[0], COLORS[match[0]]), line)
 
 
 def progress(line: str) -> None:
-    """Show on a terminal what is being done, and take it away again."""
+    """Replace the status line if standard output is a terminal. An empty string clears it."""
     if sys.stdout.isatty():
         print(f"\r\x1b[K{line}", end="", flush=True)
 
 
 def show_table(table: list[list[str]]) -> None:
-    """Show rows as aligned columns, the head in bold."""
-    head, *lines = aligned(table)
-    print(colored(head, BOLD), *map(highlight_verdicts, lines), sep="\n")
+    """Print rows as aligned columns, with the header in bold."""
+    header, *lines = aligned(table)
+    print(colored(header, BOLD), *map(highlight_verdicts, lines), sep="\n")
 
 
 def show_legend(title: str, definitions: dict[str, str]) -> None:
@@ -120,44 +129,35 @@ def show_model_legend(workers: int) -> None:
     show_legend("Verdicts:", VERDICTS)
 
 
-def variants_of(scenario: Document) -> dict[str, Document]:
-    """Return what came of each of a scenario's arms, by its name; of a single one, by none."""
-    return {"": scenario} if "events" in scenario else scenario
-
-
 def show_scenario(name: str, scenario: Document) -> None:
-    """Show a scenario: each arm as lanes with its verdict, or many arms with a verdict each."""
-    arms = variants_of(scenario)
-    if len(arms) > 2:
-        print(colored(f"{name}: {DESCRIPTIONS[name]}", BOLD), end="\n\n")
-        rows = [[arm, ends(one), outcome(one)] for arm, one in arms.items()]
-        show_table([["strategy and where A is paused", "result / document", "outcome"], *rows])
+    """Print a trace for each variant of a scenario or, if there are many, one row for each."""
+    variants = variants_of(scenario)
+    if len(variants) > MAX_LISTED_VARIANTS:
+        print(colored(trace_title(name), BOLD), end="\n\n")
+        table = [["strategy and where A is paused", "result / document", "outcome"]]
+        for variant, result in variants.items():
+            table.append([variant, str(compare_tables(result)), outcome(result)])
+        show_table(table)
         print()
         show_legend("Outcomes:", OUTCOMES)
         return
-    for arm, result in arms.items():
-        title, way = (f"{name}, {arm}", f"{name}.{arm}") if arm else (name, name)
-        print(colored(f"{title}: {SCENARIOS[way].shows}", BOLD), end="\n\n")
+    for variant, result in variants.items():
+        print(colored(trace_title(name, variant), BOLD), end="\n\n")
         show_table(trace_table(result["events"]))
         print()
-        show_verdict(result)
+        print(colored(final_state_line(result), COLORS[outcome(result)]))
         print()
-
-
-def show_verdict(result: Document) -> None:
-    """Show what the lease table says and what the document, in red if they differ."""
-    print(colored(final_state_line(result), COLORS[outcome(result)]))
 
 
 def show_main_traces(scenarios: Document) -> None:
     """Print the same interleaving twice: without a fence, and with one."""
-    for name in ("unfenced", "fenced"):
+    for name in MAIN_SCENARIOS:
         show_scenario(name, scenarios[name])
 
 
-def show_overview(scenarios: Document, story: bool) -> None:
-    """Print the scenario summary, preceded by the two main traces if `story` is true."""
-    if story and {"unfenced", "fenced"} <= {*scenarios}:
+def show_overview(scenarios: Document, with_traces: bool) -> None:
+    """Print the scenario summary, optionally preceded by the two main traces."""
+    if with_traces and all(name in scenarios for name in MAIN_SCENARIOS):
         show_introduction()
         show_main_traces(scenarios)
     print_heading("Scenario summary")
@@ -167,54 +167,54 @@ def show_overview(scenarios: Document, story: bool) -> None:
 
 
 def overview(scenarios: Document) -> list[list[str]]:
-    """Return a row a scenario: what it shows, how it ends, and if that is the bug or safe.
-
-    "gap": a write was accepted that should not have been, and was overwritten again.
-    """
+    """Return a table of each scenario's description, final values and outcome."""
     table = [["scenario", "what it shows", "result / document", "outcome"]]
     for name, scenario in scenarios.items():
-        arms = variants_of(scenario).values()
-        said, came = ([how(arm) for arm in arms] for how in (ends, outcome))
-        if len(arms) > 2:
-            bugs = came.count("bug")
-            told = [f"differ in {bugs} of {len(arms)}", f"bug in {bugs}"]
+        variants = variants_of(scenario).values()
+        outcomes = [outcome(result) for result in variants]
+        if len(variants) > MAX_LISTED_VARIANTS:
+            bugs = outcomes.count("bug")
+            cells = [f"differ in {bugs} of {len(variants)}", f"bug in {bugs}"]
         else:
-            told = ["; ".join(dict.fromkeys(verdict_row)) for verdict_row in (said, came)]
-        table.append([name, DESCRIPTIONS[name], *told])
+            final_values = [str(compare_tables(result)) for result in variants]
+            cells = ["; ".join(dict.fromkeys(final_values)), "; ".join(dict.fromkeys(outcomes))]
+        table.append([name, DESCRIPTIONS[name], *cells])
     return table
 
 
 def guarantee_table(tables: Document) -> list[list[str]]:
-    """Return the first table: which strategy gives which guarantee, and what it costs."""
-    found = tables.get("guarantees", {})
-    rows = [[name, *verdict_row(cells), COSTS[name]] for name, cells in found.items()]
-    return [["strategy", *PROPERTY_NAMES, "requires"], *rows]
+    """Return a table of each strategy's verdicts in normal operation, and its requirements."""
+    table = [["strategy", *PROPERTY_NAMES, "requires"]]
+    for strategy, cells in tables.get("guarantees", {}).items():
+        table.append([strategy, *verdict_row(cells), COSTS[strategy]])
+    return table
 
 
 def restore_table(tables: Document) -> list[list[str]]:
-    """Return the second table: what is left of it after a restore, and after reconcile."""
+    """Return a table of the verdicts after a restore, without and with `reconcile`."""
     table = [["strategy: restored", *PROPERTY_NAMES, "with reconcile"]]
     for strategy, cases in tables.get("restores", {}).items():
-        unharmed = verdict_row(tables["guarantees"][strategy])
+        normal = verdict_row(tables["guarantees"][strategy])
         for case in RESTORE_CASES:
-            mended = verdict_row(cases.get(f"{case}_reconciled", {}))
-            told = "same as normal operation" if mended == unharmed else " ".join(mended)
-            table.append([f"{strategy}: {case}", *verdict_row(cases[case]), told])
+            reconciled = verdict_row(cases.get(f"{case}_reconciled", {}))
+            summary = "same as normal operation" if reconciled == normal else " ".join(reconciled)
+            table.append([f"{strategy}: {case}", *verdict_row(cases[case]), summary])
     return table
 
 
 def verdict_row(cells: Document) -> list[str]:
-    """Return a row of verdicts, with a dash for each that is left out."""
+    """Return a row of verdicts, with a dash for each skipped property."""
     return [cells[name]["verdict"] if name in cells else "-" for name in PROPERTY_NAMES]
 
 
 def show_tables(tables: Document) -> None:
     """Print the verdicts without and with a restore, omitting a table that has no rows."""
-    normal, restored = guarantee_table(tables), restore_table(tables)
-    if normal[1:]:
+    normal = guarantee_table(tables)
+    restored = restore_table(tables)
+    if len(normal) > 1:
         print("Results in normal operation:\n")
         show_table(normal)
-    if restored[1:]:
+    if len(restored) > 1:
         print("\nResults when the lease table, the sink or both are restored from a backup")
         print("(the last column applies if reconcile runs immediately after the restore):\n")
         show_table(restored)
@@ -226,18 +226,18 @@ def show_counterexamples(tables: Document) -> None:
     print('"N of M" counts the interleavings (for stuck, the states) that violate the property.')
     print(COUNTEREXAMPLE_LEGEND)
     print(RESTORE_LEGEND)
-    rows = dict(tables.get("guarantees", {}))
+    cells_by_title = dict(tables.get("guarantees", {}))
     for strategy, cases in tables.get("restores", {}).items():
         for case, cells in cases.items():
             restored, _, reconciled = case.partition("_")
-            rows[Row(strategy, restored, bool(reconciled)).title] = cells
-    for row, cells in rows.items():
-        schedules: dict[str, list[str]] = {}
-        for name in cells:
-            if cells[name]["verdict"] == "broken":
-                told = f"{name} ({cells[name]['broken']:,} of {cells[name]['schedules']:,})"
-                schedules.setdefault(json.dumps(cells[name]["shortest"]), []).append(told)
-        for schedule, names in schedules.items():
-            print(colored(f"{row}: breaks {', '.join(names)}", BOLD), end="\n\n")
-            show_table(trace_table(json.loads(schedule)))
+            cells_by_title[Row(strategy, restored, bool(reconciled)).title] = cells
+    for title, cells in cells_by_title.items():
+        labels_by_trace: dict[str, list[str]] = {}  # properties can share a counterexample
+        for name, cell in cells.items():
+            if cell["verdict"] == "broken":
+                label = f"{name} ({cell['broken']:,} of {cell['schedules']:,})"
+                labels_by_trace.setdefault(json.dumps(cell["shortest"]), []).append(label)
+        for trace, labels in labels_by_trace.items():
+            print(colored(f"{title}: breaks {', '.join(labels)}", BOLD), end="\n\n")
+            show_table(trace_table(json.loads(trace)))
             print()

@@ -3,112 +3,147 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import zip_longest
 from typing import NamedTuple
 
 from run_experiment import Document
 
-WIDTH = 100  # columns of a terminal that nothing passes
+WIDTH = 100  # the maximum length of a printed line
+MARGIN = " "
+COLUMN_GAP = "  "
+FIELD_LABELS = {"fence": "fence", "epoch": "epoch", "deadline": "until"}
 
 
 def aligned(table: list[list[str]]) -> Iterator[str]:
-    """Yield rows as lines of aligned columns; the widest cells are wrapped if need be."""
+    """Yield a table as lines of aligned columns, wrapping the widest columns to fit WIDTH."""
     widths = [max(1, *map(len, column)) for column in zip(*table, strict=True)]
-    while sum(widths) + 2 * len(widths) - 1 > WIDTH:
+    available = WIDTH - len(MARGIN) - len(COLUMN_GAP) * (len(widths) - 1)
+    while sum(widths) > available:
         widths[widths.index(max(widths))] -= 1
     for row in table:
         cells = [textwrap.wrap(cell, width) for cell, width in zip(row, widths, strict=True)]
         for line in zip_longest(*cells, fillvalue=""):
-            yield (" " + "  ".join(map(str.ljust, line, widths))).rstrip()
+            yield (MARGIN + COLUMN_GAP.join(map(str.ljust, line, widths))).rstrip()
 
 
 class TableLabels(NamedTuple):
-    """What the tables hold, in words, as far as the calls and their answers tell it."""
+    """Descriptions of the tables' contents, inferred from the calls and their responses."""
 
     lease: str = "-"
     sink: str = "-"
-    pending: str = ""  # what a block will leave in the sink at its commit
-    saved: tuple[str, str] = ("-", "-")  # the backups
+    uncommitted: str = ""  # becomes `sink` when the open transaction commits
+    lease_backup: str = "-"
+    sink_backup: str = "-"
 
 
 EMPTY_TABLES = TableLabels()
 
 
-def trace_table(events: Iterable[Document], start: TableLabels = EMPTY_TABLES) -> list[list[str]]:
-    """Return a row a call: the tick, who made it, and what it changed in the tables.
+def trace_table(events: list[Document], initial: TableLabels = EMPTY_TABLES) -> list[list[str]]:
+    """Return a table with one row per call: its tick, the call, and what it changed.
 
-    The first actor has a lane of its own, the others share the second. `start` is what the tables
-    hold before; it has a row if that is anything.
+    The first actor has its own column, and the others share a second one. Unless the tables start
+    out empty, an extra row shows their `initial` contents.
     """
-    events = list(events)
     first, *others = sorted({event["actor"] for event in events})
-    rows = [["tick", *filter(None, (first, ", ".join(others))), "lease table", "document"]]
-    if start != EMPTY_TABLES:
-        rows.append(["", *["" for _ in rows[0][1:-2]], start.lease, start.sink])
-    seen = start
+    actor_columns = [first, ", ".join(others)] if others else [first]
+    blank_cells = [""] * len(actor_columns)
+    rows = [["tick", *actor_columns, "lease table", "document"]]
+    if initial != EMPTY_TABLES:
+        rows.append(["", *blank_cells, initial.lease, initial.sink])
+    before = initial
     for event in events:
-        actor, told = event["actor"], format_event(event)
-        told = told if actor in (first, *others[:1]) else f"{actor}: {told}"
-        cells = [told, ""] if actor == first else ["", told]
-        before, seen = seen, apply_event(event, seen)
-        lease = seen.lease if seen.lease != before.lease else ""
-        sink = seen.sink if seen.sink != before.sink else ""
-        rows.append([f"{event['tick']:4}", *cells[: len(rows[0]) - 3], lease, sink])
+        cells = blank_cells.copy()
+        if event["actor"] == first:
+            cells[0] = format_event(event)
+        elif event["actor"] == others[0]:
+            cells[1] = format_event(event)
+        else:
+            cells[1] = f"{event['actor']}: {format_event(event)}"
+        after = apply_event(event, before)
+        lease = after.lease if after.lease != before.lease else ""
+        sink = after.sink if after.sink != before.sink else ""
+        rows.append([f"{event['tick']:4}", *cells, lease, sink])
+        before = after
     return rows
 
 
-def apply_event(event: Document, seen: TableLabels) -> TableLabels:
-    """Return what the tables hold after a call."""
-    asked, answer, (lease, sink, pending, saved) = event["arguments"], event["answer"], seen
-    both = asked.get("of") == "both"
+def apply_event(event: Document, labels: TableLabels) -> TableLabels:
+    """Return the descriptions of the tables after a call."""
+    arguments = event["arguments"]
+    response = event["answer"]
+    lease, sink, uncommitted, lease_backup, sink_backup = labels
     match event["call"]:
-        case "claim" | "renew" if isinstance(answer, dict):
-            lease = "{owner}, epoch {epoch} until {deadline}".format(**answer)
-        case "complete" if answer is True:
-            lease = f"done: {asked['result']}"
-        case "release" if answer:
-            lease = f"released, epoch {asked['lease']['epoch']}"
-        case "write" if answer == "written":
-            sink = f"{asked['value']}, epoch {asked['epoch']}"
-        case "seal" if answer == "sealed":
-            sink = f"{sink.partition('; fence')[0]}; fence {asked['epoch']}"
-        case "guard" if answer in ("admitted", "committed"):
-            pending = f"{event['actor'].lower()}, epoch {asked['lease']['epoch']}"
-        case "transaction" if answer not in ("fenced", "error"):
-            pending = f"fence {asked['epoch']}"
+        case "claim" | "renew" if isinstance(response, dict):
+            lease = "{owner}, epoch {epoch} until {deadline}".format(**response)
+        case "complete" if response is True:
+            lease = f"done: {arguments['result']}"
+        case "release" if response:
+            lease = f"released, epoch {arguments['lease']['epoch']}"
+        case "write" if response == "written":
+            sink = f"{arguments['value']}, epoch {arguments['epoch']}"
+        case "seal" if response == "sealed":
+            value, _, _ = sink.partition("; fence")
+            sink = f"{value}; fence {arguments['epoch']}"
+        case "guard" if response in ("admitted", "committed"):
+            uncommitted = f"{event['actor'].lower()}, epoch {arguments['lease']['epoch']}"
+        case "transaction" if response not in ("fenced", "error"):
+            uncommitted = f"fence {arguments['epoch']}"
+        case "backup" if arguments["of"] == "lease":
+            lease_backup = lease
         case "backup":
-            saved = (lease, saved[1]) if asked["of"] == "lease" else (saved[0], sink)
+            sink_backup = sink
         case "put_back":
-            lease = f"restored: {saved[0]}" if both or asked["of"] == "lease" else lease
-            sink = f"restored: {saved[1]}" if both or asked["of"] == "sink" else sink
+            if arguments["of"] in ("lease", "both"):
+                lease = f"restored: {lease_backup}"
+            if arguments["of"] in ("sink", "both"):
+                sink = f"restored: {sink_backup}"
         case "reconcile" | "put_back, reconcile":
             lease = sink = "reconciled"
-    return TableLabels(lease, pending if answer == "committed" else sink, pending, saved)
+    if response == "committed":
+        sink = uncommitted
+    return TableLabels(lease, sink, uncommitted, lease_backup, sink_backup)
 
 
 def format_event(event: Document) -> str:
-    """Return a call and its answer in a few words."""
-    asked, answer = event["arguments"], event["answer"]
+    """Format a call and its response, as in `write "old" epoch 1: stale`."""
+    arguments = event["arguments"]
     words = [event["call"]]
-    words += [f'"{asked[key]}"' for key in ("value", "result") if key in asked]
-    words += [asked["of"]] if "of" in asked else []
-    words += [f"epoch {one['epoch']}" for one in (asked, asked.get("lease", {})) if "epoch" in one]
-    words += [f"above {asked['above']}"] if asked.get("above") else []
-    words += [f"at {asked['now']}"] if asked.get("now", event["tick"]) != event["tick"] else []
-    if isinstance(answer, dict):
-        shown = {"fence": "fence", "epoch": "epoch", "deadline": "until"}
-        told = ", ".join(f"{word} {answer[key]}" for key, word in shown.items() if key in answer)
-    elif isinstance(answer, list):
-        told = "; ".join(map(format_item, answer))
-    else:
-        nothing = "nothing" if event["call"] == "get" else "refused"
-        told = str({None: nothing, True: "yes", False: "no"}.get(answer, answer))
-    return " ".join(words) + (f": {told}" if event["actor"] != "operator" or answer else "")
+    words += [f'"{arguments[key]}"' for key in ("value", "result") if key in arguments]
+    if "of" in arguments:
+        words.append(arguments["of"])
+    if "epoch" in arguments:
+        words.append(f"epoch {arguments['epoch']}")
+    if "lease" in arguments:
+        words.append(f"epoch {arguments['lease']['epoch']}")
+    if arguments.get("above"):
+        words.append(f"above {arguments['above']}")
+    if "now" in arguments and arguments["now"] != event["tick"]:
+        words.append(f"at {arguments['now']}")
+    call = " ".join(words)
+    if event["actor"] == "operator" and not event["answer"]:
+        return call
+    return f"{call}: {format_response(event['call'], event['answer'])}"
 
 
-def format_item(one: Document | list[str]) -> str:
-    """Return in words what reconcile has found, or what a block has read."""
-    if isinstance(one, dict):
-        return f"{one['what']} at {one['found']}, should be {one['expected']}"
-    return " ".join(map(str, one))
+def format_response(call: str, response: object) -> str:
+    """Format a call's return value."""
+    if isinstance(response, dict):
+        return ", ".join(
+            f"{label} {response[key]}" for key, label in FIELD_LABELS.items() if key in response
+        )
+    if isinstance(response, list):
+        return "; ".join(map(format_item, response))
+    if response is None:
+        return "nothing" if call == "get" else "refused"
+    if response in (True, False):
+        return "yes" if response else "no"
+    return str(response)
+
+
+def format_item(item: Document | list[str]) -> str:
+    """Format a finding of `reconcile`, or a row that a transaction has read."""
+    if isinstance(item, dict):
+        return f"{item['what']} at {item['found']}, should be {item['expected']}"
+    return " ".join(map(str, item))

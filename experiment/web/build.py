@@ -6,80 +6,102 @@ import base64
 import json
 import re
 import zlib
-from collections.abc import Callable
 from pathlib import Path
 
-from experiment.checker.tables import explore_in_parallel
-from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
+from experiment.checker.tables import ProgressCallback, all_configs, explore_in_parallel
+from experiment.checker.world import Row
 from experiment.web.story import record_walkthrough
-from run_experiment import STRATEGIES, Document, ExperimentError
+from run_experiment import Document, ExperimentError
 
 HERE = Path(__file__).resolve().parent
-MODULES = (  # each after those that it imports
-    "record", "english", "chinese", "words", "rich", "phrases", "frames", "picture", "play",
-    "seek", "match", "panel", "harm", "verdict", "lights", "ways", "address", "board", "story",
-    "table", "main",
-)  # fmt: skip
+MODULES = (  # in dependency order
+    "record",
+    "english",
+    "chinese",
+    "words",
+    "rich",
+    "phrases",
+    "frames",
+    "picture",
+    "play",
+    "seek",
+    "match",
+    "panel",
+    "harm",
+    "verdict",
+    "lights",
+    "ways",
+    "address",
+    "board",
+    "story",
+    "table",
+    "main",
+)
 STYLES = ("page", "picture", "board", "tables", "narrow", "print")
 COMMENTS = re.compile(r"(?s)\s*(?:/\*.*?\*/|// [^\n]*)")
 RECORD = re.compile(r'(<script type="application/octet-stream" id="record">)([^<]*)')
+MODULE_SYNTAX = re.compile(r"(?m)^import [^;]*;\n|^export ")
 
 
 def rows() -> dict[str, Row]:
     """Return every strategy and restore case, keyed by its name in the page's URLs."""
-    found = {strategy: Row(strategy) for strategy in STRATEGIES}
-    for strategy in RESTORE_STRATEGIES:
-        for case in RESTORE_CASES:
-            found[f"{strategy}.{case}"] = Row(strategy, case)
-            found[f"{strategy}.{case}_reconciled"] = Row(strategy, case, True)
-    return found
+    return {
+        config.path.removeprefix("guarantees.").removeprefix("restores."): config
+        for config in all_configs()
+    }
 
 
-def record_page_data(archive: Document, tell: Callable[[str], object]) -> Document:
+def record_page_data(results: Document, on_progress: ProgressCallback) -> Document:
     """Record the data that the page replays, and check it against the saved results."""
-    named, games, cells = rows(), {}, {}
-    found = explore_in_parallel([*named.values()], tell, "experiment.web.recording")
-    for name, row in named.items():
-        verdicts, _, games[name] = found[row]
-        strategy, _, case = name.partition(".")
-        table = archive["restores"][strategy][case] if case else archive["guarantees"][strategy]
-        if table != verdicts:
+    configs = rows()
+    recordings = explore_in_parallel(
+        list(configs.values()), on_progress, "experiment.web.recording"
+    )
+    cells = {}
+    tables = {}
+    for name, config in configs.items():
+        properties = recordings[config]["properties"]
+        expected = results
+        for key in config.path.split("."):
+            expected = expected[key]
+        if properties != expected:
             raise ExperimentError(
                 f"cannot build the page: the verdicts for {name} differ from results.json"
                 " (if the change is intended, run python3 -m tools.regenerate)"
             )
+        tables[name] = recordings[config]["tables"]
         cells[name] = {
-            guarantee: {key: cell[key] for key in ("verdict", "schedules", "broken")}
-            for guarantee, cell in verdicts.items()
+            property_name: {key: cell[key] for key in ("verdict", "schedules", "broken")}
+            for property_name, cell in properties.items()
         }
-    return {"story": record_walkthrough(archive["scenarios"]), "cells": cells, "games": games}
+    return {"story": record_walkthrough(results["scenarios"]), "cells": cells, "games": tables}
 
 
 def bundle_sources() -> str:
     """Return the HTML with all styles and scripts inlined, without comments or imports."""
     page = (HERE / "page.html").read_text(encoding="utf-8")
     sources = [(HERE / f"{name}.js").read_text(encoding="utf-8") for name in MODULES]
-    script = "\n".join(re.sub(r"(?m)^import [^;]*;\n|^export ", "", one) for one in sources)
+    script = "\n".join(MODULE_SYNTAX.sub("", source) for source in sources)
     style = "\n".join((HERE / f"{name}.css").read_text(encoding="utf-8") for name in STYLES)
     for name, source in {"page.css": style, "page.js": script}.items():
         page = page.replace(f"/* {name} */", COMMENTS.sub("", source))
     return page
 
 
-def build_page(archive: Document, tell: Callable[[str], object]) -> str:
-    """Return the complete page, passing progress messages to `tell`."""
-    record = packed(record_page_data(archive, tell))
-    return RECORD.sub(lambda found: found[1] + record, bundle_sources())
+def build_page(results: Document, on_progress: ProgressCallback) -> str:
+    """Return the complete page, passing progress messages to `on_progress`."""
+    record = packed(record_page_data(results, on_progress))
+    return RECORD.sub(lambda match: match[1] + record, bundle_sources())
 
 
 def packed(record: Document) -> str:
     """Encode a recording as JSON, compressed with zlib, in Base64."""
     text = json.dumps(record, separators=(",", ":"))
-    return base64.b64encode(zlib.compress(text.encode(), 9)).decode()
+    return base64.b64encode(zlib.compress(text.encode(), level=9)).decode()
 
 
 def unpacked(page: str) -> str:
     """Decompress a page's recording for comparison, since zlib builds differ in their output."""
     return RECORD.sub(
-        lambda found: found[1] + zlib.decompress(base64.b64decode(found[2])).decode(), page
+        lambda match: match[1] + zlib.decompress(base64.b64decode(match[2])).decode(), page
     )

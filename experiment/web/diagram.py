@@ -11,13 +11,11 @@ from html import escape
 
 from run_experiment import Document
 
-COLOR_A, COLOR_B, COLOR_ERROR, COLOR_NEUTRAL, COLOR_TITLE = (
-    "#8a4b00",
-    "#1f57b8",
-    "#b0122b",
-    "#6b675e",
-    "#3a3833",
-)
+COLOR_A = "#8a4b00"
+COLOR_B = "#1f57b8"
+COLOR_ERROR = "#b0122b"
+COLOR_NEUTRAL = "#6b675e"
+COLOR_TITLE = "#3a3833"
 TITLES = {
     "unfenced": (
         "Lease only: a paused worker silently overwrites newer data",
@@ -34,77 +32,86 @@ DESCRIPTION = (
     " With a lease only, A overwrites B's result. With fencing tokens, the storage rejects A's"
     " write because A's token is lower than B's."
 )
-LANES = {"Worker A": COLOR_A, "Worker B": COLOR_B, "Storage": COLOR_NEUTRAL}
 EDGES = (130, 310, 490, 650, 780, 1000)  # the left edge of each call's column, then the right edge
-BOX_HEIGHT, GAP, SCENARIO_HEIGHT = 66, 6, 312
-LINE_HEIGHT, BASELINE_OFFSET = 27, 7
+CALL_COUNT = 5  # A's claim, B's three calls and A's write
+ROW_COUNT = 4  # the title, A, B and the storage
+BOX_HEIGHT = 66
+GAP = 6
+SCENARIO_HEIGHT = 312
+LINE_HEIGHT = 27
+BASELINE_OFFSET = 7
 
 
-def draw_diagram(archive: Document) -> str:
+def draw_diagram(results: Document) -> str:
     """Return the SVG diagram of the `unfenced` and `fenced` scenarios in the given results."""
-    drawn = [
-        piece
-        for place, name in enumerate(TITLES)
-        for piece in draw_scenario(
-            name, archive["scenarios"][name]["events"], place * SCENARIO_HEIGHT
-        )
+    height = SCENARIO_HEIGHT + ROW_COUNT * (BOX_HEIGHT + GAP) - GAP
+    size = f'viewBox="0 0 {EDGES[-1]} {height}"'
+    lines = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img" aria-labelledby="told"',
+        '  font-family="system-ui, sans-serif" font-size="22" fill="#fff">',
+        f'<title id="told">{escape(DESCRIPTION)}</title>',
     ]
-    size = f'viewBox="0 0 1000 {SCENARIO_HEIGHT + 4 * BOX_HEIGHT + 3 * GAP}"'
-    return "\n".join(
-        [
-            f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img" aria-labelledby="told"',
-            '  font-family="system-ui, sans-serif" font-size="22" fill="#fff">',
-            f'<title id="told">{escape(DESCRIPTION)}</title>',
-            *drawn,
-            "</svg>\n",
-        ]
-    )
+    for index, name in enumerate(TITLES):
+        lines += draw_scenario(name, results["scenarios"][name]["events"], index * SCENARIO_HEIGHT)
+    lines.append("</svg>\n")
+    return "\n".join(lines)
 
 
 def draw_scenario(name: str, events: list[Document], top: int) -> Iterator[str]:
     """Draw one scenario, from A's claim to its stale write."""
-    rows = [top + row * (BOX_HEIGHT + GAP) for row in range(4)]
-    calls = events[:5]  # A's claim, B's three calls, A's write
+    title_y, a_y, b_y, storage_y = (top + row * (BOX_HEIGHT + GAP) for row in range(ROW_COUNT))
+    calls = events[:CALL_COUNT]
     fenced = name == "fenced"
-    yield draw_box(0, EDGES[-1], rows[0], COLOR_TITLE, *TITLES[name], heading=True)
-    for row, (label, color) in zip(rows[1:], LANES.items(), strict=True):
-        yield draw_box(0, EDGES[0] - GAP, row, color, label)
-    yield draw_box(
-        EDGES[1], EDGES[4] - GAP, rows[1], COLOR_NEUTRAL, "is paused, and its lease expires"
-    )
-    for place, event in enumerate(calls):
-        is_a = event["actor"] == "A"
-        harm = is_a and event["answer"] == "written"
-        color = COLOR_ERROR if harm else COLOR_A if is_a else COLOR_B
-        row, end = rows[1 if is_a else 2], EDGES[place + 1] - GAP * (place < 4)
-        yield draw_box(EDGES[place], end, row, color, *call_label(event, fenced))
-    writes = [place for place, event in enumerate(calls) if event["call"] == "write"]
-    fence = calls[writes[0]]["arguments"].get("epoch")
-    for place, until in zip(writes, [*writes[1:], 5], strict=True):
-        event = calls[place]
-        if event["answer"] == "stale":
-            epoch = event["arguments"]["epoch"]
-            color, lines = COLOR_B, [f"rejects A ({epoch} < {fence}),", "keeps B's result"]
-        elif event["actor"] == "A":
-            color, lines = COLOR_ERROR, ["accepts A's write:", "B's result is lost"]
+    yield draw_box(0, EDGES[-1], title_y, COLOR_TITLE, *TITLES[name], heading=True)
+    yield draw_box(0, EDGES[0] - GAP, a_y, COLOR_A, "Worker A")
+    yield draw_box(0, EDGES[0] - GAP, b_y, COLOR_B, "Worker B")
+    yield draw_box(0, EDGES[0] - GAP, storage_y, COLOR_NEUTRAL, "Storage")
+    left, right = column_span(1, CALL_COUNT - 1)
+    yield draw_box(left, right, a_y, COLOR_NEUTRAL, "is paused, and its lease expires")
+
+    for column, event in enumerate(calls):
+        left, right = column_span(column, column + 1)
+        if event["actor"] == "A":
+            color = COLOR_ERROR if event["answer"] == "written" else COLOR_A
+            yield draw_box(left, right, a_y, color, *call_label(event, fenced))
         else:
-            color, lines = COLOR_B, ["stores B's result"]
+            yield draw_box(left, right, b_y, COLOR_B, *call_label(event, fenced))
+
+    writes = [column for column, event in enumerate(calls) if event["call"] == "write"]
+    fence = calls[writes[0]]["arguments"].get("epoch")
+    for column, next_write in zip(writes, [*writes[1:], CALL_COUNT], strict=True):
+        event = calls[column]
+        color = COLOR_B
+        if event["answer"] == "stale":
+            lines = [f"rejects A ({event['arguments']['epoch']} < {fence}),", "keeps B's result"]
+        elif event["actor"] == "A":
+            color = COLOR_ERROR
+            lines = ["accepts A's write:", "B's result is lost"]
+        else:
+            lines = ["stores B's result"]
             if fenced:
                 lines.append(f"and token {fence}")
-        yield draw_box(EDGES[place], EDGES[until] - GAP * (until < 5), rows[3], color, *lines)
+        left, right = column_span(column, next_write)
+        yield draw_box(left, right, storage_y, color, *lines)
 
 
-def call_label(event: Document, numbered: bool) -> tuple[str, str]:
-    """Return the two-line label of a worker's call, with its token if `numbered` is true."""
+def column_span(start: int, stop: int) -> tuple[int, int]:
+    """Return the left and right edges of a box that covers the columns in `range(start, stop)`."""
+    gap = GAP if stop < CALL_COUNT else 0
+    return EDGES[start], EDGES[stop] - gap
+
+
+def call_label(event: Document, show_token: bool) -> tuple[str, str]:
+    """Return the two-line label of a worker's call, with its token if `show_token` is true."""
     is_a = event["actor"] == "A"
     if event["call"] == "claim":
-        detail = f"with token {event['answer']['epoch']}" if numbered else "the lease"
+        detail = f"with token {event['answer']['epoch']}" if show_token else "the lease"
         if is_a:
-            return "acquires lease", detail if numbered else "on a job"
+            return "acquires lease", detail if show_token else "on a job"
         return "takes over", detail
     if event["call"] == "write":
         action = "resumes, writes" if is_a else "writes"
-        if numbered:
+        if show_token:
             return action, f"with token {event['arguments']['epoch']}"
         return action, "its stale result" if is_a else "its result"
     return "marks", "job done"

@@ -1,7 +1,7 @@
 """Record the model checker's transitions as lookup tables that the page replays.
 
 A call's result depends only on the call and the stored row, a worker's next call only on its state
-and that result, and a violation only on the fields of `Deed`. A few hundred entries therefore
+and that result, and a violation only on `PropertyInputs`. A few hundred entries therefore
 describe thousands of states. Each entry is checked against every transition that it represents.
 """
 
@@ -18,225 +18,258 @@ from experiment.checker.state import Event
 from experiment.checker.transitions import (
     LAST_TICK,
     Move,
-    Operator,
+    OperatorState,
     SharedState,
     WorkerState,
-    replay_step,
+    next_call,
 )
 from experiment.checker.world import Call, Row, Snapshot, World
 from run_experiment import Document, ExperimentError, plain, send_message
 
 _Key = TypeVar("_Key", bound=Hashable)
 _Value = TypeVar("_Value")
-LeaseView = (
-    tuple[int, int] | str | None
-)  # epoch and deadline of the lease that a worker believes in
-Found = tuple[Document, int, Document]  # a row's cells, its states, and the entries of its moves
+# The epoch and deadline of a worker's own copy of its lease, or "operator" for a restore.
+LeaseView = tuple[int, int] | str | None
 
 
 class PropertyInputs(NamedTuple):
-    """All of a move that a guarantee can depend on."""
+    """Everything about a move that a property can depend on."""
 
-    past: History
+    history: History
     tick: int
-    before: LeaseView
-    after: LeaseView
-    answer: Any
+    lease_before: LeaseView
+    lease_after: LeaseView
+    response: object
     leases: Snapshot
     sink: Snapshot
 
 
-class ValueTable(dict[str, int]):
-    """Numbers each distinct value, as JSON has it, so that an entry is a few small numbers."""
+class ValueTable:
+    """Assigns an ID to each distinct JSON value, so that a table entry is a few small integers."""
 
-    def of(self, value: object) -> int:
-        """Give a value's number."""
-        short = (
-            tuple(value) if type(value) is Snapshot else value
-        )  # its names stand in the page once
-        return self.setdefault(json.dumps(plain(short)), len(self))
+    def __init__(self) -> None:
+        self.ids: dict[str, int] = {}
 
-    def values_in_order(self) -> list[Any]:
-        """Give the values, each in the place that its number names."""
-        return [json.loads(text) for text in self]
+    def intern(self, value: object) -> int:
+        """Return a value's ID."""
+        if isinstance(value, Snapshot):
+            value = tuple(value)  # saves repeating the field names in the page
+        return self.ids.setdefault(json.dumps(plain(value)), len(self.ids))
+
+    def values(self) -> list[Any]:
+        """Return the values, indexed by ID."""
+        return [json.loads(text) for text in self.ids]
 
 
-class Recorder(Search):
-    """A search that remembers how each of its moves came about."""
+class RecordingSearch(Search):
+    """A search that records the inputs and results of every move."""
 
-    def __init__(self, row: Row, world: World) -> None:
-        super().__init__(row, world)
-        self.namings = self.namings[:1]  # on the page, either worker may be the first
-        self.made: dict[tuple[Snapshot, Call], tuple[Any, Snapshot]] = {}
-        self.read: dict[tuple[WorkerState, int], WorkerState] = {}
-        self.told: dict[tuple[WorkerState, Any], WorkerState] = {}
-        self.mended: dict[tuple[Snapshot, Snapshot], tuple[Any, Snapshot, Snapshot]] = {}
-        self.deeds: dict[PropertyInputs, History] = {}
-        self.alone: dict[tuple[Snapshot, Snapshot], list[Event]] = {}
+    def __init__(self, config: Row, world: World) -> None:
+        super().__init__(config, world)
+        # Disable symmetry reduction: on the page, either worker can move first.
+        self.permutations = self.permutations[:1]
+        self.store_calls: dict[tuple[Snapshot, Call], tuple[object, Snapshot]] = {}
+        self.clock_reads: dict[tuple[WorkerState, int], WorkerState] = {}
+        self.responses: dict[tuple[WorkerState, object], WorkerState] = {}
+        self.reconciliations: dict[
+            tuple[Snapshot, Snapshot], tuple[object, Snapshot, Snapshot]
+        ] = {}
+        self.histories: dict[PropertyInputs, History] = {}
+        self.stuck_traces: dict[tuple[Snapshot, Snapshot], list[Event]] = {}
 
-    def worked(self, scene: SharedState, worker: WorkerState) -> Iterator[Move[WorkerState]]:
-        """Let a worker make its move, and take that apart."""
-        for event, after, went_on in super().worked(scene, worker):
+    def worker_moves(self, shared: SharedState, worker: WorkerState) -> Iterator[Move[WorkerState]]:
+        """Record each move's effect on the store, the worker and the history."""
+        for event, after, next_worker in super().worker_moves(shared, worker):
             if event is None:
-                record_entry(self.read, (worker, scene.tick), went_on)
+                record_entry(self.clock_reads, (worker, shared.tick), next_worker)
             else:
-                call: Any = replay_step(worker)[0]  # there is one, since it was answered
-                old, new = ((one.leases, one.sink)[call.store == "sink"] for one in (scene, after))
-                record_entry(self.made, (old, call), (event.answer, new))
-                record_entry(self.told, (worker, event.answer), went_on)
-                self.remember(scene, event, after, (lease_view(worker), lease_view(went_on)))
-            yield event, after, went_on
+                call = next_call(worker)
+                old = shared.sink if call.store == "sink" else shared.leases
+                new = after.sink if call.store == "sink" else after.leases
+                record_entry(self.store_calls, (old, call), (event.answer, new))
+                record_entry(self.responses, (worker, event.answer), next_worker)
+                self.record_history(
+                    shared, event, after, lease_view(worker), lease_view(next_worker)
+                )
+            yield event, after, next_worker
 
-    def restored(self, scene: SharedState, operator: Operator) -> Iterator[Move[Operator]]:
-        """Let the operator go on; remember what was put back, and what `reconcile` made of it."""
-        for event, after, went_on in super().restored(scene, operator):
-            if event and went_on.ended:
-                if self.row.mended:
-                    halves = operator.lease or scene.leases, operator.sink or scene.sink
-                    record_entry(self.mended, halves, (event.answer, after.leases, after.sink))
-                self.remember(scene, event, after, ("operator", None))
-            yield event, after, went_on
+    def operator_moves(
+        self, shared: SharedState, operator: OperatorState
+    ) -> Iterator[Move[OperatorState]]:
+        """Record each restore, and the effect of `reconcile` on the restored rows."""
+        for event, after, next_operator in super().operator_moves(shared, operator):
+            if event and next_operator.finished:
+                if self.row.reconciled:
+                    leases = operator.lease_backup or shared.leases
+                    sink = operator.sink_backup or shared.sink
+                    effect = (event.answer, after.leases, after.sink)
+                    record_entry(self.reconciliations, (leases, sink), effect)
+                self.record_history(shared, event, after, "operator", None)
+            yield event, after, next_operator
 
-    def remember(
+    def record_history(
         self,
-        scene: SharedState,
+        before: SharedState,
         event: Event,
         after: SharedState,
-        beliefs: tuple[LeaseView, LeaseView],
+        lease_before: LeaseView,
+        lease_after: LeaseView,
     ) -> None:
-        """Remember what a move has broken."""
-        answer = tuple(event.answer) if type(event.answer) is list else event.answer
-        deed = PropertyInputs(scene.past, scene.tick, *beliefs, answer, after.leases, after.sink)
-        record_entry(self.deeds, deed, after.past)
+        """Record the history after a move, which includes the violated properties."""
+        response = tuple(event.answer) if isinstance(event.answer, list) else event.answer
+        inputs = PropertyInputs(
+            before.history,
+            before.tick,
+            lease_before,
+            lease_after,
+            response,
+            after.leases,
+            after.sink,
+        )
+        record_entry(self.histories, inputs, after.history)
 
-    def left_alone(self, leases: Snapshot, sink: Snapshot) -> list[Event]:
-        """Remember where a fresh worker would be stuck."""
-        if events := super().left_alone(leases, sink):
-            self.alone[leases, sink] = events
+    def _stuck_trace(self, leases: Snapshot, sink: Snapshot) -> list[Event]:
+        """Record the snapshots from which a new worker cannot finish."""
+        if events := super()._stuck_trace(leases, sink):
+            self.stuck_traces[leases, sink] = events
         return events
 
 
-def record_entry(known: dict[_Key, _Value], key: _Key, value: _Value) -> None:
-    """Remember a value; the same key may never have another."""
-    if known.setdefault(key, value) != value:
+def record_entry(table: dict[_Key, _Value], key: _Key, value: _Value) -> None:
+    """Add an entry to a table. Raise ExperimentError if the key already has a different value."""
+    if table.setdefault(key, value) != value:
         raise ExperimentError(
             "cannot build the page: a transition is not deterministic:"
-            f" {key} produced both {known[key]} and {value}"
+            f" {key} produced both {table[key]} and {value}"
         )
 
 
 def lease_view(worker: WorkerState) -> LeaseView:
-    """Give the lease that a worker believes in."""
-    lease = worker.memory.lease
+    """Return the epoch and deadline of a worker's lease, or None if it has none."""
+    lease = worker.variables.lease
     return (lease.epoch, lease.deadline) if lease else None
 
 
-def next_call(worker: WorkerState) -> Document:
-    """Give the call that a worker makes next."""
-    call, _ = replay_step(worker)
-    return call_to_json(call) if call else {}
-
-
 def call_to_json(call: Call) -> Document:
-    """Give a call as the page has it."""
+    """Return a call in the page's format."""
     return {"store": call.store, "name": call.name, "arguments": dict(call.arguments)}
 
 
 class WorkerAutomaton:
-    """The workers as the page has them: one that may yet do this or that is one worker.
+    """The page's state machine for the workers, built by subset construction.
 
-    Whether a worker renews is settled in the search before it begins, and on the page by whoever
-    plays, at the moment when it matters.
+    The search decides at the start whether a worker renews, but the page's user decides when the
+    choice arises. Each node is therefore the set of worker states that are still possible.
     """
 
-    def __init__(self, search: Recorder, numbers: ValueTable) -> None:
-        self.search, self.numbers = search, numbers
-        self.places: dict[frozenset[WorkerState], int] = {}
+    def __init__(self, search: RecordingSearch, values: ValueTable) -> None:
+        self.search = search
+        self.values = values
+        self.node_ids: dict[frozenset[WorkerState], int] = {}
         self.nodes: list[Document] = []
 
-    def place(self, workers: frozenset[WorkerState]) -> int:
-        """Give the number of a worker that is one of these."""
-        if workers not in self.places:
-            self.places[workers] = len(self.nodes)
-            self.nodes.append({})
-            self.nodes[self.places[workers]].update(self.node(workers))
-        return self.places[workers]
+    def node_id(self, states: Iterable[WorkerState]) -> int:
+        """Return the ID of the node for a set of states, building it if necessary."""
+        key = frozenset(states)
+        if key not in self.node_ids:
+            self.node_ids[key] = len(self.nodes)
+            self.nodes.append({})  # reserves the ID while the successors are built
+            self.nodes[self.node_ids[key]] = self.build_node(key)
+        return self.node_ids[key]
 
-    def node(self, workers: frozenset[WorkerState]) -> Document:
-        """Say what a worker believes, and where the clock and each call's answer lead it."""
-        (believed,) = {lease_view(worker) for worker in workers}
-        clock: dict[int, set[WorkerState]] = {}
-        for (worker, tick), after in self.search.read.items():
-            if worker in workers:
-                clock.setdefault(tick, set()).add(after)
-        calls: dict[int, dict[int, set[WorkerState]]] = {}
-        for (worker, answer), after in self.search.told.items():
-            if worker in workers:
-                answers = calls.setdefault(self.numbers.of(next_call(worker)), {})
-                answers.setdefault(self.numbers.of(answer), set()).add(after)
+    def build_node(self, states: frozenset[WorkerState]) -> Document:
+        """Return a node: the worker's lease, and its successor for each tick and each response."""
+        (lease,) = {lease_view(worker) for worker in states}
+        by_tick: dict[int, set[WorkerState]] = {}
+        for (worker, tick), successor in self.search.clock_reads.items():
+            if worker in states:
+                by_tick.setdefault(tick, set()).add(successor)
+        by_call: dict[int, dict[int, set[WorkerState]]] = {}
+        for (worker, response), successor in self.search.responses.items():
+            if worker in states:
+                call_id = self.values.intern(call_to_json(next_call(worker)))
+                by_response = by_call.setdefault(call_id, {})
+                by_response.setdefault(self.values.intern(response), set()).add(successor)
         return {
-            "belief": self.numbers.of(believed),
-            "clock": {tick: self.place(frozenset(after)) for tick, after in clock.items()},
-            "calls": {
-                call: {answer: self.place(frozenset(after)) for answer, after in answers.items()}
-                for call, answers in calls.items()
-            },
+            "belief": self.values.intern(lease),
+            "clock": self.edges(by_tick),
+            "calls": {call_id: self.edges(successors) for call_id, successors in by_call.items()},
         }
 
-
-def record(row: Row, tell: Callable[[int], object] = lambda _: None) -> Found:
-    """Search a row of the tables, and take its moves apart."""
-    with closing(World(row, ":memory:", ":memory:")) as world:
-        search = Recorder(row, world)
-        return search.run(tell), search.states, entries(search)
+    def edges(self, successors: dict[int, set[WorkerState]]) -> dict[int, int]:
+        """Replace each set of successor states with its node ID."""
+        return {label: self.node_id(states) for label, states in successors.items()}
 
 
-def work(row: Document) -> Found:
-    """Record a row in a process of its own, telling how many states it has seen."""
-    return record(Row(**row), send_message)
+class RecordedSearch(NamedTuple):
+    """The results for one configuration, with the lookup tables that replay it."""
+
+    properties: Document
+    state_count: int
+    tables: Document
 
 
-def columns(entries: Iterable[Iterable[int]]) -> list[list[int]]:
-    """Turn rows into columns."""
-    return [list(column) for column in zip(*entries, strict=True)]
+def record(config: Row, on_progress: Callable[[int], object] = lambda _: None) -> RecordedSearch:
+    """Check one configuration, and record its moves."""
+    with closing(World(config, ":memory:", ":memory:")) as world:
+        search = RecordingSearch(config, world)
+        properties = search.run(on_progress)
+        return RecordedSearch(properties, search.state_count, encode_tables(search))
 
 
-def entries(search: Recorder) -> Document:
-    """Write down what a search remembers: each value by its number, and column by column.
+def run_job(config: Document) -> RecordedSearch:
+    """Record one configuration in a child process, sending state counts to the parent."""
+    return record(Row(config["strategy"], config["case"], config["reconciled"]), send_message)
 
-    Columns are what a compressor makes the least of.
-    """
-    numbers, pasts = ValueTable(), ValueTable()
-    of, casting, beginnings = (
-        numbers.of,
-        WorkerAutomaton(search, numbers),
-        list(search.beginnings()),
-    )
-    begun: SharedState = search.parts[beginnings[0].scene]
-    movers = ([search.parts[mover] for mover in state.movers] for state in beginnings)
-    _, *actors, _ = zip(*movers, strict=True)  # the clock, the workers, the operator
-    pasts.of(begun.past)
+
+def transpose(rows: Iterable[Iterable[int]]) -> list[list[int]]:
+    """Turn rows into columns, which compress better."""
+    return [list(column) for column in zip(*rows, strict=True)]
+
+
+def encode_tables(search: RecordingSearch) -> Document:
+    """Encode a search's lookup tables for the page's scripts, replacing each value with its ID."""
+    values = ValueTable()
+    histories = ValueTable()
+    automaton = WorkerAutomaton(search, values)
+
+    def ids(*items: object) -> list[int]:
+        return [values.intern(item) for item in items]
+
+    states = list(search.beginnings())
+    initial: SharedState = search.parts[states[0].scene]
+    _clock, *workers, _operator = transpose(state.movers for state in states)
+    histories.intern(initial.history)  # the page starts with history 0
     return {
         "case": search.row.case,
-        "mended": search.row.mended,
+        "mended": search.row.reconciled,
         "last": LAST_TICK,
-        "start": [of(begun.leases), of(begun.sink)],
-        "workers": [casting.place(frozenset(workers)) for workers in actors],
-        "nodes": casting.nodes,
-        "made": columns(
-            [of(half), of(call_to_json(call)), of(answer), of(left)]
-            for (half, call), (answer, left) in search.made.items()
+        "start": ids(initial.leases, initial.sink),
+        "workers": [
+            automaton.node_id(search.parts[part_id] for part_id in worker) for worker in workers
+        ],
+        "nodes": automaton.nodes,
+        "made": transpose(
+            ids(before, call_to_json(call), response, after)
+            for (before, call), (response, after) in search.store_calls.items()
         ),
-        "restored": columns(map(of, (*key, *found)) for key, found in search.mended.items()),
-        "judged": columns(
-            [pasts.of(deed.past), deed.tick, *map(of, deed[2:]), pasts.of(past)]
-            for deed, past in search.deeds.items()
-            if past != deed.past
+        "restored": transpose(
+            ids(*snapshots, *effect) for snapshots, effect in search.reconciliations.items()
+        ),
+        "judged": transpose(
+            [
+                histories.intern(move.history),
+                move.tick,
+                *ids(move.lease_before, move.lease_after, move.response, move.leases, move.sink),
+                histories.intern(history),
+            ]
+            for move, history in search.histories.items()
+            if history != move.history
         ),
         "stuck": [
-            [*map(of, halves), [[of(event.call), of(event.answer)] for event in events]]
-            for halves, events in search.alone.items()
+            [*ids(*snapshots), [ids(event.call, event.answer) for event in events]]
+            for snapshots, events in search.stuck_traces.items()
         ],
-        "pasts": [past["broken"] for past in pasts.values_in_order()],
-        "values": numbers.values_in_order(),
+        "pasts": [history["broken"] for history in histories.values()],
+        "values": values.values(),
     }

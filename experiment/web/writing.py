@@ -12,12 +12,12 @@ from run_experiment import load_results, save
 RESULTS = Path(__file__).resolve().parents[2] / "results.json"
 
 
-def write_page(path: Path, tell: Callable[[str], object]) -> None:
+def write_page(path: Path, on_progress: Callable[[str], object]) -> None:
     """Write the interactive page to `path`, or the diagram if `path` ends in `.svg`."""
     save("", path)
-    archive, _ = load_results(RESULTS)
-    text = draw_diagram(archive) if path.suffix == ".svg" else build_page(archive, tell)
-    tell("")
+    results = load_results(RESULTS).results
+    text = draw_diagram(results) if path.suffix == ".svg" else build_page(results, on_progress)
+    on_progress("")
     save(text, path)
     print(f"wrote {path}, {len(text.encode()):,} bytes (self-contained, works offline)")
     print(f"open {path.resolve().as_uri()} in a browser")

@@ -299,7 +299,7 @@ class ExperimentTest(unittest.TestCase):
         tables = {name: archive[name] for name in ("guarantees", "restores")}
         clock = mock.Mock(**{"perf_counter.side_effect": itertools.count(5, 2.5)})
 
-        def play(names: list[str], *_: Any) -> Iterator[Any]:
+        def play(names: list[str], *_: Any, **__: Any) -> Iterator[Any]:
             return ((name, archive["scenarios"][name]) for name in names)
 
         with (
@@ -383,7 +383,7 @@ class ExperimentTest(unittest.TestCase):
         for workers, played in ((2, True), (3, False)):
             with self.played():
                 done = self.call_it("--workers", workers)
-                self.assertEqual(cli.check_all.call_args.args[0], workers)  # type: ignore[attr-defined]
+                self.assertEqual(cli.check_all.call_args.args[0], workers)
             self.assertIs(" two_files " in done.stdout, played)
         self.assert_refused(self.call_it("--workers", "1"), "--workers")
 
@@ -433,12 +433,12 @@ class ExperimentTest(unittest.TestCase):
     HANGING = """
 import signal, sys, run_experiment
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
-def hang(stage, signals):
-    for _ in stage.actors["A"].go_on(stage.job("A"), 0, "write", signals):
-        pass
-    print(stage.leases, flush=True)
+def hang(scenario, processes, databases):
+    job = databases.job_for("A", scenario.workers["A"])
+    processes["A"].resume(job, tick=0, pause_before="write")
+    print(databases.leases, flush=True)
     sys.stdin.read()
-run_experiment.Stage.play = hang
+run_experiment.run_scenario = hang
 sys.exit(run_experiment.main(["unfenced", *sys.argv[1:]]))
 """
 

@@ -16,6 +16,7 @@ from unittest import mock
 import run_experiment
 from experiment import cli
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
+from experiment.checker.search import SearchResult
 from experiment.checker.world import Row
 from experiment.report import explain
 from experiment.report.explain import describe_violation
@@ -32,10 +33,9 @@ from experiment.report.terminal import (
     show_overview,
     show_scenario,
     show_tables,
-    variants_of,
 )
 from experiment.report.traces import WIDTH, aligned, trace_table
-from run_experiment import DESCRIPTIONS, STRATEGIES
+from run_experiment import DESCRIPTIONS, STRATEGIES, variants_of
 from tests.support.core import HERE
 
 RESULTS = HERE / "results.json"
@@ -300,7 +300,9 @@ class ExplainTest(unittest.TestCase):
 
     def explained(self, cells: Any, row: Row, *arguments: str) -> str:
         """Return what --explain prints where the search of this row finds these cells."""
-        with mock.patch.object(explain, "explore", return_value=(cells, 0, 0)) as search:
+        with mock.patch.object(
+            explain, "explore", return_value=SearchResult(cells, 0, 0)
+        ) as search:
             told = printed(run_experiment.main, ["--explain", *arguments])
         self.assertEqual(search.call_args.args[0], row)
         return told
@@ -334,6 +336,6 @@ class ExplainTest(unittest.TestCase):
         self.assertIn("B acquired epoch 2, which A had already acquired.", told)
         case = "lease_reconciled"
         told = self.explained(
-            cases[case], row._replace(mended=True), "fenced", "twice", "--restored", case
+            cases[case], row._replace(reconciled=True), "fenced", "twice", "--restored", case
         )
         self.assertIn("twice: holds", told)

@@ -155,7 +155,7 @@ class ProtocolTest(unittest.TestCase):
             with FencedSink(sink) as fenced:
                 self.assertIs(fenced.speaker, table.speaker)  # one process for the two of a worker
                 self.assertRaisesRegex(TypeError, "value", fenced.write, "r", 1, None)
-            self.assertEqual(table.speaker.asked, {"id": 0})
+            self.assertEqual(table.speaker.last_request, {"id": 0})
 
     def test_an_error_says_whether_anything_was_done(self) -> None:
         told = '{"id": 1, "error": "%s", "message": "busy"}'
@@ -175,7 +175,7 @@ class ProtocolTest(unittest.TestCase):
         always = json.dumps(failed.replace("1", "$n"))  # in a shell's quotes
         fails = f"n=1; while read asked; do n=$((n + 1)); echo {always}; done"
         with self.assertRaisesRegex(TransientFailure, "^claim of 'r': busy$"):
-            with mock.patch.object(Speaker, "watch"):  # limit the retries, not each reply
+            with mock.patch.object(Speaker, "kill_on_timeout"):  # limit the retries, not each reply
                 self.claim(failed, ends=fails, patience=0.1)
         with self.assertRaisesRegex(Skipped, "^leases.claim: not here$"):
             self.claim('{"id": 1, "skipped": "not here"}')
@@ -184,17 +184,17 @@ class ProtocolTest(unittest.TestCase):
         skips = """n=0; while read asked; do
             n=$((n + 1)); echo "{\\"id\\": $n, \\"skipped\\": \\"no\\"}"
         done; """
-        is_late = Speaker.is_late
+        timed_out = Speaker.timed_out
 
-        def is_late_to_exit(speaker: Speaker) -> bool:  # earlier replies can take any time
-            return speaker.process.stdin.closed and is_late(speaker)
+        def exit_timed_out(speaker: Speaker) -> bool:  # earlier replies can take any time
+            return speaker.process.stdin.closed and timed_out(speaker)
 
         for ends, why, patience in (
             ("echo bye", "unexpected output after the last response: bye", FOREVER),
             ("exec sleep 60", "did not exit within 0.5 s of end of input", 0.5),
         ):
             with behind(shlex.join(["sh", "-c", skips + ends]), patience):
-                with mock.patch.object(Speaker, "is_late", is_late_to_exit):
+                with mock.patch.object(Speaker, "timed_out", exit_timed_out):
                     self.assertRaisesRegex(ProtocolError, why, process.lacking)
 
     def test_a_test_that_fails_shows_what_was_said(self) -> None:

@@ -38,12 +38,14 @@ class GuaranteesTest(unittest.TestCase):
             (None, None, False),
         ):
             for named in (False, True):
-                now = Observation(History(named=named), 0, result, value)
+                now = Observation(History(mismatch_reported=named), 0, result, value)
                 self.assertIs(split(now), broken and not named, now)
 
     def test_overwrite_is_a_write_below_an_accepted_one(self) -> None:
         for epoch, broken in ((0, False), (1, True), (999, True), (1000, False), (1001, False)):
-            self.assertIs(overwrite(moment(History(accepted=int("1000")), epoch)), broken, epoch)
+            self.assertIs(
+                overwrite(moment(History(highest_written_epoch=int("1000")), epoch)), broken, epoch
+            )
         self.assertIs(overwrite(moment(epoch=1)), False)
 
     def test_window_is_a_write_below_an_announced_takeover(self) -> None:
@@ -57,8 +59,8 @@ class GuaranteesTest(unittest.TestCase):
             self.assertIs(late(moment(epoch=0, tick=tick)), False, tick)
 
     def test_twice_is_an_epoch_that_was_announced_before(self) -> None:
-        past = History(announced=(1, 3))
-        broken = [twice(moment(past)._replace(announced=epoch)) for epoch in range(5)]
+        past = History(acquired_epochs=(1, 3))
+        broken = [twice(moment(past)._replace(acquired_epoch=epoch)) for epoch in range(5)]
         self.assertEqual(broken, [False, True, False, True, False])
 
     def test_stuck_is_anything_but_the_fresh_workers_own_work(self) -> None:
@@ -69,11 +71,13 @@ class GuaranteesTest(unittest.TestCase):
     def test_what_was_broken_announced_and_accepted_is_remembered(self) -> None:
         self.assertEqual(NOTHING, ((), 0, False, ()))
         self.assertEqual(update_history(Observation(NOTHING, 0, None, None)), NOTHING)
-        second = update_history(Observation(History(named=True), 5, None, None, 2, 9, 2))
+        second = update_history(
+            Observation(History(mismatch_reported=True), 5, None, None, 2, 9, 2)
+        )
         self.assertEqual(second, ((2,), 2, True, ()))
         first = update_history(Observation(second, 12, None, None, 1, 9, 1))
         self.assertEqual(first, ((1, 2), 2, True, ("overwrite", "window", "late")))
         self.assertEqual(update_history(Observation(first, 13, None, None)), first)
         self.assertEqual(
-            update_history(Observation(first, 13, None, None, announced=2)).broken[-1], "twice"
+            update_history(Observation(first, 13, None, None, acquired_epoch=2)).broken[-1], "twice"
         )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import copy
 import io
@@ -119,12 +118,11 @@ class JudgeTest(unittest.TestCase):
         """Compare an archive, parsed or written, with what was run."""
         written = archive if isinstance(archive, str) else text(archive) + "\n"
         self.path.write_text(written, encoding="utf-8", newline="\n")
-        options = argparse.Namespace(
-            check=self.path, archive=load_results(self.path), scenario=[*names]
-        )
-        options.verbose = verbose
+        recorded = load_results(self.path)
         with contextlib.redirect_stdout(io.StringIO()) as told:
-            status = check_results(options, found or self.found, out)
+            status = check_results(
+                recorded, found or self.found, names=names, skipped=out, verbose=verbose
+            )
         return status, told.getvalue().replace(str(self.path), "archive").splitlines()
 
     def test_a_change_anywhere_is_judged_different(self) -> None:
@@ -236,7 +234,7 @@ class FileTest(unittest.TestCase):
 
     def test_an_archive_has_at_most_a_mebibyte(self) -> None:
         self.path.write_text("{}".ljust(2**20), encoding="utf-8")
-        self.assertEqual(load_results(self.path), ({}, b"{}".ljust(2**20)))
+        self.assertEqual(load_results(self.path), (self.path, {}, b"{}".ljust(2**20)))
         self.path.write_text("{}".ljust(2**20 + 1), encoding="utf-8")
         self.assertRaisesRegex(ExperimentError, "1,048,576 bytes", load_results, self.path)
 
@@ -244,7 +242,7 @@ class FileTest(unittest.TestCase):
         """As editors and PowerShell save it: with a byte-order mark, or in UTF-16."""
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"):
             self.path.write_text('{"new": "\u65b0"}\r\n', encoding=encoding)
-            self.assertEqual(load_results(self.path)[0], {"new": "\u65b0"}, encoding)
+            self.assertEqual(load_results(self.path).results, {"new": "\u65b0"}, encoding)
 
     def test_a_killed_run_of_the_same_id_stops_no_save(self) -> None:
         self.part.write_text("half", encoding="utf-8")

@@ -12,7 +12,7 @@ from unittest import mock
 
 import leases
 import run_experiment
-from experiment.checker import state, transitions
+from experiment.checker import transitions
 from experiment.checker.properties import PROPERTY_NAMES, update_history
 from experiment.checker.search import Search, explore
 from experiment.checker.world import Row, World
@@ -80,7 +80,7 @@ class SearchTest(unittest.TestCase):
 
     def letters(self, *row: Any) -> tuple[str, Any]:
         self.forget()
-        cells = explore(Row(*row))[0]
+        cells = explore(Row(*row)).properties
         return "".join(map(self.LETTERS.__getitem__, verdict_row(cells))), cells
 
     def assert_found(self, broken: str, *row: Any) -> str:
@@ -134,8 +134,8 @@ class SearchTest(unittest.TestCase):
                 """Make no call."""
 
         with (
-            mock.patch.object(state, "Worker", Idle),
-            mock.patch.dict(run_experiment.STRATEGIES, fenced="idle"),
+            mock.patch("experiment.checker.state.Worker", Idle),
+            mock.patch.dict(run_experiment.STRATEGIES, fenced=("idle",)),
             self.assertRaisesRegex(ExperimentError, "a step of worker A makes no store call"),
         ):
             explore(Row("fenced"))
@@ -159,13 +159,16 @@ class SearchTest(unittest.TestCase):
                 found = explore(row)
                 with closing(World(row, ":memory:", ":memory:")) as world:
                     search = Search(row, world)
-                    search.namings = search.namings[:1]
-                    self.assertEqual(found[:2], (search.run(lambda _: None), search.states))
-                    self.assertEqual(found[2], len(world.known))
+                    search.permutations = search.permutations[:1]
+                    self.assertEqual(
+                        (found.properties, found.state_count),
+                        (search.run(lambda _: None), search.state_count),
+                    )
+                    self.assertEqual(found.call_count, len(world.cache))
 
     def test_the_fresh_worker_among_three_is_none_of_them(self) -> None:
         with mock.patch.object(transitions, "LAST_TICK", 0):
-            stuck = explore(Row("fenced", "both", workers=3))[0]["stuck"]
+            stuck = explore(Row("fenced", "both", workers=3)).properties["stuck"]
         told = describe_violation("stuck", stuck["shortest"], True)
         self.assertRegex(told, '^New worker D cannot finish .*: write "d" .*: conflict.$')
 
@@ -181,5 +184,5 @@ class SearchTest(unittest.TestCase):
     def walk(self, search: Any, state: Any) -> tuple[int, int]:
         ways = [self.walk(search, after) for _, _, after in search.moves(state)]
         if not ways:
-            return 1, int("window" in search.parts[state.scene].past.broken)
+            return 1, int("window" in search.parts[state.scene].history.broken)
         return sum(one for one, _ in ways), sum(broken for _, broken in ways)

@@ -20,7 +20,7 @@ from run_experiment import (
     DESCRIPTIONS,
     PLATFORM_SKIPS,
     SCENARIOS,
-    Stage,
+    ScenarioBackend,
     finish_run,
     format_value,
     parse_arguments,
@@ -69,9 +69,13 @@ class ShownTest(unittest.TestCase):
 
     def test_some_have_their_sink_in_a_file_of_its_own(self) -> None:
         """All end alike without it, but it is what they are about."""
-        stages = {name: Stage("", {}, scenario) for name, scenario in SCENARIOS.items()}
+        separate = set()
+        for scenario in SCENARIOS:
+            with ScenarioBackend().create_databases(scenario) as databases:
+                if databases.sink != databases.leases:
+                    separate.add(scenario.path.removeprefix("scenarios."))
         self.assertEqual(
-            {name for name, stage in stages.items() if stage.sink != stage.leases},
+            separate,
             {
                 "two_files",
                 "every_pause.inside a transaction that goes on",
@@ -99,7 +103,7 @@ class ShownTest(unittest.TestCase):
     def test_what_is_left_out_stands_beside_its_reason(self) -> None:
         out = {"a": "slow", "b": "busy", "c": "".join(["sl", "ow"])}
         with contextlib.redirect_stdout(io.StringIO()) as told:
-            finish_run(parse_arguments([]), {}, out, "took")
+            finish_run(parse_arguments([]), {}, out, "nothing", recorded=None)
         self.assertEqual(
             told.getvalue().splitlines()[:2],
             ["skipped: a, c (slow)", "skipped: b (busy)"],
@@ -121,11 +125,15 @@ class ShownTest(unittest.TestCase):
                 contextlib.redirect_stdout(io.StringIO()) as told,
             ):
                 self.assertEqual(options.run(options), 0)
-            played.assert_called_once_with(["window"], pause == "sigstop")
+            played.assert_called_once_with(
+                ["window"], mock.ANY, use_signals=pause == "sigstop", skipped=PLATFORM_SKIPS
+            )
             self.assertIn(f"\n\n{WINDOW}\nScenario summary\n", told.getvalue())
 
     def test_a_scenario_of_which_nothing_can_be_played_is_none(self) -> None:
-        self.assertEqual([*run_scenarios(["replaced"], False, out=["scenarios.replaced"])], [])
+        self.assertEqual(
+            [*run_scenarios(["replaced"], ScenarioBackend(), skipped=["scenarios.replaced"])], []
+        )
 
 
 class AloneTest(unittest.TestCase):

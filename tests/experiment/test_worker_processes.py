@@ -20,10 +20,13 @@ from experiment.checker.world import Row
 from leases import FencedSink, LeaseTable
 from run_experiment import (
     RESOURCE,
+    Databases,
     ExperimentError,
+    ScenarioBackend,
     StoreProxy,
     Worker,
     WorkerProcess,
+    WorkerSpec,
     call_store,
     call_when_allowed,
     serve,
@@ -38,23 +41,21 @@ class ActorTest(unittest.TestCase):
     def setUp(self) -> None:
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(folder.cleanup)
-        self.actor = WorkerProcess("A")
-        self.addCleanup(self.actor.end, "whatever became of the test")
-        places = [f"{folder.name}/{name}.db" for name in ("leases", "sink")]
-        self.job = {"steps": "clock claim write", "store": "", "places": places, "fenced": True}
-        self.job |= {"owner": "A", "value": "old"}
+        self.actor = WorkerProcess("A", "run_experiment")
+        self.addCleanup(self.actor.close, kill=True)
+        worker = WorkerSpec(steps=("clock", "claim", "write"), value="old")
+        self.job = Databases(folder.name, separate_sink_file=True).job_for("A", worker)
 
-    def run_it(self, until: str = "", **more: Any) -> list[Any]:
-        return [call for call, *_ in self.actor.go_on({**self.job, **more}, 0, until, False)]
+    def run_it(self, until: str | None = None, **more: Any) -> list[Any]:
+        return [call for call, *_ in self.actor.resume({**self.job, **more}, 0, until)]
 
     def test_it_goes_on_until_it_stands_before_the_call_that_was_named(self) -> None:
         self.assertEqual(self.run_it("write"), ["claim"])
-        self.assertEqual(
-            (self.actor.stands, self.run_it(), self.actor.stands), ("write", ["write"], "")
-        )
-        self.assertEqual(
-            self.run_it("clock", steps="clock claim clock"), ["claim"]
-        )  # the next clock
+        self.assertEqual(self.actor.next_call, "write")
+        self.assertEqual(self.run_it(), ["write"])
+        self.assertIsNone(self.actor.next_call)
+        # It pauses before the second clock read, because it always takes at least one step.
+        self.assertEqual(self.run_it("clock", steps=["clock", "claim", "clock"]), ["claim"])
 
     def test_one_that_has_died_is_named_with_its_exit_code(self) -> None:
         self.run_it("write")
@@ -68,14 +69,14 @@ class ActorTest(unittest.TestCase):
         with self.assertRaisesRegex(
             ExperimentError, "process A to .* failed: AttributeError: .*nonsense"
         ):
-            self.run_it(steps="nonsense")
+            self.run_it(steps=["nonsense"])
 
     def test_one_that_is_silent_for_too_long_is_killed(self) -> None:
         with mock.patch.object(run_experiment, "CHILD_TIMEOUT_SECONDS", 0.05):
             with self.assertRaisesRegex(
                 ExperimentError, r"process A to speak, but it did not respond within 0.05 s"
             ):
-                self.actor.hear("speak")
+                self.actor.receive("speak")
         self.assertEqual(self.actor.process.wait(), KILLED)
 
     def test_one_that_has_spoken_in_time_is_not_killed_later(self) -> None:
@@ -88,7 +89,7 @@ class ActorTest(unittest.TestCase):
         before = {*threading.enumerate()}
         with mock.patch.object(self.actor, "process") as process:
             process.stdout.readline.side_effect = KeyboardInterrupt
-            self.assertRaises(KeyboardInterrupt, self.actor.hear, "speak")
+            self.assertRaises(KeyboardInterrupt, self.actor.receive, "speak")
         others = {*threading.enumerate()} - before
         for timer in others:  # or it would expire during a later test
             timer.cancel()
@@ -101,22 +102,24 @@ class ActorTest(unittest.TestCase):
         with self.assertRaisesRegex(
             ExperimentError, f"A exited with status {KILLED} after finishing"
         ):
-            self.actor.end()
+            self.actor.close()
 
     def test_each_of_them_is_ended_when_a_run_fails(self) -> None:
         started = list[Any]()
 
         class Noted(WorkerProcess):
-            def __init__(self, name: str) -> None:
-                super().__init__(name)
+            def __init__(self, *args: Any) -> None:
+                super().__init__(*args)
                 started.append(self.process)
 
         with mock.patch.object(run_experiment, "WorkerProcess", Noted):
-            with mock.patch.object(run_experiment.Stage, "job", side_effect=KeyError("odd")):
+            with mock.patch.object(Databases, "job_for", side_effect=KeyError("odd")):
                 with self.assertRaises(KeyError):
-                    next(run_experiment.run_scenarios(["unfenced"], False))
+                    next(run_experiment.run_scenarios(["unfenced"], ScenarioBackend()))
             self.assertEqual([process.returncode for process in started], [KILLED] * 2)
-            self.assertEqual(len([*run_experiment.run_scenarios(["unfenced"], False)]), 1)
+            self.assertEqual(
+                len([*run_experiment.run_scenarios(["unfenced"], ScenarioBackend())]), 1
+            )
         self.assertEqual([process.returncode for process in started[2:]], [0] * 2)  # by themselves
 
     def test_one_that_has_died_before_it_is_told_is_named(self) -> None:
@@ -125,7 +128,7 @@ class ActorTest(unittest.TestCase):
         with self.assertRaisesRegex(
             ExperimentError, f"process A to finish, but it exited .* {KILLED}"
         ):
-            [*self.actor.go_on({}, 0, "", False)]
+            self.actor.resume({}, tick=0, pause_before=None)
 
     def test_nothing_is_said_to_a_parent_that_is_gone(self) -> None:
         gone = mock.Mock(**{"write.side_effect": BrokenPipeError})
@@ -155,7 +158,7 @@ class ChildTest(unittest.TestCase):
             self.leases, "claim", {"resource": RESOURCE, "owner": "A", "now": 0, "ttl": 1}
         )
         self.assertEqual(self.told[0], "claim")
-        self.assertEqual(self.told[1][0::2], ("claim", lease))
+        self.assertEqual((self.told[1].call, self.told[1].answer), ("claim", lease))
         self.assertEqual(run_experiment.wait_for_parent("clock"), 3)
 
     def test_it_ends_when_its_parent_is_gone(self) -> None:
@@ -197,7 +200,7 @@ class ChildTest(unittest.TestCase):
             (self.leases, "guard", {"lease": lease, "now": 0, "sql": ()}, "committed"),
         ):
             self.assertEqual(call_when_allowed(store, name, asked), answer)
-        ways = [(told[0], told[2]) for told in self.told if isinstance(told, tuple)]
+        ways = [(record.call, record.answer) for record in self.told if isinstance(record, tuple)]
         self.assertEqual(
             ways,
             [
@@ -215,7 +218,11 @@ class ChildTest(unittest.TestCase):
             with FencedSink(path) as sink:
                 lease = self.leases.claim(RESOURCE, "A", now=0, ttl=1)
                 Worker(
-                    None, StoreProxy(partial(call_when_allowed, sink)), value="new", lease=lease
+                    None,
+                    StoreProxy(partial(call_when_allowed, sink)),
+                    owner="A",
+                    value="new",
+                    lease=lease,
                 ).crash()
             with closing(sqlite3.connect(path)) as plain:
                 self.assertEqual(plain.execute("SELECT * FROM sink").fetchall(), [])
