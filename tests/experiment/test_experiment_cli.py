@@ -1,4 +1,4 @@
-"""Pin the command line of run_experiment.py, through processes as a user starts them."""
+"""Test the command line of run_experiment.py."""
 
 from __future__ import annotations
 
@@ -39,116 +39,118 @@ from tests.support.spawned import FOREVER
 RESULTS = HERE / "results.json"
 
 
-class ExperimentTest(unittest.TestCase):
+class ExperimentCommandTest(unittest.TestCase):
     def setUp(self) -> None:
-        folder = tempfile.TemporaryDirectory(prefix="leases-test-")
-        self.addCleanup(folder.cleanup)
-        self.folder = Path(folder.name)
+        directory = tempfile.TemporaryDirectory(prefix="leases-test-")
+        self.addCleanup(directory.cleanup)
+        self.directory = Path(directory.name)
 
-    def run_it(self, *arguments: object, python: Any = (), **options: Any) -> Any:
-        """Run the experiment as a user does; bounded, like everything here."""
+    def run_script(self, *arguments: object, python: Any = (), **options: Any) -> Any:
+        """Run the script in a subprocess, with a timeout."""
         script = options.pop("script", HERE / "run_experiment.py")
         command = [sys.executable, *python, *([script] if script else []), *map(str, arguments)]
         options = {"capture_output": True, "text": True, "timeout": FOREVER, **options}
         return subprocess.run(command, **options)
 
-    def call_it(self, *arguments: object) -> Any:
-        """Do the same in this process, which starts none where the options are refused."""
+    def call_main(self, *arguments: object) -> Any:
+        """Call `main` in this process, which is faster than starting the script."""
         with contextlib.redirect_stdout(io.StringIO()) as out, mock.patch.dict(os.environ):
             with contextlib.redirect_stderr(io.StringIO()) as errors:
                 try:
                     status = run_experiment.main([*map(str, arguments)])
-                except SystemExit as ended:
-                    status = int(ended.code or 0)
+                except SystemExit as error:
+                    status = int(error.code or 0)
         return subprocess.CompletedProcess((), status, out.getvalue(), errors.getvalue())
 
-    def assert_refused(self, done: Any, *words: str) -> None:
-        """It could not run: exit status 2, and one line that says why."""
-        self.assertEqual(done.returncode, 2, done.stderr)
-        self.assertEqual(len(done.stderr.splitlines()), 1, done.stderr)
+    def assert_refused(self, completed: Any, *words: str) -> None:
+        """Assert exit status 2 and a one-line error that contains `words`."""
+        self.assertEqual(completed.returncode, 2, completed.stderr)
+        self.assertEqual(len(completed.stderr.splitlines()), 1, completed.stderr)
         for word in words:
-            self.assertIn(word, done.stderr)
-        self.assertNotIn("REPRODUCED", done.stdout)
+            self.assertIn(word, completed.stderr)
+        self.assertNotIn("REPRODUCED", completed.stdout)
 
-    def test_the_archive_is_reproduced_byte_for_byte(self) -> None:
-        output = self.folder / "reproduced.json"
+    def test_results_are_reproduced_byte_for_byte(self) -> None:
+        output = self.directory / "reproduced.json"
         options = {
             "cwd": HERE,
             "timeout": 5 * FOREVER,
-        }  # there is much to do, perhaps beside others
-        done = self.run_it("--check", "results.json", "--output", output, **options)
-        self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
-        self.assertIn("REPRODUCED", done.stdout.splitlines()[-1])
+        }  # a full run is slow, especially in parallel with other tests
+        completed = self.run_script("--check", "results.json", "--output", output, **options)
+        self.assertEqual((completed.returncode, completed.stderr), (0, ""), completed.stdout)
+        self.assertIn("REPRODUCED", completed.stdout.splitlines()[-1])
         expected = RESULTS.read_bytes()
         if os.name == "nt":
             left_out = {"scenarios.replaced": "Windows replaces no open file"}
-            archive = {"left_out": left_out, **json.loads(expected)}
-            del archive["scenarios"]["replaced"]
-            expected = f"{run_experiment.text(archive)}\n".encode()
+            recorded = {"left_out": left_out, **json.loads(expected)}
+            del recorded["scenarios"]["replaced"]
+            expected = f"{run_experiment.text(recorded)}\n".encode()
         self.assertEqual(output.read_bytes(), expected)
-        self.assertIn("recorded result = new, document = old", done.stdout)
-        self.assertNotIn("\x1b", done.stdout)
-        self.assertEqual([path.name for path in self.folder.iterdir()], ["reproduced.json"])
+        self.assertIn("recorded result = new, document = old", completed.stdout)
+        self.assertNotIn("\x1b", completed.stdout)
+        self.assertEqual([path.name for path in self.directory.iterdir()], ["reproduced.json"])
 
     @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "this platform has no SIGSTOP")
-    def test_stopping_by_signals_gives_the_same_results(self) -> None:
+    def test_sigstop_gives_the_same_results(self) -> None:
         names = list(DESCRIPTIONS)
-        done = self.run_it(*names, "--pause", "sigstop", "--check", RESULTS, "--quiet")
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
-        self.assertEqual(len(done.stdout.strip().splitlines()), 2)
+        completed = self.run_script(*names, "--pause", "sigstop", "--check", RESULTS, "--quiet")
+        self.assertEqual((completed.returncode, completed.stderr), (0, ""))
+        self.assertEqual(len(completed.stdout.strip().splitlines()), 2)
 
-    def test_the_output_is_written_also_when_the_check_failed(self) -> None:
-        tampered, output = self.folder / "tampered.json", self.folder / "out.json"
+    def test_output_is_written_even_if_the_check_fails(self) -> None:
+        tampered, output = self.directory / "tampered.json", self.directory / "out.json"
         tampered.write_text(RESULTS.read_text(encoding="utf-8").replace("stale", "written", 1))
-        with self.played():
-            self.assertEqual(self.call_it("--check", tampered, "--output", output).returncode, 1)
+        with self.replay_recorded_results():
+            self.assertEqual(self.call_main("--check", tampered, "--output", output).returncode, 1)
             self.assertEqual(output.read_bytes(), RESULTS.read_bytes())
             output.write_text("an older file is replaced")
-            self.assertEqual(self.call_it("--output", output).returncode, 0)
+            self.assertEqual(self.call_main("--output", output).returncode, 0)
         self.assertEqual(output.read_bytes(), RESULTS.read_bytes())
 
-    def test_an_unusable_archive_is_refused(self) -> None:
-        whole = RESULTS.read_text(encoding="utf-8")
-        wide = b'{"more": [' + b"1," * 2**19
-        archives: dict[str, tuple[bytes | None, str]] = {
+    def test_invalid_results_file_is_rejected(self) -> None:
+        full_text = RESULTS.read_text(encoding="utf-8")
+        oversized = b'{"more": [' + b"1," * 2**19
+        files: dict[str, tuple[bytes | None, str]] = {
             "missing": (None, "No such file"),
             "empty": (b"", "char 0"),
-            "cut": (whole.encode()[:-9], "delimiter"),
+            "cut": (full_text.encode()[:-9], "delimiter"),
             "list": (b"[]", "not a results file"),
             "number": (b"1", "not a results file"),
             "left out": (b'{"left_out": 1}', "not a results file"),
             "binary": (b"\xff\x00", "char 0"),
             "latin-1": (b'{"caf\xe9": 1}', "utf-8"),
-            "large": (wide, "1,048,576 bytes"),
+            "large": (oversized, "1,048,576 bytes"),
             "unclosed": (b"[" * 100_000, "recursion"),
             "deep": (b"[" * 100_000 + b"]" * 100_000, "recursion"),
             "deeper": (b'{"a":' * 900 + b"1" + b"}" * 900, "recursion"),
             "twice": (
-                whole.replace('"fenced": {', '"fenced": 1, "fenced": {').encode(),
+                full_text.replace('"fenced": {', '"fenced": 1, "fenced": {').encode(),
                 'duplicate key "fenced"',
             ),
             "digits": (b'{"a": ' + b"9" * 10_000 + b"}", "4300"),
         }
-        for name, (content, cause) in archives.items():
-            path = self.folder / name
+        for name, (content, cause) in files.items():
+            path = self.directory / name
             if content is not None:
                 path.write_bytes(content)
             with self.subTest(name):
-                self.assert_refused(self.call_it("unfenced", "--check", path), name, cause)
-                self.assertLess(len(self.call_it("unfenced", "--check", path).stderr), 500)
+                self.assert_refused(self.call_main("unfenced", "--check", path), name, cause)
+                self.assertLess(len(self.call_main("unfenced", "--check", path).stderr), 500)
         for encoding in ("utf-8-sig", "utf-16"):  # as editors and PowerShell save it
-            path.write_text(whole, encoding=encoding)
-            with self.played():
-                self.assertEqual(self.call_it("unfenced", "--check", path).returncode, 0, encoding)
+            path.write_text(full_text, encoding=encoding)
+            with self.replay_recorded_results():
+                self.assertEqual(
+                    self.call_main("unfenced", "--check", path).returncode, 0, encoding
+                )
         self.assert_refused(
-            self.call_it("unfenced", "--check", self.folder), repr(str(self.folder))
+            self.call_main("unfenced", "--check", self.directory), repr(str(self.directory))
         )
         if os.name == "posix":
-            self.assert_refused(self.call_it("unfenced", "--check", "/dev/zero"), "bytes")
+            self.assert_refused(self.call_main("unfenced", "--check", "/dev/zero"), "bytes")
 
-    def test_a_difference_of_odd_values_is_told_in_one_line(self) -> None:
-        whole = RESULTS.read_text(encoding="utf-8")
-        for old, new, told in (
+    def test_unusual_values_are_escaped_in_differences(self) -> None:
+        full_text = RESULTS.read_text(encoding="utf-8")
+        for old, new, expected in (
             ("true", "NaN", "NaN became true"),
             ('"tick": 10', '"tick": 1e999', "Infinity became 10"),
             ('"old"', r'"\ud800"', r'"\ud800" became "old"'),
@@ -158,53 +160,53 @@ class ExperimentTest(unittest.TestCase):
                 r'unfenced."a\n\u001b[2J": 1 became nothing',
             ),
         ):
-            tampered = self.folder / "tampered.json"
-            tampered.write_text(whole.replace(old, new, 1), encoding="utf-8")
-            with self.played():
-                done = self.call_it("unfenced", "--check", tampered)
-            self.assertEqual((done.returncode, done.stderr), (1, ""))
-            self.assertIn(told, done.stdout.splitlines()[-1])
-            self.assertNotIn("\x1b", done.stdout)
+            tampered = self.directory / "tampered.json"
+            tampered.write_text(full_text.replace(old, new, 1), encoding="utf-8")
+            with self.replay_recorded_results():
+                completed = self.call_main("unfenced", "--check", tampered)
+            self.assertEqual((completed.returncode, completed.stderr), (1, ""))
+            self.assertIn(expected, completed.stdout.splitlines()[-1])
+            self.assertNotIn("\x1b", completed.stdout)
 
-    def test_an_unusable_output_is_refused(self) -> None:
-        same = self.folder / "same.json"
+    def test_invalid_output_path_is_rejected(self) -> None:
+        same = self.directory / "same.json"
         same.write_bytes(RESULTS.read_bytes())
-        link = self.folder / "link.json"
+        link = self.directory / "link.json"
         link.hardlink_to(same)
-        for output in (same, self.folder / "." / "same.json", link):
-            self.assert_refused(self.call_it("--check", same, "--output", output), "--output")
+        for output in (same, self.directory / "." / "same.json", link):
+            self.assert_refused(self.call_main("--check", same, "--output", output), "--output")
         self.assertEqual(same.read_bytes(), RESULTS.read_bytes())
-        wrong = {self.folder / "none" / "x.json": "none", self.folder: "regular"}
+        wrong = {self.directory / "none" / "x.json": "none", self.directory: "regular"}
         wrong[same / "x.json"] = "director"
         if os.name == "posix":
-            loop = self.folder / "loop.json"
+            loop = self.directory / "loop.json"
             loop.symlink_to(loop)
-            wrong |= {self.folder / ("n" * 250): "long", loop: "regular"}
+            wrong |= {self.directory / ("n" * 250): "long", loop: "regular"}
             wrong[Path(os.devnull)] = "regular"
-        before = sorted(self.folder.iterdir())
+        before = sorted(self.directory.iterdir())
         for output, word in wrong.items():
-            self.assert_refused(self.call_it("--output", output), word)
-            self.assert_refused(self.call_it("--check", same, "--output", output), word)
+            self.assert_refused(self.call_main("--output", output), word)
+            self.assert_refused(self.call_main("--check", same, "--output", output), word)
         self.assertFalse(os.path.isfile(os.devnull))
-        self.assertEqual(sorted(self.folder.iterdir()), before)
+        self.assertEqual(sorted(self.directory.iterdir()), before)
 
     @unittest.skipUnless(os.name == "posix", "this platform has no /dev/stdout")
-    def test_results_never_go_where_the_run_prints(self) -> None:
-        logs = [self.folder / "shown", self.folder / "errors"]
+    def test_output_cannot_be_stdout_or_stderr(self) -> None:
+        logs = [self.directory / "shown", self.directory / "errors"]
         for output in ("/dev/stdout", "/dev/stderr", *logs):
-            with logs[0].open("a") as shown, logs[1].open("a") as errors:
-                print("an older line", file=shown, flush=True)
-                options = {"capture_output": False, "stdout": shown, "stderr": errors}
-                done = self.run_it("--output", output, **options)
-            self.assertEqual(done.returncode, 2)
+            with logs[0].open("a") as stdout, logs[1].open("a") as errors:
+                print("an older line", file=stdout, flush=True)
+                options = {"capture_output": False, "stdout": stdout, "stderr": errors}
+                completed = self.run_script("--output", output, **options)
+            self.assertEqual(completed.returncode, 2)
             self.assertEqual({*logs[0].read_text().splitlines()}, {"an older line"})
             self.assertIn("stdout or stderr is redirected", logs[1].read_text().splitlines()[-1])
         self.assertEqual([len(log.read_text().splitlines()) for log in logs], [4, 4])
-        self.assert_refused(self.run_it("--output", "/dev/stdout"), "regular")
+        self.assert_refused(self.run_script("--output", "/dev/stdout"), "regular")
 
-    def test_results_go_where_a_link_leads(self) -> None:
-        (self.folder / "sub").mkdir()
-        target, link = self.folder / "sub" / "target.json", self.folder / "link.json"
+    def test_save_follows_symlinks(self) -> None:
+        (self.directory / "sub").mkdir()
+        target, link = self.directory / "sub" / "target.json", self.directory / "link.json"
         link.symlink_to(target)
         for _ in range(2):
             save("new", link)
@@ -212,8 +214,8 @@ class ExperimentTest(unittest.TestCase):
             self.assertEqual(target.read_text(), "new")
         self.assertEqual([path.name for path in target.parent.iterdir()], [target.name])
 
-    def test_on_a_full_disk_the_older_results_stay(self) -> None:
-        output = self.folder / "out.json"
+    def test_full_disk_preserves_previous_results(self) -> None:
+        output = self.directory / "out.json"
         output.write_text("older")
         for owner, call in ((os, "fsync"), (Path, "replace")):
             full = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -221,20 +223,20 @@ class ExperimentTest(unittest.TestCase):
                 with self.assertRaisesRegex(ExperimentError, "No space left"):
                     save("new", output)
             self.assertEqual(output.read_text(), "older")
-            self.assertEqual([*self.folder.iterdir()], [output])
+            self.assertEqual([*self.directory.iterdir()], [output])
 
-    def test_a_disk_that_is_full_or_read_only_is_refused(self) -> None:
-        with mounted(self, self.folder / "small", "size=32k") as small:
+    def test_full_or_read_only_file_system_is_reported(self) -> None:
+        with mounted(self, self.directory / "small", "size=32k") as small:
             (small / "out.json").write_text("older")
             with self.assertRaisesRegex(ExperimentError, "No space left"):
                 save("x" * 100_000, small / "out.json")
             self.assertEqual([path.name for path in small.iterdir()], ["out.json"])
             self.assertEqual((small / "out.json").read_text(), "older")
-        with mounted(self, self.folder / "fixed", "ro") as fixed:
-            done = self.call_it("--output", fixed / "out.json")
-            self.assert_refused(done, "can't write", "Read-only")
+        with mounted(self, self.directory / "fixed", "ro") as read_only:
+            completed = self.call_main("--output", read_only / "out.json")
+            self.assert_refused(completed, "can't write", "Read-only")
 
-    def test_wrong_options_are_refused_in_one_line(self) -> None:
+    def test_invalid_options_are_rejected_in_one_line(self) -> None:
         for arguments, word in (
             (["--nonsense"], "--nonsense"),
             (["nobody"], "nobody"),
@@ -261,78 +263,78 @@ class ExperimentTest(unittest.TestCase):
             (["--process", "no-such-command"], "no-such-command"),
         ):
             with self.subTest(arguments):
-                self.assert_refused(self.call_it(*arguments), word)
-        self.assert_refused(self.run_it("--nonsense", cwd=self.folder), "--nonsense")
-        self.assertEqual(list(self.folder.iterdir()), [])
+                self.assert_refused(self.call_main(*arguments), word)
+        self.assert_refused(self.run_script("--nonsense", cwd=self.directory), "--nonsense")
+        self.assertEqual(list(self.directory.iterdir()), [])
 
-    def test_c20_from_standard_input_it_names_the_cause(self) -> None:
+    def test_running_from_stdin_is_rejected(self) -> None:
         source = (HERE / "run_experiment.py").read_text(encoding="utf-8")
-        done = self.run_it("-", script=None, input=source, cwd=HERE)
-        self.assert_refused(done, "must be run from a file")
-        self.assertEqual(done.stdout, "")
+        completed = self.run_script("-", script=None, input=source, cwd=HERE)
+        self.assert_refused(completed, "must be run from a file")
+        self.assertEqual(completed.stdout, "")
 
-    def test_c20_from_elsewhere_by_name_and_optimized_it_runs(self) -> None:
-        odd = self.folder / "a b#c \u00e9"
-        odd.mkdir()
+    def test_runs_as_optimized_module_and_from_another_directory(self) -> None:
+        unusual_path = self.directory / "a b#c \u00e9"
+        unusual_path.mkdir()
         for name in ("leases.py", "run_experiment.py"):
-            shutil.copy(HERE / name, odd)
-        shutil.copytree(HERE / "experiment", odd / "experiment", copy_function=shutil.copy)
+            shutil.copy(HERE / name, unusual_path)
+        shutil.copytree(HERE / "experiment", unusual_path / "experiment", copy_function=shutil.copy)
         common = ("fenced", "--check", RESULTS, "--quiet")
-        copied = {"script": odd / "run_experiment.py"}
+        copied = {"script": unusual_path / "run_experiment.py"}
         for options in (
-            {"cwd": odd, "python": ["-O", "-m", "run_experiment"], "script": None},
+            {"cwd": unusual_path, "python": ["-O", "-m", "run_experiment"], "script": None},
             {
                 **copied,
-                "cwd": self.folder,
-                "env": {**os.environ, "TMPDIR": str(odd), "LC_ALL": "C"},
+                "cwd": self.directory,
+                "env": {**os.environ, "TMPDIR": str(unusual_path), "LC_ALL": "C"},
             },
         ):
             with self.subTest(options):
-                done = self.run_it(*common, **options)
-                self.assertEqual((done.returncode, done.stderr), (0, ""))
-                self.assertIn("REPRODUCED", done.stdout)
+                completed = self.run_script(*common, **options)
+                self.assertEqual((completed.returncode, completed.stderr), (0, ""))
+                self.assertIn("REPRODUCED", completed.stdout)
 
     @contextlib.contextmanager
-    def played(self) -> Iterator[Any]:
-        """Let a run find what is in the archive, in two and a half seconds; give that."""
-        archive = json.loads(RESULTS.read_text(encoding="utf-8"))
-        tables = {name: archive[name] for name in ("guarantees", "restores")}
+    def replay_recorded_results(self) -> Iterator[Any]:
+        """Make a run return the recorded results and report 2.5 seconds. Yield those results."""
+        recorded = json.loads(RESULTS.read_text(encoding="utf-8"))
+        tables = {name: recorded[name] for name in ("guarantees", "restores")}
         clock = mock.Mock(**{"perf_counter.side_effect": itertools.count(5, 2.5)})
 
-        def play(names: list[str], *_: Any, **__: Any) -> Iterator[Any]:
-            return ((name, archive["scenarios"][name]) for name in names)
+        def run_scenarios(names: list[str], *_: Any, **__: Any) -> Iterator[Any]:
+            return ((name, recorded["scenarios"][name]) for name in names)
 
         with (
             mock.patch.object(cli, "check_all", return_value=(tables, "7 calls")),
-            mock.patch.object(cli, "run_scenarios", play),
+            mock.patch.object(cli, "run_scenarios", run_scenarios),
             mock.patch.object(cli, "time", clock),
             mock.patch.dict(run_experiment.PLATFORM_SKIPS, clear=True),
         ):
-            yield archive
+            yield recorded
 
-    def test_a_run_shows_the_story_the_tables_and_the_verdict(self) -> None:
+    def test_run_prints_traces_tables_and_verdict(self) -> None:
         versions = f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}"
         ending = f" in 2.5 s ({versions}, {sys.platform})\n"
-        with self.played() as archive:
-            whole = self.call_it("--check", RESULTS).stdout
-            named = self.call_it("two_files").stdout
-        told = printed(show_overview, archive["scenarios"], True)
-        told += printed(show_model_legend, 2)
-        told += printed(show_tables, archive) + f"\n{EXPLAIN_HINT}\n\n"
+        with self.replay_recorded_results() as recorded:
+            full_text = self.call_main("--check", RESULTS).stdout
+            named = self.call_main("two_files").stdout
+        expected = printed(show_overview, recorded["scenarios"], True)
+        expected += printed(show_model_legend, 2)
+        expected += printed(show_tables, recorded) + f"\n{EXPLAIN_HINT}\n\n"
         self.assertEqual(
-            whole, f"{told}Checked 7 calls{ending}REPRODUCED: {RESULTS} (all results)\n"
+            full_text, f"{expected}Checked 7 calls{ending}REPRODUCED: {RESULTS} (all results)\n"
         )
-        told = printed(show_scenario, "two_files", archive["scenarios"]["two_files"])
-        self.assertEqual(named, f"{printed(show_introduction)}{told}Checked 1 scenario{ending}")
+        expected = printed(show_scenario, "two_files", recorded["scenarios"]["two_files"])
+        self.assertEqual(named, f"{printed(show_introduction)}{expected}Checked 1 scenario{ending}")
 
     def test_progress_is_shown_unless_quiet(self) -> None:
-        with self.played(), mock.patch.object(cli, "progress") as tell:
-            self.call_it("window", "fenced", "--quiet")
-            self.assertEqual(tell.mock_calls, [])
-            self.call_it("window", "fenced")
-            told = [call.args[0] for call in tell.mock_calls]
+        with self.replay_recorded_results(), mock.patch.object(cli, "progress") as progress:
+            self.call_main("window", "fenced", "--quiet")
+            self.assertEqual(progress.mock_calls, [])
+            self.call_main("window", "fenced")
+            messages = [call.args[0] for call in progress.mock_calls]
             self.assertEqual(
-                told,
+                messages,
                 [
                     "finished scenario 1 of 2: fenced",
                     "",
@@ -343,94 +345,102 @@ class ExperimentTest(unittest.TestCase):
             )
             with mock.patch.object(cli, "explain") as explain:
                 for options in ((), ("--quiet",)):
-                    done = self.call_it("--explain", "fenced", "late", *options)
-                    self.assertEqual(done.returncode, 0)
-        self.assertEqual([call.args[2] for call in explain.mock_calls], [tell, cli.no_progress])
+                    completed = self.call_main("--explain", "fenced", "late", *options)
+                    self.assertEqual(completed.returncode, 0)
+        self.assertEqual([call.args[2] for call in explain.mock_calls], [progress, cli.no_progress])
 
-    def test_what_is_left_out_is_named_with_its_reason(self) -> None:
-        out = {"scenarios.fenced": "it can't", "scenarios.window": "it can't"}
-        with self.played(), mock.patch.object(cli, "skipped_results", return_value=out):
-            done = self.call_it("fenced")
-        told = "skipped: scenarios.fenced, scenarios.window (it can't)\n"
-        self.assertTrue(done.stdout.startswith(told), done.stdout)
+    def test_skipped_parts_are_listed_with_their_reason(self) -> None:
+        skipped = {"scenarios.fenced": "it can't", "scenarios.window": "it can't"}
+        with (
+            self.replay_recorded_results(),
+            mock.patch.object(cli, "skipped_results", return_value=skipped),
+        ):
+            completed = self.call_main("fenced")
+        expected = "skipped: scenarios.fenced, scenarios.window (it can't)\n"
+        self.assertTrue(completed.stdout.startswith(expected), completed.stdout)
 
-    def test_an_interrupt_is_told_in_a_line(self) -> None:
+    def test_interrupt_exits_with_status_130(self) -> None:
         with mock.patch.object(cli, "check_all", side_effect=KeyboardInterrupt):
             with mock.patch.object(cli, "run_scenarios", return_value=()):
-                done = self.call_it("--quiet")
-        told = (130, "", "run_experiment.py: interrupted\n")
-        self.assertEqual((done.returncode, done.stdout, done.stderr), told)
+                completed = self.call_main("--quiet")
+        expected = (130, "", "run_experiment.py: interrupted\n")
+        self.assertEqual((completed.returncode, completed.stdout, completed.stderr), expected)
 
-    def test_each_line_is_flushed_with_odd_characters_escaped(self) -> None:
-        odd = self.folder / "\u00e9.json"
-        shutil.copy(RESULTS, odd)
-        shown = io.BytesIO()
-        with self.played(), mock.patch.object(sys, "stdout", io.TextIOWrapper(shown, "ascii")):
-            self.assertEqual(run_experiment.main(["fenced", "--check", str(odd)]), 0)
-            self.assertIn(f"\\xe9.json (fenced){os.linesep}".encode(), shown.getvalue())
+    def test_output_is_line_buffered_and_escapes_unencodable_characters(self) -> None:
+        unusual_path = self.directory / "\u00e9.json"
+        shutil.copy(RESULTS, unusual_path)
+        stdout = io.BytesIO()
+        with (
+            self.replay_recorded_results(),
+            mock.patch.object(sys, "stdout", io.TextIOWrapper(stdout, "ascii")),
+        ):
+            self.assertEqual(run_experiment.main(["fenced", "--check", str(unusual_path)]), 0)
+            self.assertIn(f"\\xe9.json (fenced){os.linesep}".encode(), stdout.getvalue())
 
-    def test_help_begins_with_what_it_is_for(self) -> None:
-        told = " ".join(self.call_it("--help").stdout.split())
+    def test_help_includes_the_module_docstring(self) -> None:
+        help_text = " ".join(self.call_main("--help").stdout.split())
         for line in (run_experiment.__doc__ or "").splitlines():
-            self.assertIn(" ".join(line.split()), told)
+            self.assertIn(" ".join(line.split()), help_text)
 
-    def test_signals_are_refused_where_there_are_none(self) -> None:
+    def test_sigstop_is_rejected_where_unavailable(self) -> None:
         with mock.patch.object(run_experiment, "signal", mock.Mock(spec=[])):
-            self.assert_refused(self.call_it("--pause", "sigstop"), "--pause")
+            self.assert_refused(self.call_main("--pause", "sigstop"), "--pause")
             self.assertEqual(run_experiment.parse_arguments(["--pause", "gate"]).pause, "gate")
 
-    def test_two_workers_play_the_scenarios_and_three_do_not(self) -> None:
-        for workers, played in ((2, True), (3, False)):
-            with self.played():
-                done = self.call_it("--workers", workers)
+    def test_scenarios_run_with_two_workers_but_not_three(self) -> None:
+        for workers, runs_scenarios in ((2, True), (3, False)):
+            with self.replay_recorded_results():
+                completed = self.call_main("--workers", workers)
                 self.assertEqual(cli.check_all.call_args.args[0], workers)
-            self.assertIs(" two_files " in done.stdout, played)
-        self.assert_refused(self.call_it("--workers", "1"), "--workers")
+            self.assertIs(" two_files " in completed.stdout, runs_scenarios)
+        self.assert_refused(self.call_main("--workers", "1"), "--workers")
 
-    def test_verbose_shows_every_scenario_and_schedule(self) -> None:
-        with self.played() as archive:
-            done = self.call_it("--verbose", "--check", RESULTS)
-            quiet = self.call_it("--quiet", "--check", RESULTS)
-        for arm in archive["scenarios"]["every_pause"]:
-            self.assertIn(f"\n {arm} ", done.stdout)
-        self.assertIn("\nunfenced: breaks split", done.stdout)
-        self.assertEqual((done.returncode, quiet.returncode), (0, 0))
+    def test_verbose_prints_every_scenario_and_counterexample(self) -> None:
+        with self.replay_recorded_results() as recorded:
+            completed = self.call_main("--verbose", "--check", RESULTS)
+            quiet = self.call_main("--quiet", "--check", RESULTS)
+        for arm in recorded["scenarios"]["every_pause"]:
+            self.assertIn(f"\n {arm} ", completed.stdout)
+        self.assertIn("\nunfenced: breaks split", completed.stdout)
+        self.assertEqual((completed.returncode, quiet.returncode), (0, 0))
         self.assertEqual(len(quiet.stdout.splitlines()), 2)
 
-    def test_only_a_bug_of_the_experiment_gives_a_traceback(self) -> None:
+    def test_only_internal_errors_produce_a_traceback(self) -> None:
         with mock.patch.object(cli, "run_scenarios", side_effect=ZeroDivisionError("odd")):
             with self.assertRaises(ZeroDivisionError):
-                self.call_it("fenced")
-            self.assert_refused(self.call_it("fenced", "--store", "leases"), "odd")
+                self.call_main("fenced")
+            self.assert_refused(self.call_main("fenced", "--store", "leases"), "odd")
 
-    def test_optimized_it_judges_the_same(self) -> None:
-        tampered = self.folder / "tampered.json"
+    def test_check_detects_differences_under_optimization(self) -> None:
+        tampered = self.directory / "tampered.json"
         tampered.write_text(
             RESULTS.read_text(encoding="utf-8").replace("true", "1"), encoding="utf-8"
         )
-        done = self.run_it("fenced", "--check", tampered, python=["-O"])
-        self.assertEqual(done.returncode, 1)
-        self.assertIn("answer: 1 became true", done.stdout)
+        completed = self.run_script("fenced", "--check", tampered, python=["-O"])
+        self.assertEqual(completed.returncode, 1)
+        self.assertIn("answer: 1 became true", completed.stdout)
 
-    def test_a_broken_pipe_gives_no_traceback(self) -> None:
+    def test_broken_pipe_produces_no_traceback(self) -> None:
         reader, writer = os.pipe()
         os.close(reader)
         self.addCleanup(os.close, writer)
-        done = self.run_it("fenced", capture_output=False, stdout=writer, stderr=subprocess.PIPE)
-        self.assertEqual((done.returncode, done.stderr), (2, ""))
+        completed = self.run_script(
+            "fenced", capture_output=False, stdout=writer, stderr=subprocess.PIPE
+        )
+        self.assertEqual((completed.returncode, completed.stderr), (2, ""))
 
-    def test_after_a_broken_pipe_the_rest_is_discarded(self) -> None:
-        class Gone(io.TextIOWrapper):
+    def test_output_after_a_broken_pipe_is_discarded(self) -> None:
+        class BrokenPipe(io.TextIOWrapper):
             def write(self, _: str) -> int:
                 raise BrokenPipeError
 
-        path = self.folder / "told"
-        with Gone(path.open("wb")) as gone, mock.patch.object(sys, "stdout", gone):
+        path = self.directory / "stdout"
+        with BrokenPipe(path.open("wb")) as pipe, mock.patch.object(sys, "stdout", pipe):
             self.assertEqual(run_experiment.main(["fenced"]), 2)
-            os.write(gone.fileno(), b"the rest")
+            os.write(pipe.fileno(), b"the rest")
         self.assertEqual(path.read_bytes(), b"")
 
-    HANGING = """
+    HANGING_PROGRAM = """
 import signal, sys, run_experiment
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
 def hang(scenario, processes, databases):
@@ -442,24 +452,31 @@ run_experiment.run_scenario = hang
 sys.exit(run_experiment.main(["unfenced", *sys.argv[1:]]))
 """
 
-    def hanging(self, *arguments: str) -> Any:
+    def start_hanging_run(self, *arguments: str) -> Any:
         """Start the experiment with a scenario that does not end."""
-        environment = {**os.environ, "PYTHONPATH": str(HERE), "TMPDIR": str(self.folder)}
+        environment = {**os.environ, "PYTHONPATH": str(HERE), "TMPDIR": str(self.directory)}
         streams: Any = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-        command = [sys.executable, "-c", self.HANGING, *arguments]
+        command = [sys.executable, "-c", self.HANGING_PROGRAM, *arguments]
         return subprocess.Popen(command, env=environment, text=True, **streams)
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
-    def test_interrupted_or_killed_it_leaves_no_child(self) -> None:
-        for how, ending in itertools.product(("gate", "sigstop"), (signal.SIGINT, signal.SIGKILL)):
-            with self.subTest(how, ending=ending), self.hanging("--pause", how) as parent:
-                folder = Path(parent.stdout.readline().strip()).parent
-                self.assertTrue(folder.is_relative_to(self.folder) and folder.exists(), folder)
+    def test_interrupted_or_killed_run_leaves_no_children(self) -> None:
+        for pause, ending in itertools.product(
+            ("gate", "sigstop"), (signal.SIGINT, signal.SIGKILL)
+        ):
+            with (
+                self.subTest(pause, ending=ending),
+                self.start_hanging_run("--pause", pause) as parent,
+            ):
+                directory = Path(parent.stdout.readline().strip()).parent
+                self.assertTrue(
+                    directory.is_relative_to(self.directory) and directory.exists(), directory
+                )
                 parent.send_signal(ending)
-                # Its children have inherited these pipes, which end when the last of them has.
+                # The children inherit these pipes, so EOF means that all of them have exited.
                 _, errors = parent.communicate(timeout=FOREVER)
                 if ending == signal.SIGINT:
-                    told = (130, "run_experiment.py: interrupted\n", False)
+                    expected = (130, "run_experiment.py: interrupted\n", False)
                 else:
-                    told = (-signal.SIGKILL, "", True)
-                self.assertEqual((parent.returncode, errors, folder.exists()), told)
+                    expected = (-signal.SIGKILL, "", True)
+                self.assertEqual((parent.returncode, errors, directory.exists()), expected)

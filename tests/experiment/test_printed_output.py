@@ -64,41 +64,43 @@ every_pause: A is paused before each of its calls in turn.
 """
 
 
-def archive() -> Any:
+def recorded() -> Any:
     return json.loads(RESULTS.read_text(encoding="utf-8"))
 
 
-def printed(show: Any, *given: Any) -> str:
+def printed(show: Any, *args: Any) -> str:
     """Return what a function prints."""
-    with contextlib.redirect_stdout(io.StringIO()) as told:
-        show(*given)
-    return told.getvalue()
+    with contextlib.redirect_stdout(io.StringIO()) as output:
+        show(*args)
+    return output.getvalue()
 
 
-class ScreenTest(unittest.TestCase):
-    """What is shown of the archive is what is shown of a run that reproduces it."""
+class TerminalOutputTest(unittest.TestCase):
+    """These tests format the recorded results, which equal those of a real run."""
 
     def setUp(self) -> None:
-        self.archive = archive()
+        self.recorded = recorded()
 
     def test_full_run_has_headings_and_defines_its_terms(self) -> None:
-        tables = {name: self.archive[name] for name in ("guarantees", "restores")}
+        tables = {name: self.recorded[name] for name in ("guarantees", "restores")}
         with (
-            mock.patch.object(cli, "run_scenarios", return_value=self.archive["scenarios"].items()),
+            mock.patch.object(
+                cli, "run_scenarios", return_value=self.recorded["scenarios"].items()
+            ),
             mock.patch.object(cli, "check_all", return_value=(tables, "all")),
         ):
-            told = printed(run_experiment.main, ["--check", str(RESULTS)]).splitlines()
-        headings = [told[index - 1] for index, line in enumerate(told) if line.startswith("==")]
+            output = printed(run_experiment.main, ["--check", str(RESULTS)]).splitlines()
+        headings = [output[index - 1] for index, line in enumerate(output) if line.startswith("==")]
         self.assertEqual(headings, ["Scenario traces", "Scenario summary", "Model checker"])
-        self.assertLessEqual(max(map(len, told)), WIDTH)
-        self.assertRegex(told[-1], "^REPRODUCED")
+        self.assertLessEqual(max(map(len, output)), WIDTH)
+        self.assertRegex(output[-1], "^REPRODUCED")
         for term in (*STRATEGIES, *PROPERTY_NAMES, *COLORS, "epoch", "sink", "fence", "tick"):
-            self.assertTrue([line for line in told if line.startswith(f"  {term}  ")], term)
+            self.assertTrue([line for line in output if line.startswith(f"  {term}  ")], term)
         for name in (*DESCRIPTIONS, *STRATEGIES):
-            self.assertTrue([line for line in told if line.startswith(f" {name} ")], name)
+            self.assertTrue([line for line in output if line.startswith(f" {name} ")], name)
 
-    def test_the_scenarios_say_which_is_the_bug_and_which_is_safe(self) -> None:
-        rows = {name: (end, it_is) for name, _, end, it_is in overview(self.archive["scenarios"])}
+    def test_overview_classifies_each_scenario(self) -> None:
+        rows = {name: (end, label) for name, _, end, label in overview(self.recorded["scenarios"])}
         self.assertEqual(rows["unfenced"], ("new / old", "bug"))
         self.assertEqual(rows["fenced"], ("new / new", "safe"))
         self.assertEqual(rows["window"], ("new / new", "gap"))
@@ -106,9 +108,9 @@ class ScreenTest(unittest.TestCase):
         self.assertEqual(rows["restored"], ("new / old; new / none", "bug; safe"))
         self.assertEqual(rows["every_pause"], ("differ in 2 of 20", "bug in 2"))
 
-    def test_a_stale_write_that_was_accepted_is_not_safe(self) -> None:
+    def test_accepted_stale_write_is_not_safe(self) -> None:
         for name in ("fenced", "two_files", "sealed"):
-            result = copy.deepcopy(self.archive["scenarios"][name])
+            result = copy.deepcopy(self.recorded["scenarios"][name])
             self.assertEqual(outcome(result), "safe")
             for event in result["events"]:
                 event["answer"] = "written" if event["answer"] == "stale" else event["answer"]
@@ -117,95 +119,102 @@ class ScreenTest(unittest.TestCase):
                 row["value"] = "old"
             self.assertEqual(outcome(result), "bug", name)
 
-    def test_any_value_other_than_the_result_is_a_bug(self) -> None:
-        for says, holds, told in (
+    def test_document_that_differs_from_the_result_is_a_bug(self) -> None:
+        for recorded_result, document, output in (
             ("a", "b", "recorded result = a, document = b (OVERWRITTEN by a stale write)"),
             ("b", "a", "recorded result = b, document = a (OVERWRITTEN by a stale write)"),
             ("a", "a", "recorded result = a, document = a"),
             (None, "a", "recorded result = none, document = a"),
             ("a", None, "recorded result = a, document = none"),
         ):
-            result = {"lease": [{"result": says}], "sink": [{"value": holds}], "events": []}
-            self.assertEqual(final_state_line(result), f"Final state: {told}")
-            self.assertEqual(outcome(result), "bug" if "OVERWRITTEN" in told else "safe")
+            result = {
+                "lease": [{"result": recorded_result}],
+                "sink": [{"value": document}],
+                "events": [],
+            }
+            self.assertEqual(final_state_line(result), f"Final state: {output}")
+            self.assertEqual(outcome(result), "bug" if "OVERWRITTEN" in output else "safe")
 
-    def test_a_write_is_stale_only_after_a_newer_claim(self) -> None:
-        for call, came in (("claim", "gap"), ("get", "safe"), ("audit", "safe")):
+    def test_write_is_stale_only_after_a_newer_claim(self) -> None:
+        for call, expected in (("claim", "gap"), ("get", "safe"), ("audit", "safe")):
             events = [
                 {"call": call, "answer": {"epoch": 2}},
                 {"call": "write", "answer": "written", "arguments": {"epoch": 1}},
             ]
-            self.assertEqual(outcome({"lease": [], "sink": [], "events": events}), came, call)
+            self.assertEqual(outcome({"lease": [], "sink": [], "events": events}), expected, call)
 
-    def test_a_reconciled_row_that_differs_shows_its_verdicts(self) -> None:
+    def test_reconciled_row_lists_verdicts_that_differ_from_normal(self) -> None:
         for word in ("broken", "unknown"):  # one sorts before "holds", the other after it
-            tables = archive()
+            tables = recorded()
             tables["restores"]["sealed"]["both_reconciled"]["split"]["verdict"] = word
             *others, last = restore_table(tables)
             self.assertTrue(last[-1].startswith(f"{word} holds "), last)
             self.assertEqual({row[-1] for row in others[1:]}, {"same as normal operation"})
 
-    def test_a_scenario_is_shown_with_its_lanes_and_its_verdict(self) -> None:
-        self.assertEqual(printed(show_scenario, "two_files", self.shown("two_files")), TWO_FILES)
-        told = printed(show_scenario, "rollback", self.shown("rollback")).split("\n\n")
+    def test_scenario_prints_its_trace_and_final_state(self) -> None:
+        self.assertEqual(printed(show_scenario, "two_files", self.scenario("two_files")), TWO_FILES)
+        output = printed(show_scenario, "rollback", self.scenario("rollback")).split("\n\n")
         self.assertEqual(
-            [arm.split(":")[0] for arm in told[:6:3]], ["rollback, exception", "rollback, killed"]
+            [variant.split(":")[0] for variant in output[:6:3]],
+            ["rollback, exception", "rollback, killed"],
         )
-        self.assertEqual(told[6:], [""])
+        self.assertEqual(output[6:], [""])
 
-    def test_a_scenario_of_many_arms_has_a_line_for_each(self) -> None:
-        told = printed(show_scenario, "every_pause", self.shown("every_pause"))
-        self.assertTrue(told.startswith(EVERY_PAUSE) and told.endswith("\n\n"), told)
-        self.assertEqual((len(told.splitlines()), told.count("  bug\n")), (29, 2))
+    def test_scenario_with_many_variants_prints_one_row_each(self) -> None:
+        output = printed(show_scenario, "every_pause", self.scenario("every_pause"))
+        self.assertTrue(output.startswith(EVERY_PAUSE) and output.endswith("\n\n"), output)
+        self.assertEqual((len(output.splitlines()), output.count("  bug\n")), (29, 2))
 
-    def shown(self, name: str) -> Any:
-        return self.archive["scenarios"][name]
+    def scenario(self, name: str) -> Any:
+        return self.recorded["scenarios"][name]
 
     def test_each_strategy_and_property_is_described(self) -> None:
         self.assertEqual(list(STRATEGY_DESCRIPTIONS), list(STRATEGIES))
         self.assertEqual(list(COSTS), list(STRATEGIES))
         self.assertEqual(list(PROPERTY_DESCRIPTIONS), list(PROPERTY_NAMES))
 
-    def test_an_empty_line_stands_between_the_tables(self) -> None:
-        _, first, _, then = printed(show_tables, self.archive).split("\n\n")
+    def test_tables_are_separated_by_a_blank_line(self) -> None:
+        _, first, _, second = printed(show_tables, self.recorded).split("\n\n")
         self.assertEqual(
-            [told.split()[:2] for told in (first, then)],
+            [output.split()[:2] for output in (first, second)],
             [["strategy", "split"], ["strategy:", "restored"]],
         )
 
-    def test_the_schedules_end_in_an_empty_line(self) -> None:
-        self.assertRegex(printed(show_counterexamples, self.archive), r"[^\n]\n\n\Z")
+    def test_counterexamples_end_with_a_blank_line(self) -> None:
+        self.assertRegex(printed(show_counterexamples, self.recorded), r"[^\n]\n\n\Z")
 
-    def test_progress_is_shown_on_a_terminal_alone(self) -> None:
+    def test_progress_is_shown_only_on_a_terminal(self) -> None:
         self.assertEqual(printed(progress, "3 of 12"), "")
-        with contextlib.redirect_stdout(io.StringIO()) as told:
-            with mock.patch.multiple(told, isatty=lambda: True, flush=mock.DEFAULT) as patched:
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            with mock.patch.multiple(output, isatty=lambda: True, flush=mock.DEFAULT) as patched:
                 progress("3 of 12")
                 progress("")
-        self.assertEqual(len(patched["flush"].mock_calls), 2)  # it stands in no whole line
-        self.assertEqual(told.getvalue(), "\r\x1b[K3 of 12\r\x1b[K")
+        self.assertEqual(
+            len(patched["flush"].mock_calls), 2
+        )  # there is no newline to trigger a flush
+        self.assertEqual(output.getvalue(), "\r\x1b[K3 of 12\r\x1b[K")
 
-    def test_the_story_is_shown_only_if_both_scenarios_were_run(self) -> None:
-        some = {"unfenced": self.archive["scenarios"]["unfenced"]}
-        for scenarios, story in ((some, True), (self.archive["scenarios"], False)):
+    def test_main_traces_need_both_scenarios(self) -> None:
+        unfenced_only = {"unfenced": self.recorded["scenarios"]["unfenced"]}
+        for scenarios, story in ((unfenced_only, True), (self.recorded["scenarios"], False)):
             self.assertNotIn("Final state:", printed(show_overview, scenarios, story))
-        both = {**some, "fenced": self.archive["scenarios"]["fenced"]}
-        for scenarios in (both, self.archive["scenarios"]):
+        both = {**unfenced_only, "fenced": self.recorded["scenarios"]["fenced"]}
+        for scenarios in (both, self.recorded["scenarios"]):
             self.assertIn("Final state:", printed(show_overview, scenarios, True))
 
-    def test_a_store_that_compares_nothing_shows_that_in_the_story(self) -> None:
-        bug = self.archive["scenarios"]["unfenced"]
-        told = printed(show_overview, {"unfenced": bug, "fenced": bug}, True)
-        self.assertEqual(told.count('write "old" epoch 1: written'), 2)
+    def test_main_traces_expose_a_sink_that_ignores_epochs(self) -> None:
+        bug = self.recorded["scenarios"]["unfenced"]
+        output = printed(show_overview, {"unfenced": bug, "fenced": bug}, True)
+        self.assertEqual(output.count('write "old" epoch 1: written'), 2)
 
-    def test_a_cell_that_is_left_out_has_a_dash_and_a_table_without_rows_no_head(self) -> None:
-        cells = dict(self.archive["guarantees"]["fenced"])
+    def test_skipped_cell_is_a_dash_and_empty_table_is_omitted(self) -> None:
+        cells = dict(self.recorded["guarantees"]["fenced"])
         del cells["split"], cells["stuck"]
-        told = printed(show_tables, {"guarantees": {"fenced": cells}})
-        self.assertRegex(told, r"fenced +- +holds +broken +broken +holds +- ")
-        self.assertNotIn("restored", told)
+        output = printed(show_tables, {"guarantees": {"fenced": cells}})
+        self.assertRegex(output, r"fenced +- +holds +broken +broken +holds +- ")
+        self.assertNotIn("restored", output)
 
-    def test_words_are_colored_on_a_terminal_alone(self) -> None:
+    def test_verdicts_are_colored_only_on_a_terminal(self) -> None:
         with mock.patch("sys.stdout.isatty", return_value=True, create=True):
             with mock.patch.dict(os.environ):
                 os.environ.pop("NO_COLOR", None)
@@ -215,54 +224,54 @@ class ScreenTest(unittest.TestCase):
         red, green, yellow = "\x1b[31m", "\x1b[32m", "\x1b[33m"
         for word, color in {"broken": red, "bug": red, "holds": green, "gap": yellow}.items():
             self.assertIn(f"{color}{word}\x1b[0m", colored)
-        self.assertNotIn("\x1b", printed(show_tables, self.archive))
+        self.assertNotIn("\x1b", printed(show_tables, self.recorded))
 
 
-class LanesTest(unittest.TestCase):
+class TraceTableTest(unittest.TestCase):
     def schedules(self) -> Iterator[Any]:
-        document = archive()
+        document = recorded()
         for scenario in document["scenarios"].values():
             for result in variants_of(scenario).values():
                 yield result["events"]
         for _, _, cell in broken_cells():
             yield cell["shortest"]
 
-    def test_no_lane_passes_the_width_and_no_word_is_lost(self) -> None:
+    def test_traces_wrap_without_losing_words(self) -> None:
         for events in self.schedules():
             table = trace_table(events)
-            told = list(aligned(table))
-            self.assertLessEqual(max(map(len, told)), WIDTH)
+            output = list(aligned(table))
+            self.assertLessEqual(max(map(len, output)), WIDTH)
             words = sorted(word for row in table for cell in row for word in cell.split())
-            self.assertEqual(sorted(word for line in told for word in line.split()), words)
+            self.assertEqual(sorted(word for line in output for word in line.split()), words)
             self.assertEqual(len(table), len(events) + 1)
 
-    def test_a_row_shows_only_what_its_call_has_changed(self) -> None:
-        rows = trace_table(archive()["scenarios"]["fenced"]["events"])
+    def test_row_shows_only_what_its_call_changed(self) -> None:
+        rows = trace_table(recorded()["scenarios"]["fenced"]["events"])
         self.assertEqual(rows[0], ["tick", "A", "B", "lease table", "document"])
         self.assertEqual([row[3] for row in rows[1:]].count(""), 3)
         self.assertEqual([row[4] for row in rows if row[4]], ["document", "new, epoch 2"])
 
-    def test_a_third_actor_shares_a_lane_under_its_name(self) -> None:
-        rows = trace_table(archive()["scenarios"]["rollback"]["killed"]["events"])
+    def test_third_actor_is_labeled_in_the_shared_column(self) -> None:
+        rows = trace_table(recorded()["scenarios"]["rollback"]["killed"]["events"])
         self.assertEqual(rows[0][1:3], ["A", "B, C"])
         self.assertEqual(rows[-1][2], "C: commit: committed")
 
-    def test_a_release_is_shown_with_its_epoch(self) -> None:
-        asked = {"lease": {"resource": "r", "owner": "A", "epoch": 3, "deadline": 9}}
-        event = {"tick": 1, "actor": "A", "call": "release", "arguments": asked, "answer": True}
+    def test_release_shows_its_epoch(self) -> None:
+        arguments = {"lease": {"resource": "r", "owner": "A", "epoch": 3, "deadline": 9}}
+        event = {"tick": 1, "actor": "A", "call": "release", "arguments": arguments, "answer": True}
         self.assertIn("released, epoch 3", " ".join(aligned(trace_table([event]))))
         self.assertEqual(explain.epoch_of(event), 3)
         self.assertEqual(explain.epoch_of({"arguments": {}, "answer": None}), 0)
 
-    def test_a_long_run_of_everything_stays_within_the_width(self) -> None:
-        told = printed(show_counterexamples, archive()).splitlines()
-        self.assertLessEqual(max(map(len, told)), WIDTH)
-        self.assertGreater(len(told), 200)
+    def test_counterexamples_fit_the_line_width(self) -> None:
+        output = printed(show_counterexamples, recorded()).splitlines()
+        self.assertLessEqual(max(map(len, output)), WIDTH)
+        self.assertGreater(len(output), 200)
 
 
 def broken_cells() -> Iterator[tuple[str, str, Any]]:
-    """Yield each broken cell of the archive with its guarantee and what was put back."""
-    document = archive()
+    """Yield (restore case, property name, cell) for each recorded violation."""
+    document = recorded()
     rows = [("", cells) for cells in document["guarantees"].values()]
     for cases in document["restores"].values():
         rows += [(case, cells) for case, cells in cases.items()]
@@ -273,69 +282,71 @@ def broken_cells() -> Iterator[tuple[str, str, Any]]:
 
 
 class ExplainTest(unittest.TestCase):
-    def test_each_broken_cell_says_what_went_wrong_in_it(self) -> None:
+    def test_every_violation_has_a_consistent_description(self) -> None:
         seen = set()
         for case, name, cell in broken_cells():
-            told = describe_violation(name, cell["shortest"], bool(case))
-            epochs = [int(epoch) for epoch in re.findall(r"epoch (\d+)", told)]
+            output = describe_violation(name, cell["shortest"], bool(case))
+            epochs = [int(epoch) for epoch in re.findall(r"epoch (\d+)", output)]
             if name == "split":
-                says, holds = re.findall(r'(?:result|document) is "(\w+)"', told)
-                self.assertNotEqual(says, holds)
+                recorded_result, document = re.findall(r'(?:result|document) is "(\w+)"', output)
+                self.assertNotEqual(recorded_result, document)
             elif name in ("overwrite", "window"):
                 accepted, before = epochs
-                self.assertLess(accepted, before, told)
+                self.assertLess(accepted, before, output)
             elif name == "late":
-                at, until = (int(tick) for tick in re.findall(r"tick (\d+)", told))
+                at, until = (int(tick) for tick in re.findall(r"tick (\d+)", output))
                 self.assertLessEqual(until, at)
             elif name == "twice":
-                one, other = re.findall(r"\b[A-Z]\b", told)
+                one, other = re.findall(r"\b[A-Z]\b", output)
                 self.assertNotEqual(one, other)
             else:
                 self.assertRegex(
-                    told, r"^New worker C .*: (write|claim|seal|complete) .*(conflict|stale)"
+                    output, r"^New worker C .*: (write|claim|seal|complete) .*(conflict|stale)"
                 )
-            self.assertLessEqual(len(told), WIDTH)
+            self.assertLessEqual(len(output), WIDTH)
             seen.add(name)
         self.assertEqual(seen, {*PROPERTY_NAMES})
 
-    def explained(self, cells: Any, row: Row, *arguments: str) -> str:
-        """Return what --explain prints where the search of this row finds these cells."""
+    def run_explain(self, cells: Any, row: Row, *arguments: str) -> str:
+        """Return the output of --explain when the model checker returns `cells`."""
         with mock.patch.object(
             explain, "explore", return_value=SearchResult(cells, 0, 0)
         ) as search:
-            told = printed(run_experiment.main, ["--explain", *arguments])
+            output = printed(run_experiment.main, ["--explain", *arguments])
         self.assertEqual(search.call_args.args[0], row)
-        return told
+        return output
 
-    def test_a_broken_cell_is_searched_and_shown_by_its_schedule(self) -> None:
-        cell = archive()["guarantees"]["fenced"]["window"]
-        told = printed(run_experiment.main, ["--explain", "fenced", "window"])
-        self.assertIn(f"in {cell['broken']:,} of {cell['schedules']:,} interleavings", told)
+    def test_broken_property_prints_its_counterexample(self) -> None:
+        cell = recorded()["guarantees"]["fenced"]["window"]
+        output = printed(run_experiment.main, ["--explain", "fenced", "window"])
+        self.assertIn(f"in {cell['broken']:,} of {cell['schedules']:,} interleavings", output)
         for line in aligned(trace_table(cell["shortest"])):
-            self.assertIn(line, told)
-        final_state_line = "A's write with epoch 1 was accepted after B had acquired epoch 2."
-        self.assertEqual(told.splitlines()[-1], final_state_line)
+            self.assertIn(line, output)
+        description = "A's write with epoch 1 was accepted after B had acquired epoch 2."
+        self.assertEqual(output.splitlines()[-1], description)
 
-    def test_a_cell_that_holds_says_how_many_were_tried(self) -> None:
-        cells, row = archive()["guarantees"]["guarded"], Row("guarded")
-        told = self.explained(cells, row, "guarded", "window")
-        self.assertIn("guarded, window: holds", told)
-        self.assertIn(f"none of the {cells['window']['schedules']:,} interleavings", told)
-        told = self.explained(cells, row, "guarded", "stuck")
+    def test_unbroken_property_prints_how_much_was_checked(self) -> None:
+        cells = recorded()["guarantees"]["guarded"]
+        row = Row("guarded")
+        output = self.run_explain(cells, row, "guarded", "window")
+        self.assertIn("guarded, window: holds", output)
+        self.assertIn(f"none of the {cells['window']['schedules']:,} interleavings", output)
+        output = self.run_explain(cells, row, "guarded", "stuck")
         self.assertIn(
-            f"none of the {cells['stuck']['schedules']:,} states with unfinished work", told
+            f"none of the {cells['stuck']['schedules']:,} states with unfinished work", output
         )
         cells["window"]["verdict"] = "unknown"
-        self.assertIn("Inconclusive", self.explained(cells, row, "guarded", "window"))
+        self.assertIn("Inconclusive", self.run_explain(cells, row, "guarded", "window"))
 
-    def test_a_restore_is_explained_with_reconcile_and_without(self) -> None:
-        cases, row = archive()["restores"]["fenced"], Row("fenced", "lease")
-        told = self.explained(cases["lease"], row, "fenced", "twice", "--restored", "lease")
-        self.assertIn("put_back lease", told)
-        self.assertIn("released, epoch 1", told)
-        self.assertIn("B acquired epoch 2, which A had already acquired.", told)
+    def test_restore_is_explained_with_and_without_reconcile(self) -> None:
+        cases = recorded()["restores"]["fenced"]
+        row = Row("fenced", "lease")
+        output = self.run_explain(cases["lease"], row, "fenced", "twice", "--restored", "lease")
+        self.assertIn("put_back lease", output)
+        self.assertIn("released, epoch 1", output)
+        self.assertIn("B acquired epoch 2, which A had already acquired.", output)
         case = "lease_reconciled"
-        told = self.explained(
+        output = self.run_explain(
             cases[case], row._replace(reconciled=True), "fenced", "twice", "--restored", case
         )
-        self.assertIn("twice: holds", told)
+        self.assertIn("twice: holds", output)

@@ -1,4 +1,4 @@
-"""Pin that a store may be a process, which is held to the protocol and left out where it lacks."""
+"""Test the --process adapter and its enforcement of the JSON protocol."""
 
 from __future__ import annotations
 
@@ -33,29 +33,31 @@ RESULTS = HERE / "results.json"
 
 
 class ProtocolTest(unittest.TestCase):
-    """What a process may say, and what is said of it otherwise."""
+    """Valid responses are decoded, and invalid ones produce a useful error."""
 
     CLAIMED: ClassVar[Any] = {"resource": "r", "owner": "A", "epoch": 1, "deadline": 10}
 
     def claim(
-        self, line: str = "", ends: str = "cat > /dev/null", patience: float = FOREVER
+        self, line: str = "", then_run: str = "cat > /dev/null", timeout_seconds: float = FOREVER
     ) -> Any:
-        """Claim from a process that says this line, and then does something else."""
-        says = f"echo {shlex.quote(line)}; " * (line != "")
-        command = shlex.join(["sh", "-c", f"read asked; {says}{ends}"])
-        with behind(command, patience), fresh() as (leases, _), LeaseTable(leases) as table:
+        """Call `claim` on a shell script that responds with `line` and then runs `then_run`."""
+        echo = f"echo {shlex.quote(line)}; " if line else ""
+        command = shlex.join(["sh", "-c", f"read request; {echo}{then_run}"])
+        with behind(command, timeout_seconds), fresh() as (leases, _), LeaseTable(leases) as table:
             return table.claim("r", "A", now=0, ttl=10)
 
-    def test_an_answer_is_what_the_contract_has(self) -> None:
+    def test_valid_response_is_decoded(self) -> None:
         lease = json.dumps({"answer": self.CLAIMED, "id": 1})
         self.assertEqual(self.claim(lease), Lease("r", "A", 1, 10))
-        self.assertEqual(self.claim(lease, ends="exec sleep 60"), Lease("r", "A", 1, 10))  # killed
+        self.assertEqual(
+            self.claim(lease, then_run="exec sleep 60"), Lease("r", "A", 1, 10)
+        )  # killed
         self.assertIsNone(self.claim('{"id": 1, "answer": null}'))
         self.assertTrue(RECENT_EXCHANGES)
-        with fresh():  # what is said of one test is no other's affair
+        with fresh():  # each test starts with an empty log
             self.assertFalse(RECENT_EXCHANGES)
 
-    def test_anything_else_is_told_with_what_was_sent_and_what_came(self) -> None:
+    def test_invalid_response_error_quotes_request_and_response(self) -> None:
         sent = r'^sent \{"id": 1, "store": "leases", "call": "claim", "arguments": \{.*\}\}, got '
         replies: Any = (
             ({"id": 2, "answer": None}, '"id" must be 1'),
@@ -72,7 +74,7 @@ class ProtocolTest(unittest.TestCase):
             ({"epoch": True}, "epoch must be of type int, not bool"),
             ({"owner": 1}, "owner must be of type str, not int"),
         )
-        for line, why in (
+        for line, message in (
             ('{"id": 1,', r"invalid JSON \(Expecting"),  # the rest comes in the next line
             (" ", "got nothing: invalid JSON"),
             ("ready", "got ready: invalid JSON .*; write logs to standard error"),
@@ -80,24 +82,24 @@ class ProtocolTest(unittest.TestCase):
             ('{"id": 1, "answer": true, "answer": null}', 'duplicate key "answer"'),
             ("[1]", 'must be an object with an "id"'),
             ('{"answer": null}', 'must be an object with an "id"'),
-            *((json.dumps({"id": 1, **reply}), why) for reply, why in replies),
+            *((json.dumps({"id": 1, **reply}), message) for reply, message in replies),
             *(
-                (json.dumps({"id": 1, "answer": {**self.CLAIMED, **one}}), why)
-                for one, why in fields
+                (json.dumps({"id": 1, "answer": {**self.CLAIMED, **overrides}}), message)
+                for overrides, message in fields
             ),
         ):
             with self.subTest(line[:50]), self.assertRaisesRegex(ProtocolError, sent) as caught:
                 self.claim(line)
-            self.assertRegex(str(caught.exception), why)
+            self.assertRegex(str(caught.exception), message)
 
-    def test_each_kind_of_answer_has_its_type(self) -> None:
+    def test_response_type_is_checked_for_each_call(self) -> None:
         with (
             behind(
                 shlex.join(
                     [
                         "sh",
                         "-c",
-                        """n=0; while read asked; do
+                        """n=0; while read request; do
             n=$((n + 1)); echo "{\\"id\\": $n, \\"answer\\": \\"yes\\"}"
         done""",
                     ]
@@ -115,8 +117,8 @@ class ProtocolTest(unittest.TestCase):
             with self.assertRaisesRegex(ProtocolError, "one of written, replay, conflict"):
                 fenced.write("r", 1, "v")
 
-    def test_silence_is_told_too(self) -> None:
-        for ends, why, patience in (
+    def test_missing_response_is_diagnosed(self) -> None:
+        for then_run, message, timeout_seconds in (
             ("exit 3", "got nothing: the program exited with status 3", FOREVER),
             ("printf half", "got half: the program exited with status 0", FOREVER),
             ("exec sleep 60", "got nothing: no response within 0.1 s", 0.1),
@@ -126,62 +128,68 @@ class ProtocolTest(unittest.TestCase):
                 0.1,
             ),
         ):
-            with self.subTest(ends), self.assertRaisesRegex(ProtocolError, why):
-                self.claim(ends=ends, patience=patience)
+            with self.subTest(then_run), self.assertRaisesRegex(ProtocolError, message):
+                self.claim(then_run=then_run, timeout_seconds=timeout_seconds)
         with behind("sh -c 'printf half; exec sleep 60'", 0.1), fresh() as (leases, _):
             with LeaseTable(leases) as table:
                 select.select([table.speaker.process.stdout], [], [], FOREVER)
                 with self.assertRaisesRegex(ProtocolError, "got half: no newline within 0.1 s"):
                     table.rows()
 
-    def test_who_has_died_before_a_call_is_told_with_it(self) -> None:
+    def test_exit_before_a_request_is_reported(self) -> None:
         with behind("sh -c 'exit 3'"), fresh() as (leases, _), LeaseTable(leases) as table:
             table.speaker.process.wait()
             self.assertRaisesRegex(ProtocolError, "the program exited with status 3$", table.rows)
 
-    def test_a_line_has_an_end(self) -> None:
+    def test_response_length_is_limited(self) -> None:
         with mock.patch("experiment.adapters.jsonl.MAX_LINE_BYTES", 20):
             with self.assertRaisesRegex(ProtocolError, "exceeds the limit of 20 bytes"):
                 self.claim("x" * 20)
 
-    def test_no_argument_of_a_wrong_kind_is_sent(self) -> None:
+    def test_invalid_arguments_are_not_sent(self) -> None:
         with behind(), fresh() as (leases, sink), LeaseTable(leases) as table:
-            wrong: Any
-            for wrong in ({"now": -1}, {"now": True}, {"ttl": 0}, {"above": 2**63}, {"owner": ""}):
-                with self.assertRaisesRegex((TypeError, ValueError), next(iter(wrong))):
-                    table.claim(**{"resource": "r", "owner": "A", "now": 0, "ttl": 1, **wrong})
+            invalid: Any
+            for invalid in (
+                {"now": -1},
+                {"now": True},
+                {"ttl": 0},
+                {"above": 2**63},
+                {"owner": ""},
+            ):
+                with self.assertRaisesRegex((TypeError, ValueError), next(iter(invalid))):
+                    table.claim(**{"resource": "r", "owner": "A", "now": 0, "ttl": 1, **invalid})
             with fresh() as (_, elsewhere), FencedSink(elsewhere) as other:
                 self.assertIsNot(other.speaker, table.speaker)
             with FencedSink(sink) as fenced:
-                self.assertIs(fenced.speaker, table.speaker)  # one process for the two of a worker
+                self.assertIs(fenced.speaker, table.speaker)  # they share one process
                 self.assertRaisesRegex(TypeError, "value", fenced.write, "r", 1, None)
             self.assertEqual(table.speaker.last_request, {"id": 0})
 
-    def test_an_error_says_whether_anything_was_done(self) -> None:
-        told = '{"id": 1, "error": "%s", "message": "busy"}'
-        for error, kind in (("unknown", OutcomeUnknown), ("OverflowError", OverflowError)):
-            with self.assertRaisesRegex(kind, "^claim of 'r': busy$"):
-                self.claim(told.replace("%s", error))
-        failed, granted = (
-            told.replace("%s", "failed"),
-            json.dumps({"id": 2, "answer": self.CLAIMED}),
+    def test_errors_are_raised_and_transient_failures_retried(self) -> None:
+        template = '{"id": 1, "error": "%s", "message": "busy"}'
+        for error, error_type in (("unknown", OutcomeUnknown), ("OverflowError", OverflowError)):
+            with self.assertRaisesRegex(error_type, "^claim of 'r': busy$"):
+                self.claim(template.replace("%s", error))
+        failed = template.replace("%s", "failed")
+        granted = json.dumps({"id": 2, "answer": self.CLAIMED})
+        grant_retry = f"read request; echo {shlex.quote(granted)}; cat > /dev/null"
+        self.assertEqual(self.claim(failed, then_run=grant_retry), Lease("r", "A", 1, 10))
+        command = shlex.join(
+            ["sh", "-c", f"read request; echo {shlex.quote(failed)}; {grant_retry}"]
         )
-        once_more = f"read asked; echo {shlex.quote(granted)}; cat > /dev/null"
-        self.assertEqual(self.claim(failed, ends=once_more), Lease("r", "A", 1, 10))
-        command = shlex.join(["sh", "-c", f"read asked; echo {shlex.quote(failed)}; {once_more}"])
         with behind(command), fresh() as (leases, _), LeaseTable(leases) as table:
-            table.speaker.tell("leases", "claim", {"resource": "r"})  # as where two are asked
+            table.speaker.tell("leases", "claim", {"resource": "r"})  # as concurrency tests do
             self.assertEqual(table.speaker.hear(), Lease("r", "A", 1, 10))
-        always = json.dumps(failed.replace("1", "$n"))  # in a shell's quotes
-        fails = f"n=1; while read asked; do n=$((n + 1)); echo {always}; done"
+        always = json.dumps(failed.replace("1", "$n"))  # double-quoted, so $n expands
+        fails = f"n=1; while read request; do n=$((n + 1)); echo {always}; done"
         with self.assertRaisesRegex(TransientFailure, "^claim of 'r': busy$"):
             with mock.patch.object(Speaker, "kill_on_timeout"):  # limit the retries, not each reply
-                self.claim(failed, ends=fails, patience=0.1)
+                self.claim(failed, then_run=fails, timeout_seconds=0.1)
         with self.assertRaisesRegex(Skipped, "^leases.claim: not here$"):
             self.claim('{"id": 1, "skipped": "not here"}')
 
-    def test_it_ends_with_its_input_and_says_no_more_than_was_asked(self) -> None:
-        skips = """n=0; while read asked; do
+    def test_program_must_exit_silently_at_end_of_input(self) -> None:
+        skips = """n=0; while read request; do
             n=$((n + 1)); echo "{\\"id\\": $n, \\"skipped\\": \\"no\\"}"
         done; """
         timed_out = Speaker.timed_out
@@ -189,51 +197,57 @@ class ProtocolTest(unittest.TestCase):
         def exit_timed_out(speaker: Speaker) -> bool:  # earlier replies can take any time
             return speaker.process.stdin.closed and timed_out(speaker)
 
-        for ends, why, patience in (
+        for then_run, message, timeout_seconds in (
             ("echo bye", "unexpected output after the last response: bye", FOREVER),
             ("exec sleep 60", "did not exit within 0.5 s of end of input", 0.5),
         ):
-            with behind(shlex.join(["sh", "-c", skips + ends]), patience):
+            with behind(shlex.join(["sh", "-c", skips + then_run]), timeout_seconds):
                 with mock.patch.object(Speaker, "timed_out", exit_timed_out):
-                    self.assertRaisesRegex(ProtocolError, why, process.lacking)
+                    self.assertRaisesRegex(ProtocolError, message, process.lacking)
 
-    def test_a_test_that_fails_shows_what_was_said(self) -> None:
-        asked = [sys.executable, str(HERE / "test_leases.py"), "SinkTest", "--process"]
+    def test_failing_test_prints_recent_exchanges(self) -> None:
+        argv = [sys.executable, str(HERE / "test_leases.py"), "SinkTest", "--process"]
         command = f"{ANSWERING} FirstWins leases sink.rows"
-        done = subprocess.run([*asked, command], capture_output=True, text=True, timeout=FOREVER)
-        self.assertEqual(done.returncode, 1)
+        completed = subprocess.run(
+            [*argv, command], capture_output=True, text=True, timeout=FOREVER
+        )
+        self.assertEqual(completed.returncode, 1)
         written = (
             r'"epoch": 1, "value": "a", "seq": 0\}\}\nfrom \d+: \{"id": 4, "answer": "written"\}\n'
         )
-        self.assertRegex(done.stderr, written)
-        self.assertNotIn('"skipped"', done.stderr)
-        woken = "SinkTest.test_stale_worker_cannot_overwrite (leases.claim: not | here)"
-        self.assertIn(f"skipped: {woken}\n", done.stderr)
+        self.assertRegex(completed.stderr, written)
+        self.assertNotIn('"skipped"', completed.stderr)
+        skipped_test = "SinkTest.test_stale_worker_cannot_overwrite (leases.claim: not | here)"
+        self.assertIn(f"skipped: {skipped_test}\n", completed.stderr)
 
-    def test_whoever_has_heard_it_the_line_is_the_same(self) -> None:
-        for error, said in (
+    def test_child_protocol_error_is_unwrapped_and_broken_pipe_is_silent(self) -> None:
+        for error, expected in (
             (
                 ExperimentError(
                     "expected process A to finish, but it failed: ProtocolError: sent x"
                 ),
                 "cat: sent x\n",
             ),
-            (BrokenPipeError(), ""),  # it is ours: nobody reads on
+            (BrokenPipeError(), ""),  # standard output was closed; the store is not at fault
         ):
-            told = io.StringIO()
-            with contextlib.redirect_stderr(told), behind("cat"):
+            output = io.StringIO()
+            with contextlib.redirect_stderr(output), behind("cat"):
                 with mock.patch.object(cli, "run_mode", side_effect=error):
                     with mock.patch.object(cli, "process_store", return_value=process.__name__):
                         with mock.patch("os.dup2"):
                             self.assertEqual(run_experiment.main(["--process", "cat"]), 2)
-            self.assertEqual(told.getvalue().removeprefix("run_experiment.py: "), said)
+            self.assertEqual(output.getvalue().removeprefix("run_experiment.py: "), expected)
 
-    def test_both_commands_say_it_in_one_line(self) -> None:
+    def test_both_scripts_report_a_protocol_error_in_one_line(self) -> None:
         for script in ("test_leases.py", "run_experiment.py"):
-            asked = [sys.executable, str(HERE / script), "--process", "sh -c 'echo ready; cat'"]
-            done = subprocess.run(asked, capture_output=True, text=True, timeout=FOREVER)
-            self.assertEqual((done.returncode, len(done.stderr.splitlines())), (2, 1), done.stderr)
-            self.assertRegex(done.stderr, r"^\S+: sh -c 'echo ready; cat': sent .*, got ready: ")
+            argv = [sys.executable, str(HERE / script), "--process", "sh -c 'echo ready; cat'"]
+            completed = subprocess.run(argv, capture_output=True, text=True, timeout=FOREVER)
+            self.assertEqual(
+                (completed.returncode, len(completed.stderr.splitlines())), (2, 1), completed.stderr
+            )
+            self.assertRegex(
+                completed.stderr, r"^\S+: sh -c 'echo ready; cat': sent .*, got ready: "
+            )
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Pin each guarantee by moments at its edge: one that breaks it, and the nearest that don't."""
+"""Test each property at the boundary between holding and being violated."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from experiment.checker.properties import (
     window,
 )
 
-NOTHING = History()
+EMPTY_HISTORY = History()
 OLD, NEW = "old", "".join(["n", "ew"])  # the same value, though not the same object
 
 
-def moment(
-    past: History = NOTHING, epoch: int = 0, tick: int = 0, deadline: int = 9
+def observe(
+    history: History = EMPTY_HISTORY, epoch: int = 0, tick: int = 0, deadline: int = 9
 ) -> Observation:
-    """Return the moment after a call; `epoch` is that of a write that was accepted."""
-    return Observation(past, tick, None, None, epoch, deadline)
+    """Return an observation. A nonzero `epoch` means that a write was accepted."""
+    return Observation(history, tick, None, None, epoch, deadline)
 
 
-class GuaranteesTest(unittest.TestCase):
-    def test_split_is_another_value_than_the_result_and_nobody_told(self) -> None:
+class PropertiesTest(unittest.TestCase):
+    def test_split_is_an_unreported_mismatch(self) -> None:
         for result, value, broken in (
             ("new", OLD, True),
             (OLD, "new", True),
@@ -37,40 +37,40 @@ class GuaranteesTest(unittest.TestCase):
             (OLD, None, False),
             (None, None, False),
         ):
-            for named in (False, True):
-                now = Observation(History(mismatch_reported=named), 0, result, value)
-                self.assertIs(split(now), broken and not named, now)
+            for reported in (False, True):
+                observation = Observation(History(mismatch_reported=reported), 0, result, value)
+                self.assertIs(split(observation), broken and not reported, observation)
 
     def test_overwrite_is_a_write_below_an_accepted_one(self) -> None:
         for epoch, broken in ((0, False), (1, True), (999, True), (1000, False), (1001, False)):
             self.assertIs(
-                overwrite(moment(History(highest_written_epoch=int("1000")), epoch)), broken, epoch
+                overwrite(observe(History(highest_written_epoch=int("1000")), epoch)), broken, epoch
             )
-        self.assertIs(overwrite(moment(epoch=1)), False)
+        self.assertIs(overwrite(observe(epoch=1)), False)
 
-    def test_window_is_a_write_below_an_announced_takeover(self) -> None:
+    def test_window_is_a_write_below_an_acquired_epoch(self) -> None:
         for epoch, broken in ((0, False), (1, True), (999, True), (1000, False), (1001, False)):
-            self.assertIs(window(moment(History((2, int("1000"))), epoch)), broken, epoch)
-        self.assertIs(window(moment(epoch=1)), False)
+            self.assertIs(window(observe(History((2, int("1000"))), epoch)), broken, epoch)
+        self.assertIs(window(observe(epoch=1)), False)
 
     def test_late_is_a_write_at_or_after_its_deadline(self) -> None:
         for tick, broken in ((8, False), (9, True), (10, True)):
-            self.assertIs(late(moment(epoch=1, tick=tick)), broken, tick)
-            self.assertIs(late(moment(epoch=0, tick=tick)), False, tick)
+            self.assertIs(late(observe(epoch=1, tick=tick)), broken, tick)
+            self.assertIs(late(observe(epoch=0, tick=tick)), False, tick)
 
-    def test_twice_is_an_epoch_that_was_announced_before(self) -> None:
-        past = History(acquired_epochs=(1, 3))
-        broken = [twice(moment(past)._replace(acquired_epoch=epoch)) for epoch in range(5)]
+    def test_twice_is_an_epoch_that_was_already_acquired(self) -> None:
+        history = History(acquired_epochs=(1, 3))
+        broken = [twice(observe(history)._replace(acquired_epoch=epoch)) for epoch in range(5)]
         self.assertEqual(broken, [False, True, False, True, False])
 
-    def test_stuck_is_anything_but_the_fresh_workers_own_work(self) -> None:
+    def test_stuck_unless_the_new_worker_wrote_and_completed(self) -> None:
         self.assertIs(stuck("new", NEW, "new"), False)
         for result, value in (("new", OLD), (OLD, "new"), (OLD, OLD), (None, "new"), ("new", None)):
             self.assertIs(stuck(result, value, "new"), True)
 
-    def test_what_was_broken_announced_and_accepted_is_remembered(self) -> None:
-        self.assertEqual(NOTHING, ((), 0, False, ()))
-        self.assertEqual(update_history(Observation(NOTHING, 0, None, None)), NOTHING)
+    def test_history_accumulates_epochs_and_violations(self) -> None:
+        self.assertEqual(EMPTY_HISTORY, ((), 0, False, ()))
+        self.assertEqual(update_history(Observation(EMPTY_HISTORY, 0, None, None)), EMPTY_HISTORY)
         second = update_history(
             Observation(History(mismatch_reported=True), 5, None, None, 2, 9, 2)
         )

@@ -1,4 +1,4 @@
-"""Pin the report: rows that the authors of a system can show."""
+"""Test the Markdown output of --report."""
 
 from __future__ import annotations
 
@@ -16,68 +16,68 @@ RESULTS = HERE / "results.json"
 
 
 class ReportTest(unittest.TestCase):
-    """The rows that the authors of a system can show."""
+    """The report compares a store's violations with those of leases.py."""
 
-    def rows(self, tables: Any, out: dict[str, str]) -> list[list[str]]:
-        """Return the cells of the rows."""
-        told = [*report_lines("a|b", tables, out, "much")]
-        head, line, *rows = (row for row in told if row.startswith("|"))
-        self.assertEqual({row.count(" | ") for row in (head, *rows)}, {3})
+    def rows(self, tables: Any, skipped: dict[str, str]) -> list[list[str]]:
+        """Return the cells of the report's table, and save its overall verdict."""
+        output = [*report_lines("a|b", tables, skipped, "much")]
+        header, line, *rows = (row for row in output if row.startswith("|"))
+        self.assertEqual({row.count(" | ") for row in (header, *rows)}, {3})
         self.assertEqual(line, "|---|---|---|---|")
-        self.verdict = told[0]
+        self.verdict = output[0]
         return [row.strip("| ").split(" | ") for row in rows]
 
-    def test_what_leases_py_breaks_too_is_told_apart(self) -> None:
+    def test_violations_shared_with_leases_py_are_distinguished(self) -> None:
         tables = json.loads(RESULTS.read_text())
-        ours = self.rows(tables, {})
-        self.assertIn(["fenced", "split, overwrite, twice, stuck", "holds"], ours)
+        reference_rows = self.rows(tables, {})
+        self.assertIn(["fenced", "split, overwrite, twice, stuck", "holds"], reference_rows)
         late = '2 A claim at 0: epoch 1, until 2; 2 A write "a" epoch 1: written'
-        self.assertIn(["fenced", "late", "broken, as with `leases.py`", late], ours)
-        self.assertEqual(len([row for row in ours if "restore" in row[0]]), 1)
-        self.assertNotIn("unfenced", [row[0] for row in ours])  # it would be about another sink
+        self.assertIn(["fenced", "late", "broken, as with `leases.py`", late], reference_rows)
+        self.assertEqual(len([row for row in reference_rows if "restore" in row[0]]), 1)
+        self.assertNotIn("unfenced", [row[0] for row in reference_rows])  # not the store's sink
         with behind(f"{ANSWERING} FirstWins"):
             tables["guarantees"]["fenced"], *_ = explore(Row("fenced", store=process.__name__))
         self.assertIn("**a\\|b** passed: the model checker found no violations", self.verdict)
-        theirs = [row for row in self.rows(tables, {}) if row not in ours]
+        differing_rows = [row for row in self.rows(tables, {}) if row not in reference_rows]
         wrong = '**2 A write "a" epoch 1: written** (`leases.py`: stale)'
         self.assertEqual(
-            [row[:3] for row in theirs[:2]],
+            [row[:3] for row in differing_rows[:2]],
             [["fenced", name, "**broken**"] for name in ("split", "overwrite")],
         )
-        for row in theirs[:2]:
+        for row in differing_rows[:2]:
             self.assertIn(wrong, row[3])
 
-    def test_only_the_first_answer_that_differs_is_marked(self) -> None:
+    def test_only_the_first_differing_response_is_marked(self) -> None:
         late: Any = {"tick": 2, "actor": "A", "call": "write", "answer": "written"}
         late["arguments"] = {"resource": "report", "epoch": 1, "value": "a"}
         newer = {**late, "actor": "B", "arguments": {**late["arguments"], "epoch": 2}}
-        told = compare_counterexample(Row("fenced"), [newer, late, late])[1]
-        self.assertEqual(told.count("`leases.py`: stale"), 1)
+        output = compare_counterexample(Row("fenced"), [newer, late, late])[1]
+        self.assertEqual(output.count("`leases.py`: stale"), 1)
 
-    def test_a_backup_that_is_put_back_and_reconciled_is_played_again(self) -> None:
+    def test_restore_and_reconcile_are_replayed(self) -> None:
         claim = {"resource": "report", "owner": "A", "now": 0, "ttl": 2}
         lease = {"resource": "report", "owner": "A", "epoch": 2, "deadline": 2}
-        found = {"resource": "report", "what": "lease", "found": 1, "expected": 1002}
+        finding = {"resource": "report", "what": "lease", "found": 1, "expected": 1002}
         write = {"resource": "report", "epoch": 2, "value": "a"}
         events: Any = [
             {"call": "backup", "arguments": {"of": "lease"}, "answer": None},
             {"call": "claim", "arguments": claim, "answer": lease},
             {"call": "write", "arguments": write, "answer": "written"},
-            {"call": "put_back, reconcile", "arguments": {"of": "lease"}, "answer": [found]},
+            {"call": "put_back, reconcile", "arguments": {"of": "lease"}, "answer": [finding]},
         ]
         events = [{"tick": 0, "actor": "A", **event} for event in events]
         self.assertEqual(
             compare_counterexample(Row("fenced", "lease", True), events)[0], BROKEN_AS_EXPECTED
         )
 
-    def test_what_is_left_out_has_its_reason_as_it_was_written(self) -> None:
+    def test_skip_reasons_are_escaped(self) -> None:
         tables = json.loads(RESULTS.read_text())
-        out = {
+        skipped = {
             "guarantees.fenced": "it's a|b",
             "restores.fenced": "it's a|b",
             "restores.sealed.both": "`<no>`",
         }
-        rows = self.rows(tables, out)
+        rows = self.rows(tables, skipped)
         self.assertIn(["fenced", "all", "skipped", "it's a\\|b"], rows)
         self.assertIn(["sealed, both restored", "all", "skipped", "\\`\\<no\\>\\`"], rows)
         self.assertEqual([row[0] for row in rows if row[0].startswith("fenced")], ["fenced"])

@@ -1,4 +1,4 @@
-"""Pin what the five files do alone in a folder, as the article's reader has them."""
+"""Test the five top-level files without the rest of the repository."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ from run_experiment import (
 from tests.support.core import HERE
 from tests.support.spawned import FOREVER
 
-FIVE = ("leases.py", "run_experiment.py", "test_leases.py", "results.json", "README.md")
+STANDALONE_FILES = ("leases.py", "run_experiment.py", "test_leases.py", "results.json", "README.md")
 
-ENDS = {  # said here by hand, since the archive can't be its own witness; a new one needs no line
+FINAL_VALUES = {  # an independent check of results.json; new scenarios need no entry
     "unfenced": "new / old: OVERWRITTEN",
     "fenced": "new / new",
     "check_then_write": "new / old: OVERWRITTEN",
@@ -61,14 +61,16 @@ window: A can still write until B's first write.
 """
 
 
-class ShownTest(unittest.TestCase):
-    """What run_experiment.py says of the scenarios, without any folder."""
+class StandaloneOutputTest(unittest.TestCase):
+    """Test the output of run_experiment.py when experiment/ is absent."""
 
     def setUp(self) -> None:
-        self.found = json.loads((HERE / "results.json").read_text(encoding="utf-8"))["scenarios"]
+        self.scenarios = json.loads((HERE / "results.json").read_text(encoding="utf-8"))[
+            "scenarios"
+        ]
 
-    def test_some_have_their_sink_in_a_file_of_its_own(self) -> None:
-        """All end alike without it, but it is what they are about."""
+    def test_expected_scenarios_use_a_separate_sink_file(self) -> None:
+        """The results would not reveal a shared file, so check the paths directly."""
         separate = set()
         for scenario in SCENARIOS:
             with ScenarioBackend().create_databases(scenario) as databases:
@@ -85,165 +87,175 @@ class ShownTest(unittest.TestCase):
             },
         )
 
-    def test_a_line_says_how_a_scenario_ends(self) -> None:
-        for name, end in ENDS.items():
-            line = f" {name:16}  {DESCRIPTIONS[name]:47}  {end}"
-            self.assertEqual(summary_line(name, self.found[name]), line)
+    def test_summary_line_shows_the_final_values(self) -> None:
+        for name, final_values in FINAL_VALUES.items():
+            line = f" {name:16}  {DESCRIPTIONS[name]:47}  {final_values}"
+            self.assertEqual(summary_line(name, self.scenarios[name]), line)
 
     def test_trace_names_each_variant_and_shows_operator_actions(self) -> None:
-        lines = [*trace_lines("restored", self.found["restored"])]
+        lines = [*trace_lines("restored", self.scenarios["restored"])]
         titles = [line.partition(":")[0] for line in lines if line.startswith("restored")]
         self.assertEqual(titles, ["restored, as it is", "restored, reconciled"])
         self.assertIn("operator backup of sink\n", "\n".join(lines))
         self.assertIn("operator reconcile: ", "\n".join(lines))
 
-    def test_calls_are_shown_where_their_worker_stands(self) -> None:
-        self.assertEqual("\n".join(trace_lines("window", self.found["window"])), WINDOW)
+    def test_calls_appear_in_their_workers_column(self) -> None:
+        self.assertEqual("\n".join(trace_lines("window", self.scenarios["window"])), WINDOW)
 
-    def test_what_is_left_out_stands_beside_its_reason(self) -> None:
-        out = {"a": "slow", "b": "busy", "c": "".join(["sl", "ow"])}
-        with contextlib.redirect_stdout(io.StringIO()) as told:
-            finish_run(parse_arguments([]), {}, out, "nothing", recorded=None)
+    def test_skipped_parts_are_grouped_by_reason(self) -> None:
+        skipped = {"a": "slow", "b": "busy", "c": "".join(["sl", "ow"])}
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            finish_run(parse_arguments([]), {}, skipped, "nothing", recorded=None)
         self.assertEqual(
-            told.getvalue().splitlines()[:2],
+            output.getvalue().splitlines()[:2],
             ["skipped: a, c (slow)", "skipped: b (busy)"],
         )
 
-    def test_an_answer_of_several_is_told_one_after_the_other(self) -> None:
+    def test_list_items_are_separated_by_semicolons(self) -> None:
         self.assertEqual(format_value([{"epoch": 1, "now": 2}, True, None]), "epoch 1; yes; no")
 
-    def test_workers_are_stopped_by_signals_if_that_is_asked_for(self) -> None:
-        with mock.patch.object(Path, "is_file", return_value=False):  # as if alone
-            given = {
+    def test_pause_option_selects_signals(self) -> None:
+        with mock.patch.object(Path, "is_file", return_value=False):  # hides experiment/
+            options_by_pause = {
                 pause: parse_arguments(["window", "--pause", pause])
                 for pause in ("gate", "sigstop")
             }
-        for pause, options in given.items():
-            found = [("window", self.found["window"])]
+        for pause, options in options_by_pause.items():
+            results = [("window", self.scenarios["window"])]
             with (
-                mock.patch.object(run_experiment, "run_scenarios", return_value=found) as played,
-                contextlib.redirect_stdout(io.StringIO()) as told,
+                mock.patch.object(run_experiment, "run_scenarios", return_value=results) as run,
+                contextlib.redirect_stdout(io.StringIO()) as output,
             ):
                 self.assertEqual(options.run(options), 0)
-            played.assert_called_once_with(
+            run.assert_called_once_with(
                 ["window"], mock.ANY, use_signals=pause == "sigstop", skipped=PLATFORM_SKIPS
             )
-            self.assertIn(f"\n\n{WINDOW}\nScenario summary\n", told.getvalue())
+            self.assertIn(f"\n\n{WINDOW}\nScenario summary\n", output.getvalue())
 
-    def test_a_scenario_of_which_nothing_can_be_played_is_none(self) -> None:
+    def test_fully_skipped_scenario_yields_no_results(self) -> None:
         self.assertEqual(
             [*run_scenarios(["replaced"], ScenarioBackend(), skipped=["scenarios.replaced"])], []
         )
 
 
-class AloneTest(unittest.TestCase):
+class StandaloneScriptsTest(unittest.TestCase):
     def setUp(self) -> None:
-        folder = tempfile.TemporaryDirectory(prefix="leases-test-")
-        self.addCleanup(folder.cleanup)
-        self.folder = Path(folder.name)
-        for name in FIVE:
-            shutil.copy(HERE / name, self.folder)
+        directory = tempfile.TemporaryDirectory(prefix="leases-test-")
+        self.addCleanup(directory.cleanup)
+        self.directory = Path(directory.name)
+        for name in STANDALONE_FILES:
+            shutil.copy(HERE / name, self.directory)
 
-    def run_it(self, script: str, *arguments: str) -> Any:
-        """Run a script as the reader does, without what is installed: the wheel has a folder."""
+    def run_script(self, script: str, *arguments: str) -> Any:
+        """Run a script without site-packages, which could supply the missing packages."""
         command = [sys.executable, "-S", script, *arguments]
         options: Any = {"capture_output": True, "text": True, "timeout": FOREVER}
-        return subprocess.run(command, cwd=self.folder, **options)
+        return subprocess.run(command, cwd=self.directory, **options)
 
-    def change(self, script: str, old: str, new: str) -> None:
-        """Change a line, as somebody who tries what happens."""
-        source = (self.folder / script).read_text(encoding="utf-8")
+    def edit_source(self, script: str, old: str, new: str) -> None:
+        """Replace the only occurrence of `old` in a copied script."""
+        source = (self.directory / script).read_text(encoding="utf-8")
         self.assertEqual(source.count(old), 1, old)
-        (self.folder / script).write_text(source.replace(old, new), encoding="utf-8")
+        (self.directory / script).write_text(source.replace(old, new), encoding="utf-8")
 
-    def test_the_scenarios_are_reproduced_and_the_rest_is_named(self) -> None:
-        done = self.run_it(
+    def test_scenarios_are_reproduced_and_checker_is_skipped(self) -> None:
+        completed = self.run_script(
             "run_experiment.py", "--check", "results.json", "--output", "reproduced.json"
         )
-        self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
-        told = done.stdout.splitlines()
+        self.assertEqual((completed.returncode, completed.stderr), (0, ""), completed.stdout)
+        output = completed.stdout.splitlines()
         reason = "the model checker needs the experiment/ directory"
-        self.assertIn(f"skipped: guarantees, restores ({reason})", told)
+        self.assertIn(f"skipped: guarantees, restores ({reason})", output)
         stored_reason = "all orders are tried by experiment/, which isn't here"
-        left_out = dict.fromkeys(PLATFORM_SKIPS, "Windows replaces no open file")
-        left_out |= dict.fromkeys(("guarantees", "restores"), stored_reason)
+        skipped = dict.fromkeys(PLATFORM_SKIPS, "Windows replaces no open file")
+        skipped |= dict.fromkeys(("guarantees", "restores"), stored_reason)
         self.assertEqual(
-            told[-1], f"REPRODUCED: results.json (all results; skipped: {', '.join(left_out)})"
+            output[-1], f"REPRODUCED: results.json (all results; skipped: {', '.join(skipped)})"
         )
-        self.assertIn("      11  A write epoch 1, value old: stale", told)
-        part, whole = (
-            json.loads((self.folder / name).read_text(encoding="utf-8"))
+        self.assertIn("      11  A write epoch 1, value old: stale", output)
+        partial, complete = (
+            json.loads((self.directory / name).read_text(encoding="utf-8"))
             for name in ("reproduced.json", "results.json")
         )
         if sys.platform == "win32":
-            del whole["scenarios"]["replaced"]
-        self.assertEqual(part, {"left_out": left_out, "scenarios": whole["scenarios"]})
+            del complete["scenarios"]["replaced"]
+        self.assertEqual(partial, {"left_out": skipped, "scenarios": complete["scenarios"]})
 
     def test_quiet_omits_the_traces_and_the_summary(self):
-        done = self.run_it("run_experiment.py", "fenced", "--quiet", "--check", "results.json")
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
-        self.assertRegex(done.stdout, r"\A(skipped: .*\n)*Checked .*\nREPRODUCED: .*\n\Z")
+        completed = self.run_script(
+            "run_experiment.py", "fenced", "--quiet", "--check", "results.json"
+        )
+        self.assertEqual((completed.returncode, completed.stderr), (0, ""))
+        self.assertRegex(completed.stdout, r"\A(skipped: .*\n)*Checked .*\nREPRODUCED: .*\n\Z")
 
     def test_where_clause_of_store_rejects_the_stale_write(self) -> None:
         self.assertIn("WHERE clause of the `STORE` statement", run_experiment.__doc__ or "")
-        self.change("leases.py", STORE, STORE.partition("WHERE")[0])
-        done = self.run_it("run_experiment.py", "fenced", "--check", "results.json")
-        self.assertEqual((done.returncode, done.stderr), (1, ""))
-        self.assertIn("A write epoch 1, value old: written\n", done.stdout)
-        self.assertRegex(done.stdout, r"\n fenced .* new / old: OVERWRITTEN\n")
+        self.edit_source("leases.py", STORE, STORE.partition("WHERE")[0])
+        completed = self.run_script("run_experiment.py", "fenced", "--check", "results.json")
+        self.assertEqual((completed.returncode, completed.stderr), (1, ""))
+        self.assertIn("A write epoch 1, value old: written\n", completed.stdout)
+        self.assertRegex(completed.stdout, r"\n fenced .* new / old: OVERWRITTEN\n")
 
     def test_outcome_of_only_names_the_reason_for_a_rejection(self) -> None:
-        self.change("leases.py", "if epoch < row.fence:", "if False:")
-        done = self.run_it("run_experiment.py", "fenced")
-        self.assertIn("A write epoch 1, value old: conflict\n", done.stdout)
-        self.assertRegex(done.stdout, r"\n fenced .* new / new\n")
+        self.edit_source("leases.py", "if epoch < row.fence:", "if False:")
+        completed = self.run_script("run_experiment.py", "fenced")
+        self.assertIn("A write epoch 1, value old: conflict\n", completed.stdout)
+        self.assertRegex(completed.stdout, r"\n fenced .* new / new\n")
 
-    def test_a_part_replaces_no_whole_archive(self) -> None:
-        done = self.run_it("run_experiment.py", "--output", "results.json")
-        self.assertEqual((done.returncode, len(done.stderr.splitlines())), (2, 1), done.stderr)
-        self.assertIn("refusing to overwrite results.json with partial results", done.stderr)
-        same = (self.folder / "results.json").read_bytes() == (HERE / "results.json").read_bytes()
+    def test_partial_results_do_not_overwrite_complete_ones(self) -> None:
+        completed = self.run_script("run_experiment.py", "--output", "results.json")
+        self.assertEqual(
+            (completed.returncode, len(completed.stderr.splitlines())), (2, 1), completed.stderr
+        )
+        self.assertIn("refusing to overwrite results.json with partial results", completed.stderr)
+        same = (self.directory / "results.json").read_bytes() == (
+            HERE / "results.json"
+        ).read_bytes()
         self.assertTrue(same)
 
-    def test_an_option_that_needs_a_folder_names_it(self) -> None:
-        for script, folder, arguments in (
+    def test_unavailable_option_names_the_missing_directory(self) -> None:
+        for script, directory, arguments in (
             ("run_experiment.py", "experiment/", ("--explain", "fenced", "window")),
             ("run_experiment.py", "experiment/", ("--page", "page.html", "--workers", "3")),
             ("run_experiment.py", "experiment/", ("--store", "leases", "fenced")),
             ("test_leases.py", "tests/", ("--store=leases",)),
             ("test_leases.py", "tests/", ("--soak", "1")),
         ):
-            done = self.run_it(script, *arguments)
-            self.assertEqual((done.returncode, done.stdout), (2, ""), arguments)
-            self.assertRegex(done.stderr, rf"\A{script}: .*{arguments[0][:6]}.* {folder}.*\n\Z")
+            completed = self.run_script(script, *arguments)
+            self.assertEqual((completed.returncode, completed.stdout), (2, ""), arguments)
+            self.assertRegex(
+                completed.stderr, rf"\A{script}: .*{arguments[0][:6]}.* {directory}.*\n\Z"
+            )
 
-    def test_folders_of_the_same_names_that_are_not_ours_are_left_alone(self) -> None:
+    def test_unrelated_packages_with_the_same_names_are_not_imported(self) -> None:
         for name in ("experiment", "tests"):
-            (self.folder / name).mkdir()
-            (self.folder / name / "__init__.py").write_text("raise SystemExit('not ours')")
-        done = self.run_it("run_experiment.py", "fenced", "--check", "results.json")
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
-        done = self.run_it("test_leases.py", "SealTest")
-        self.assertRegex(done.stderr, r"\nOK\n\Z")
+            (self.directory / name).mkdir()
+            (self.directory / name / "__init__.py").write_text("raise SystemExit('not ours')")
+        completed = self.run_script("run_experiment.py", "fenced", "--check", "results.json")
+        self.assertEqual((completed.returncode, completed.stderr), (0, ""))
+        completed = self.run_script("test_leases.py", "SealTest")
+        self.assertRegex(completed.stderr, r"\nOK\n\Z")
 
-    def test_whoever_changes_a_line_sees_which_rule_that_breaks(self) -> None:
-        self.change("leases.py", "if epoch < row.fence:", "if epoch < row.fence - 1:")
-        done = self.run_it("test_leases.py", "SinkTest")
-        self.assertEqual(done.returncode, 1)
-        self.assertIn("\nfailed: SinkTest.test_stale_worker_cannot_overwrite\n", done.stderr)
-        self.assertIn("Running the core tests only.", done.stdout)
+    def test_broken_library_fails_the_matching_core_test(self) -> None:
+        self.edit_source("leases.py", "if epoch < row.fence:", "if epoch < row.fence - 1:")
+        completed = self.run_script("test_leases.py", "SinkTest")
+        self.assertEqual(completed.returncode, 1)
+        self.assertIn("\nfailed: SinkTest.test_stale_worker_cannot_overwrite\n", completed.stderr)
+        self.assertIn("Running the core tests only.", completed.stdout)
 
-    def test_a_change_that_loops_for_ever_is_shown_where_it_does(self) -> None:
-        self.change("leases.py", "or now >= self._deadline:", "or now < 0:")
+    def test_infinite_loop_is_reported_with_its_location(self) -> None:
+        self.edit_source("leases.py", "or now >= self._deadline:", "or now < 0:")
         # Shorten the timeout only for the test that hangs.
         timeout = 'getattr(test, "patience", FOREVER)'
-        self.change("test_leases.py", timeout, '0.5 if "busy_file" in test.id() else FOREVER')
-        done = self.run_it("test_leases.py", "FileTest")
-        self.assertEqual(done.returncode, 1)
-        for where in ("leases.py", "test_busy_file_raises_after_the_timeout"):
-            self.assertIn(where, done.stderr)
-        self.assertIn("Timeout" if sys.platform == "win32" else "\nRan 2 tests in ", done.stderr)
-        self.assertNotIn("test_claim_rechecks_the_row", done.stderr)  # it would hang as well
+        self.edit_source("test_leases.py", timeout, '0.5 if "busy_file" in test.id() else FOREVER')
+        completed = self.run_script("test_leases.py", "FileTest")
+        self.assertEqual(completed.returncode, 1)
+        for location in ("leases.py", "test_busy_file_raises_after_the_timeout"):
+            self.assertIn(location, completed.stderr)
+        self.assertIn(
+            "Timeout" if sys.platform == "win32" else "\nRan 2 tests in ", completed.stderr
+        )
+        self.assertNotIn("test_claim_rechecks_the_row", completed.stderr)  # it would hang as well
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Pin that the experiment plays another store, and leaves out by name what it can't play."""
+"""Test --store: running the experiment on another store and skipping unsupported parts."""
 
 from __future__ import annotations
 
@@ -16,77 +16,75 @@ from experiment.checker.capabilities import skipped_results
 from tests.support.core import HERE
 
 RESULTS = HERE / "results.json"
-# A store with locations of its own, and one whose classes hand out no connection.
+# One store that provides its own locations, and one without transactions.
 STORES = {
-    "places": """
+    "custom_locations": """
 import contextlib, pathlib, tempfile
 from leases import FencedSink, LeaseTable
 
 @contextlib.contextmanager
 def fresh():
-    with tempfile.TemporaryDirectory() as folder:
-        yield tuple(str(pathlib.Path(folder, name)) for name in ("one.db", "two.db"))
+    with tempfile.TemporaryDirectory() as directory:
+        yield tuple(str(pathlib.Path(directory, name)) for name in ("one.db", "two.db"))
 """,
     "bare": """
 import leases
 
 class Bare:
-    def __init__(self, location, **patience):
-        self.one = self.kind(location, **patience)
+    def __init__(self, location, **options):
+        self.wrapped = self.wrapped_type(location, **options)
     def __getattr__(self, name):
-        return getattr(self.one, name)
+        return getattr(self.wrapped, name)
     def __enter__(self):
         return self
     def __exit__(self, *_):
-        self.one.close()
+        self.wrapped.close()
 
 class LeaseTable(Bare):
-    kind = leases.LeaseTable
+    wrapped_type = leases.LeaseTable
 
 class FencedSink(Bare):
-    kind = leases.FencedSink
+    wrapped_type = leases.FencedSink
 """,
 }
 
 
-class StoresTest(unittest.TestCase):
+class StoreAdapterTest(unittest.TestCase):
     def setUp(self) -> None:
-        folder = tempfile.TemporaryDirectory(prefix="leases-test-")
-        self.addCleanup(folder.cleanup)
-        self.folder = Path(folder.name)
+        directory = tempfile.TemporaryDirectory(prefix="leases-test-")
+        self.addCleanup(directory.cleanup)
+        self.directory = Path(directory.name)
 
     def store(self, name: str) -> str:
         """Write a store to a file that any process can import."""
-        path = self.folder / f"{name}.py"
+        path = self.directory / f"{name}.py"
         path.write_text(f"import sys\nsys.path.insert(0, {str(HERE)!r})\n{STORES[name]}")
         return str(path)
 
-    def run_it(self, *arguments: str) -> tuple[int, list[str]]:
-        with contextlib.redirect_stdout(io.StringIO()) as told:
+    def run_check(self, *arguments: str) -> tuple[int, list[str]]:
+        with contextlib.redirect_stdout(io.StringIO()) as output:
             status = run_experiment.main([*arguments, "--check", str(RESULTS)])
-        return status, told.getvalue().splitlines()
+        return status, output.getvalue().splitlines()
 
-    def test_what_a_store_holds_is_read_through_its_own_objects(self) -> None:
+    def test_tables_are_read_through_the_stores_api(self) -> None:
         names = ("fenced", "rollback", "every_pause", "restored")
-        with mock.patch.dict(
-            run_experiment.PLATFORM_SKIPS, clear=True
-        ):  # the platform's own omissions
-            status, told = self.run_it(*names, "--store", self.store("places"))
-        self.assertEqual(status, 0, told)
+        with mock.patch.dict(run_experiment.PLATFORM_SKIPS, clear=True):  # same on all platforms
+            status, output = self.run_check(*names, "--store", self.store("custom_locations"))
+        self.assertEqual(status, 0, output)
         self.assertIn(
-            "skipped: scenarios.restored, scenarios.replaced (only the built-in", told[-3]
+            "skipped: scenarios.restored, scenarios.replaced (only the built-in", output[-3]
         )
-        self.assertIn("REPRODUCED", told[-1])
+        self.assertIn("REPRODUCED", output[-1])
 
-    def test_on_a_store_without_blocks_they_are_left_out(self) -> None:
-        status, told = self.run_it("unfenced", "rollback", "--quiet", "--store", self.store("bare"))
-        self.assertEqual(status, 0, told)
-        with mock.patch.dict(
-            run_experiment.PLATFORM_SKIPS, clear=True
-        ):  # the platform's own omissions
-            out = skipped_results(self.store("bare"))
+    def test_transaction_checks_are_skipped_if_unsupported(self) -> None:
+        status, output = self.run_check(
+            "unfenced", "rollback", "--quiet", "--store", self.store("bare")
+        )
+        self.assertEqual(status, 0, output)
+        with mock.patch.dict(run_experiment.PLATFORM_SKIPS, clear=True):  # same on all platforms
+            skipped = skipped_results(self.store("bare"))
         self.assertEqual(
-            {path: why for path, why in out.items() if "every_pause" not in path},
+            {path: reason for path, reason in skipped.items() if "every_pause" not in path},
             {
                 "scenarios.restored": "only the built-in SQLite store can restore a file",
                 "scenarios.replaced": "only the built-in SQLite store can restore a file",
@@ -94,8 +92,8 @@ class StoresTest(unittest.TestCase):
                 "guarantees.guarded": "the lease table has no guard",
             },
         )
-        self.assertEqual(len([path for path in out if "guarded before" in path]), 3)
-        self.assertIn("the sink has no transaction", " ".join(told))
+        self.assertEqual(len([path for path in skipped if "guarded before" in path]), 3)
+        self.assertIn("the sink has no transaction", " ".join(output))
         with contextlib.redirect_stderr(io.StringIO()) as errors:
             arguments = ["--explain", "guarded", "window", "--store", self.store("bare")]
             self.assertEqual(run_experiment.main(arguments), 2)
@@ -103,16 +101,16 @@ class StoresTest(unittest.TestCase):
             "cannot check guarded window: the lease table has no guard", errors.getvalue()
         )
 
-    def test_what_the_system_cannot_do_is_left_out_too(self) -> None:
+    def test_platform_skips_are_reported(self) -> None:
         with mock.patch.dict(run_experiment.PLATFORM_SKIPS, {"scenarios.window": "it can't be"}):
-            status, told = self.run_it("window", "fenced", "--quiet")
-        self.assertEqual(status, 0, told)
-        self.assertIn("skipped: scenarios.window (it can't be)", told)
+            status, output = self.run_check("window", "fenced", "--quiet")
+        self.assertEqual(status, 0, output)
+        self.assertIn("skipped: scenarios.window (it can't be)", output)
 
-    def test_a_store_may_be_a_module_by_its_name(self) -> None:
-        self.store("places")
-        with mock.patch.object(sys, "path", [str(self.folder), *sys.path]):
-            with fresh(load_store("places")) as (leases, sink):
+    def test_store_can_be_loaded_by_import_name(self) -> None:
+        self.store("custom_locations")
+        with mock.patch.object(sys, "path", [str(self.directory), *sys.path]):
+            with fresh(load_store("custom_locations")) as (leases, sink):
                 self.assertTrue(Path(leases).parent.is_dir())
-        self.assertEqual([Path(one).name for one in (leases, sink)], ["one.db", "two.db"])
+        self.assertEqual([Path(location).name for location in (leases, sink)], ["one.db", "two.db"])
         self.assertFalse(Path(leases).parent.exists())

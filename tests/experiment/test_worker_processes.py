@@ -1,4 +1,4 @@
-"""Pin what a worker's process reports, and what becomes of a run when one fails."""
+"""Test the protocol between the parent and its child processes, including failures."""
 
 from __future__ import annotations
 
@@ -35,84 +35,84 @@ from run_experiment import (
 KILLED = 1 if os.name == "nt" else -9  # the return code after Popen.kill()
 
 
-class ActorTest(unittest.TestCase):
-    """A process, as its parent sees it."""
+class ParentSideTest(unittest.TestCase):
+    """Test how the parent controls a real worker process."""
 
     def setUp(self) -> None:
-        folder = tempfile.TemporaryDirectory(prefix="leases-test-")
-        self.addCleanup(folder.cleanup)
-        self.actor = WorkerProcess("A", "run_experiment")
-        self.addCleanup(self.actor.close, kill=True)
+        directory = tempfile.TemporaryDirectory(prefix="leases-test-")
+        self.addCleanup(directory.cleanup)
+        self.worker = WorkerProcess("A", "run_experiment")
+        self.addCleanup(self.worker.close, kill=True)
         worker = WorkerSpec(steps=("clock", "claim", "write"), value="old")
-        self.job = Databases(folder.name, separate_sink_file=True).job_for("A", worker)
+        self.job = Databases(directory.name, separate_sink_file=True).job_for("A", worker)
 
-    def run_it(self, until: str | None = None, **more: Any) -> list[Any]:
-        return [call for call, *_ in self.actor.resume({**self.job, **more}, 0, until)]
+    def resume(self, pause_before: str | None = None, **overrides: Any) -> list[Any]:
+        return [call for call, *_ in self.worker.resume({**self.job, **overrides}, 0, pause_before)]
 
-    def test_it_goes_on_until_it_stands_before_the_call_that_was_named(self) -> None:
-        self.assertEqual(self.run_it("write"), ["claim"])
-        self.assertEqual(self.actor.next_call, "write")
-        self.assertEqual(self.run_it(), ["write"])
-        self.assertIsNone(self.actor.next_call)
+    def test_worker_pauses_before_the_named_call(self) -> None:
+        self.assertEqual(self.resume("write"), ["claim"])
+        self.assertEqual(self.worker.next_call, "write")
+        self.assertEqual(self.resume(), ["write"])
+        self.assertIsNone(self.worker.next_call)
         # It pauses before the second clock read, because it always takes at least one step.
-        self.assertEqual(self.run_it("clock", steps=["clock", "claim", "clock"]), ["claim"])
+        self.assertEqual(self.resume("clock", steps=["clock", "claim", "clock"]), ["claim"])
 
-    def test_one_that_has_died_is_named_with_its_exit_code(self) -> None:
-        self.run_it("write")
-        self.actor.process.kill()
+    def test_dead_worker_is_reported_with_its_exit_status(self) -> None:
+        self.resume("write")
+        self.worker.process.kill()
         with self.assertRaisesRegex(
             ExperimentError, f"process A to finish, but it exited with status {KILLED}"
         ):
-            self.run_it()
+            self.resume()
 
-    def test_one_that_fails_says_why(self) -> None:
+    def test_worker_exception_is_reported(self) -> None:
         with self.assertRaisesRegex(
             ExperimentError, "process A to .* failed: AttributeError: .*nonsense"
         ):
-            self.run_it(steps=["nonsense"])
+            self.resume(steps=["nonsense"])
 
-    def test_one_that_is_silent_for_too_long_is_killed(self) -> None:
+    def test_unresponsive_worker_is_killed(self) -> None:
         with mock.patch.object(run_experiment, "CHILD_TIMEOUT_SECONDS", 0.05):
             with self.assertRaisesRegex(
-                ExperimentError, r"process A to speak, but it did not respond within 0.05 s"
+                ExperimentError, r"process A to reply, but it did not respond within 0.05 s"
             ):
-                self.actor.receive("speak")
-        self.assertEqual(self.actor.process.wait(), KILLED)
+                self.worker.receive("reply")
+        self.assertEqual(self.worker.process.wait(), KILLED)
 
-    def test_one_that_has_spoken_in_time_is_not_killed_later(self) -> None:
+    def test_watchdog_is_cancelled_after_a_response(self) -> None:
         with mock.patch.object(threading, "Timer") as timer:
-            self.run_it("write")
+            self.resume("write")
         self.assertGreater(timer.call_count, 0)
         self.assertEqual(timer.return_value.cancel.call_count, timer.call_count)
 
-    def test_whoever_interrupts_it_waits_for_nobody(self) -> None:
+    def test_watchdog_does_not_delay_exit_after_an_interrupt(self) -> None:
         before = {*threading.enumerate()}
-        with mock.patch.object(self.actor, "process") as process:
+        with mock.patch.object(self.worker, "process") as process:
             process.stdout.readline.side_effect = KeyboardInterrupt
-            self.assertRaises(KeyboardInterrupt, self.actor.receive, "speak")
-        others = {*threading.enumerate()} - before
-        for timer in others:  # or it would expire during a later test
+            self.assertRaises(KeyboardInterrupt, self.worker.receive, "reply")
+        new_threads = {*threading.enumerate()} - before
+        for timer in new_threads:  # or it would expire during a later test
             timer.cancel()
             timer.join()
-        self.assertEqual([thread for thread in others if not thread.daemon], [])
+        self.assertEqual([thread for thread in new_threads if not thread.daemon], [])
 
-    def test_how_one_ends_after_its_work_is_looked_at(self) -> None:
-        self.run_it()
-        self.actor.process.kill()
+    def test_exit_status_is_checked_on_close(self) -> None:
+        self.resume()
+        self.worker.process.kill()
         with self.assertRaisesRegex(
             ExperimentError, f"A exited with status {KILLED} after finishing"
         ):
-            self.actor.close()
+            self.worker.close()
 
-    def test_each_of_them_is_ended_when_a_run_fails(self) -> None:
+    def test_all_workers_are_killed_when_a_run_fails(self) -> None:
         started = list[Any]()
 
-        class Noted(WorkerProcess):
+        class TrackedProcess(WorkerProcess):
             def __init__(self, *args: Any) -> None:
                 super().__init__(*args)
                 started.append(self.process)
 
-        with mock.patch.object(run_experiment, "WorkerProcess", Noted):
+        with mock.patch.object(run_experiment, "WorkerProcess", TrackedProcess):
             with mock.patch.object(Databases, "job_for", side_effect=KeyError("odd")):
                 with self.assertRaises(KeyError):
                     next(run_experiment.run_scenarios(["unfenced"], ScenarioBackend()))
@@ -120,54 +120,54 @@ class ActorTest(unittest.TestCase):
             self.assertEqual(
                 len([*run_experiment.run_scenarios(["unfenced"], ScenarioBackend())]), 1
             )
-        self.assertEqual([process.returncode for process in started[2:]], [0] * 2)  # by themselves
+        self.assertEqual([process.returncode for process in started[2:]], [0] * 2)  # clean exits
 
-    def test_one_that_has_died_before_it_is_told_is_named(self) -> None:
-        self.actor.process.kill()
-        self.actor.process.wait()
+    def test_worker_that_died_before_its_job_is_reported(self) -> None:
+        self.worker.process.kill()
+        self.worker.process.wait()
         with self.assertRaisesRegex(
             ExperimentError, f"process A to finish, but it exited .* {KILLED}"
         ):
-            self.actor.resume({}, tick=0, pause_before=None)
+            self.worker.resume({}, tick=0, pause_before=None)
 
-    def test_nothing_is_said_to_a_parent_that_is_gone(self) -> None:
-        gone = mock.Mock(**{"write.side_effect": BrokenPipeError})
-        with mock.patch.object(sys, "stdout", gone):
+    def test_send_ignores_a_broken_pipe(self) -> None:
+        broken_pipe = mock.Mock(**{"write.side_effect": BrokenPipeError})
+        with mock.patch.object(sys, "stdout", broken_pipe):
             run_experiment.send_message("write")
-        gone.write.assert_called_once()
+        broken_pipe.write.assert_called_once()
 
 
-class ChildTest(unittest.TestCase):
-    """The same process from inside: what it is told, and what it reports."""
+class ChildSideTest(unittest.TestCase):
+    """Test the worker's side in this process, with simulated pipes."""
 
     def setUp(self) -> None:
-        self.told = list[Any]()
-        self.patch(run_experiment, "send_message", self.told.append)
-        self.patch(sys, "stdin", io.StringIO("3\n" * 10))  # it may go on, at tick 3
+        self.messages = list[Any]()
+        self.patch(run_experiment, "send_message", self.messages.append)
+        self.patch(sys, "stdin", io.StringIO("3\n" * 10))  # allows ten calls at tick 3
         self.leases, self.sink = LeaseTable(":memory:"), FencedSink(":memory:")
         self.addCleanup(self.leases.close)
         self.addCleanup(self.sink.close)
 
-    def patch(self, *what: Any) -> None:
-        patched = mock.patch.object(*what)
+    def patch(self, *args: Any) -> None:
+        patched = mock.patch.object(*args)
         patched.start()
         self.addCleanup(patched.stop)
 
-    def test_it_stands_still_before_each_call(self) -> None:
+    def test_worker_waits_before_each_call(self) -> None:
         lease = call_when_allowed(
             self.leases, "claim", {"resource": RESOURCE, "owner": "A", "now": 0, "ttl": 1}
         )
-        self.assertEqual(self.told[0], "claim")
-        self.assertEqual((self.told[1].call, self.told[1].answer), ("claim", lease))
+        self.assertEqual(self.messages[0], "claim")
+        self.assertEqual((self.messages[1].call, self.messages[1].answer), ("claim", lease))
         self.assertEqual(run_experiment.wait_for_parent("clock"), 3)
 
-    def test_it_ends_when_its_parent_is_gone(self) -> None:
+    def test_worker_exits_when_the_parent_is_gone(self) -> None:
         self.patch(sys, "stdin", io.StringIO())
         with mock.patch.object(os, "_exit", side_effect=SystemExit):
             with self.assertRaises(SystemExit):
                 call_when_allowed(self.leases, "get", {"resource": RESOURCE})
 
-    def test_a_job_that_fails_is_reported_and_the_next_one_done(self) -> None:
+    def test_failed_job_is_reported_and_the_next_one_runs(self) -> None:
         self.patch(sys, "stdin", io.StringIO('{"job": 1}\n{"job": 21}\n'))
 
         def work(job: int) -> int:
@@ -176,33 +176,35 @@ class ChildTest(unittest.TestCase):
             return job * 2
 
         serve(work)
-        self.assertEqual(self.told, ["failed: KeyError: 1", 42])
+        self.assertEqual(self.messages, ["failed: KeyError: 1", 42])
 
-    def test_an_error_of_the_store_is_reported_and_no_answer(self) -> None:
+    def test_database_error_is_reported_and_returns_none(self) -> None:
         self.leases._db.connection.close()
         self.assertIsNone(call_when_allowed(self.leases, "get", {"resource": RESOURCE}))
-        self.assertEqual(self.told, ["get", ("get", {"resource": RESOURCE}, "error")])
+        self.assertEqual(self.messages, ["get", ("get", {"resource": RESOURCE}, "error")])
 
-    def test_a_call_with_wrong_arguments_raises(self) -> None:
+    def test_invalid_arguments_raise(self) -> None:
         with self.assertRaises(TypeError):
             call_when_allowed(self.leases, "get", {"resource": 1})
-        self.assertEqual(self.told, ["get"])
+        self.assertEqual(self.messages, ["get"])
         with self.assertRaises(TypeError):
             call_store(self.leases, "guard", {"lease": None, "now": 0, "sql": ()})
 
-    def test_blocks_say_whether_they_were_admitted_and_how_they_ended(self) -> None:
+    def test_transactions_report_admission_and_outcome(self) -> None:
         lease = self.leases.claim(RESOURCE, "A", now=0, ttl=1)
         self.sink.seal(RESOURCE, 2)
-        for store, name, asked, answer in (
+        for store, name, arguments, answer in (
             (self.leases, "guard", {"lease": lease, "now": 9, "sql": ()}, "lost"),
             (self.sink, "transaction", {"resource": RESOURCE, "epoch": 1, "sql": ()}, "fenced"),
             (self.leases, "guard", {"lease": lease, "now": 0, "sql": ("nonsense",)}, None),
             (self.leases, "guard", {"lease": lease, "now": 0, "sql": ()}, "committed"),
         ):
-            self.assertEqual(call_when_allowed(store, name, asked), answer)
-        ways = [(record.call, record.answer) for record in self.told if isinstance(record, tuple)]
+            self.assertEqual(call_when_allowed(store, name, arguments), answer)
+        calls = [
+            (record.call, record.answer) for record in self.messages if isinstance(record, tuple)
+        ]
         self.assertEqual(
-            ways,
+            calls,
             [
                 ("guard", "lost"),
                 ("transaction", "fenced"),
@@ -212,9 +214,9 @@ class ChildTest(unittest.TestCase):
             ],
         )
 
-    def test_a_worker_that_crashes_in_its_block_leaves_nothing(self) -> None:
-        with tempfile.TemporaryDirectory(prefix="leases-test-") as folder:
-            path = f"{folder}/sink.db"
+    def test_crash_inside_a_transaction_rolls_back(self) -> None:
+        with tempfile.TemporaryDirectory(prefix="leases-test-") as directory:
+            path = f"{directory}/sink.db"
             with FencedSink(path) as sink:
                 lease = self.leases.claim(RESOURCE, "A", now=0, ttl=1)
                 Worker(
@@ -224,23 +226,23 @@ class ChildTest(unittest.TestCase):
                     value="new",
                     lease=lease,
                 ).crash()
-            with closing(sqlite3.connect(path)) as plain:
-                self.assertEqual(plain.execute("SELECT * FROM sink").fetchall(), [])
-                made = plain.execute("SELECT 1 FROM sqlite_master WHERE name = 'document'")
-                self.assertEqual(made.fetchall(), [])
-        self.assertEqual(self.told[-1], ("rollback", {}, "rolled back"))
+            with closing(sqlite3.connect(path)) as connection:
+                self.assertEqual(connection.execute("SELECT * FROM sink").fetchall(), [])
+                created = connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'document'")
+                self.assertEqual(created.fetchall(), [])
+        self.assertEqual(self.messages[-1], ("rollback", {}, "rolled back"))
 
 
-class SideBySideTest(unittest.TestCase):
-    """The search in two processes."""
+class ParallelSearchTest(unittest.TestCase):
+    """Test running the model checker in two processes."""
 
-    def test_a_search_that_fails_in_its_process_is_named(self) -> None:
+    def test_failure_in_a_checker_process_is_reported(self) -> None:
         with self.assertRaisesRegex(ExperimentError, "to check .*no such.* failed: KeyError"):
             tables.explore_in_parallel([Row("no such strategy")], lambda _: None)
 
-    def test_it_tells_how_far_it_is(self) -> None:
-        told = list[str]()
-        rows = [Row("unfenced"), Row("fenced"), Row("check_then_write")]
-        self.assertEqual({*tables.explore_in_parallel(rows, told.append)}, {*rows})
-        # The third one's search begins when another has ended.
-        self.assertRegex(told[-1], r"\Achecking: [12] of 3 rows, [\d,]+ states\Z")
+    def test_progress_counts_rows_and_states(self) -> None:
+        messages = list[str]()
+        configs = [Row("unfenced"), Row("fenced"), Row("check_then_write")]
+        self.assertEqual({*tables.explore_in_parallel(configs, messages.append)}, {*configs})
+        # The third search starts only after another has finished.
+        self.assertRegex(messages[-1], r"\Achecking: [12] of 3 rows, [\d,]+ states\Z")
