@@ -222,7 +222,7 @@ def run_job(config: Document) -> RecordedSearch:
     return record(Row(config["strategy"], config["case"], config["reconciled"]), send_message)
 
 
-def transpose(rows: Iterable[Iterable[int]]) -> list[list[int]]:
+def transpose(rows: Iterable[Iterable[_Value]]) -> list[list[_Value]]:
     """Turn rows into columns, which compress better."""
     return [list(column) for column in zip(*rows, strict=True)]
 
@@ -239,6 +239,7 @@ def encode_tables(search: RecordingSearch) -> Document:
     states = list(search.beginnings())
     initial: SharedState = search.parts[states[0].scene]
     _clock, *workers, _operator = transpose(state.movers for state in states)
+    reconciliations = [(*before, *effect) for before, effect in search.reconciliations.items()]
     histories.intern(initial.history)  # the page starts with history 0
     return {
         "case": search.row.case,
@@ -253,9 +254,7 @@ def encode_tables(search: RecordingSearch) -> Document:
             ids(before, call_to_json(call), response, after)
             for (before, call), (response, after) in search.store_calls.items()
         ),
-        "restored": transpose(
-            ids(*snapshots, *effect) for snapshots, effect in search.reconciliations.items()
-        ),
+        "restored": [ids(*column) for column in transpose(reconciliations)],
         "judged": transpose(
             [
                 histories.intern(move.history),
