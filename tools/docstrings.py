@@ -10,14 +10,11 @@ import griffe
 MAX_SIGNATURE_WIDTH = 88
 # Internal names that appear in public signatures, and what they mean to a caller.
 PUBLIC_SPELLINGS = {
-    "PATIENCE": "5.0",
+    "DEFAULT_TIMEOUT_SECONDS": "5.0",
     "_OMITTED": "...",
     "_Block": "AbstractContextManager[psycopg.Connection]",
-    "_Clock": "Callable[[], int]",
     "_Duration": "timedelta",
-    "_Path": "str | os.PathLike[str]",
     "_Row": "LeaseRow | SinkRow",
-    "_Table[Any]": "LeaseTable | FencedSink",
     "Holding": "AbstractContextManager[Held]",
     "Editing": "AbstractContextManager[HeldCopy]",
 }

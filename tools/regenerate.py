@@ -13,11 +13,11 @@ import sys
 
 import run_experiment
 from experiment.report.markdown import put
-from experiment.report.terminal import overview, show_story, show_table, show_tables
-from experiment.web.build import make, unpacked
-from experiment.web.diagram import picture
+from experiment.report.terminal import overview, show_main_traces, show_table, show_tables
+from experiment.web.build import build_page, unpacked
+from experiment.web.diagram import draw_diagram
 from tests.experiment.test_printed_output import printed
-from tests.project.test_architecture import drawn
+from tools.import_graph import import_diagram
 from tests.support.core import HERE
 
 RESULTS = HERE / "results.json"
@@ -28,12 +28,12 @@ def experiment_blocks() -> dict[str, dict[str, str]]:
     results = json.loads(RESULTS.read_text(encoding="utf-8"))
     return {
         "docs/concepts/leases-and-fencing.md": {
-            "story": code_block(printed(show_story, results["scenarios"])),
+            "story": code_block(printed(show_main_traces, results["scenarios"])),
         },
         "docs/concepts/model-checker.md": {
             "tables": code_block(printed(show_tables, results)),
         },
-        "experiment/README.md": {"modules": drawn()},
+        "experiment/README.md": {"modules": import_diagram("experiment")},
         "docs/reference/experiment.md": {
             "scenarios": code_block(printed(show_table, overview(results["scenarios"]))),
         },
@@ -58,8 +58,8 @@ def main() -> int:
         changed.append("results.json")
     results = json.loads(RESULTS.read_text(encoding="utf-8"))
     for name, content in (
-        ("schedules.html", make(results, str)),
-        ("stale-write.svg", picture(results)),
+        ("schedules.html", build_page(results, str)),
+        ("stale-write.svg", draw_diagram(results)),
     ):
         page = HERE / "docs" / name
         if unpacked(page.read_text(encoding="utf-8")) != unpacked(content):

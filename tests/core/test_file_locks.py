@@ -11,7 +11,9 @@ from unittest import mock
 
 import leasekit
 import leases
-from leasekit.backends.urls import locate
+from leasekit import hold
+from leasekit.backends.sqlite import SQLiteSession
+from leasekit.lease.renewal import RenewalScheduler
 from leases import LeaseTable
 from tests.core.helpers import (
     JOURNAL_MODES,
@@ -299,9 +301,20 @@ os._exit(0)""")
         self.create_database("DELETE")
         writer = self.plain()
         time = clock_that_rolls_back(writer, after_seconds=0.5)
-        with closing(locate(self.path).session(0.1)) as session, waiting(time):
+        read = SQLiteSession.read
+
+        def lock_then_read(*arguments):
+            patch.stop()
             writer.execute("BEGIN EXCLUSIVE")
-            self.assertEqual(session.look(("SELECT owner FROM lease", {})).found, [[("A",)]])
+            return read(*arguments)
+
+        patch = mock.patch.object(SQLiteSession, "read", lock_then_read)
+        patch.start()
+        self.addCleanup(patch.stop)
+        # With `once`, hold queries the queue. Half of this ttl is the session's timeout.
+        with waiting(time), mock.patch.object(RenewalScheduler, "add"):
+            with hold("job", once=True, ttl=0.2, db=self.path):
+                self.assertGreaterEqual(sum(time.slept), 0.5)
 
     def test_a_busy_gate_inside_a_block_is_not_a_self_deadlock(self):
         offset, length = leases.GATE_LOCK

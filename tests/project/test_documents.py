@@ -103,7 +103,7 @@ class DocumentedCommandsTest(unittest.TestCase):
                         if argument.endswith(".py") and (HERE / argument).parent.is_dir():
                             self.assertTrue((HERE / argument).is_file(), argument)
                     if script == "run_experiment.py":
-                        run_experiment.parse(arguments)
+                        run_experiment.parse_arguments(arguments)
                     seen.add((script, *arguments))
         self.assertGreaterEqual({script for script, *_ in seen}, {"test_leases.py"})
         self.assertGreaterEqual(len(seen), 9)

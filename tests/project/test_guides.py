@@ -15,7 +15,7 @@ from unittest import mock
 import leases
 from experiment.report.markdown import put
 from leases import Fenced, Lease
-from run_experiment import NAMES
+from run_experiment import DESCRIPTIONS
 from tests.conformance.contract import contract
 from tests.project.documentation import code_blocks
 from tests.support.core import HERE, DatabaseTest, lease
@@ -49,7 +49,7 @@ class GuideCodeTest(DatabaseTest):
     def test_each_claim_of_the_article_has_a_scenario(self) -> None:
         summary = self.read_page("docs/concepts/leases-and-fencing.md").partition("## 中文")[2]
         claims = re.findall(r"(?m)^\| .+ \| `(\w+)` \|$", summary)
-        self.assertEqual((len(claims), {*claims} - {*NAMES}), (7, set()))
+        self.assertEqual((len(claims), {*claims} - {*DESCRIPTIONS}), (7, set()))
 
     def test_custom_store_guide_builds_the_contract_suite(self) -> None:
         namespace = self.load_page("docs/guides/custom-stores.md")

@@ -52,7 +52,7 @@ POSIX_ONLY = {
         files.test_swap.SystemTest
     """,
     "it requires POSIX signals or a pseudo-terminal": """
-        experiment.test_standalone.ShownTest.test_workers_are_stopped_by_signals_if_that_is_asked_for
+        experiment.test_standalone.StandaloneOutputTest.test_pause_option_selects_signals
         cli.test_command_line.MessageTest.test_an_interrupt_is_no_error
         cli.test_suspension
         cli.test_terminal
@@ -61,15 +61,15 @@ POSIX_ONLY = {
     "it requires a POSIX shell": """
         cli.test_check.DamageTest.test_printed_steps_work_with_a_backup
         cli.test_check.DamageTest.test_printed_steps_work_without_a_backup
-        experiment.test_process_adapter.ProtocolTest.test_a_line_has_an_end
-        experiment.test_process_adapter.ProtocolTest.test_an_answer_is_what_the_contract_has
-        experiment.test_process_adapter.ProtocolTest.test_an_error_says_whether_anything_was_done
-        experiment.test_process_adapter.ProtocolTest.test_anything_else_is_told_with_what_was_sent_and_what_came
-        experiment.test_process_adapter.ProtocolTest.test_both_commands_say_it_in_one_line
-        experiment.test_process_adapter.ProtocolTest.test_each_kind_of_answer_has_its_type
-        experiment.test_process_adapter.ProtocolTest.test_it_ends_with_its_input_and_says_no_more_than_was_asked
-        experiment.test_process_adapter.ProtocolTest.test_silence_is_told_too
-        experiment.test_process_adapter.ProtocolTest.test_who_has_died_before_a_call_is_told_with_it
+        experiment.test_process_adapter.ProtocolTest.test_response_length_is_limited
+        experiment.test_process_adapter.ProtocolTest.test_valid_response_is_decoded
+        experiment.test_process_adapter.ProtocolTest.test_errors_are_raised_and_transient_failures_retried
+        experiment.test_process_adapter.ProtocolTest.test_invalid_response_error_quotes_request_and_response
+        experiment.test_process_adapter.ProtocolTest.test_both_scripts_report_a_protocol_error_in_one_line
+        experiment.test_process_adapter.ProtocolTest.test_response_type_is_checked_for_each_call
+        experiment.test_process_adapter.ProtocolTest.test_program_must_exit_silently_at_end_of_input
+        experiment.test_process_adapter.ProtocolTest.test_missing_response_is_diagnosed
+        experiment.test_process_adapter.ProtocolTest.test_exit_before_a_request_is_reported
     """,
     "it requires POSIX file permissions": """
         cli.test_check.SalvageTest.test_queue_application_data_and_settings_are_kept
@@ -78,29 +78,28 @@ POSIX_ONLY = {
         files.test_publish.RefusedTest.test_a_folder_that_may_not_be_written_is_refused_before_the_work
     """,
     "it uses fork, fcntl, pread or fsync on a directory": """
-        core.test_other_clients.WindowsTest
-        project.test_readme.ReadmeTest.test_a_files_pointer_never_goes_back
-        core.test_error_recovery.TroubleTest.test_a_fork_inside_a_block_commits_once
+        core.test_other_platforms.WindowsModelTest
+        project.test_guides.GuideCodeTest.test_publish_rejects_the_file_of_a_stale_epoch
     """,
     "Windows cannot rename or delete an open file": """
         lease.test_lease_loss.LossTest.test_a_replaced_database_does_no_harm
-        core.test_opening.ReplacedTest.test_a_link_to_the_same_file_is_the_same_file
+        core.test_replaced_file.ReplacedFileTest.test_link_to_the_same_file_is_not_a_replacement
     """,
     "Windows allows no colon in a file name": """
-        core.test_opening.OpeningTest.test_a_path_called_memory_is_a_file
-        core.test_opening.OpeningTest.test_memory_is_private_even_beside_a_file_of_that_name
+        core.test_opening.OpeningTest.test_path_object_named_memory_is_a_file
+        core.test_opening.OpeningTest.test_memory_database_ignores_a_file_named_memory
     """,
 }
 NEED_SYMLINKS = """
-    core.test_other_clients.OwnersChoiceTest.test_c35_a_backup_in_use_has_all_that_was_finished
-    experiment.test_experiment_cli.ExperimentTest.test_results_go_where_a_link_leads
+    core.test_online_backup.OnlineBackupTest.test_backup_of_an_open_database_has_all_completed_work
+    experiment.test_experiment_cli.ExperimentCommandTest.test_save_follows_symlinks
     files.test_publish.NameTest.test_a_link_stays_a_link
     files.test_publish.NameTest.test_another_file_of_a_like_name_is_left_alone
     files.test_publish.NameTest.test_every_path_to_a_file_leads_to_one_lease
     files.test_publish.RefusedTest.test_work_that_made_no_regular_file_is_refused
     queue.test_worker.CancelTest.test_nor_does_it_write_behind_a_link
     cli.test_status.WritesNothingTest.test_one_in_use_is_read_with_its_log_through_a_link_too
-    core.test_busy_timeout.OneThreadTest.test_it_is_the_file_that_counts_not_its_name
+    core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink
 """
 
 
