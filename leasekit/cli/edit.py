@@ -3,22 +3,34 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
+import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
 from leasekit.backends.retry import POLL_SECONDS
-from leasekit.cli.execution import REFUSALS, SYNTAX_HELP, command_parser
-from leasekit.cli.options import CommandError, ExitStatus, arguments, say
+from leasekit.cli.child import run_child
+from leasekit.cli.execution import (
+    REFUSALS,
+    SYNTAX_HELP,
+    CommandFailed,
+    command_parser,
+    raise_for_status,
+    run_command,
+)
+from leasekit.cli.options import CommandError, ExitStatus, arguments, say, told
 from leasekit.cli.run import RunOptions, read_held, run_held
+from leasekit.cli.signals import PASSED_ON, Signals
 from leasekit.errors import Changed
 from leasekit.files import copies
 from leasekit.files.edit import Editing
 from leasekit.files.edit import edit as open_copy
+from leasekit.files.merge import Merge, MergeOutcome, has_unresolved_conflicts
+from leasekit.lease.block import Held
 
 USAGE: Final = """\
 FILE [--ttl TIME] [--wait TIME] [--limit TIME] [--db PATH]
@@ -70,35 +82,6 @@ examples:
   echo "- release" >> draft.md
   leases edit plan.md --end draft.md"""
 
-MARKS: Final = b"<<<<<<< others", b">>>>>>> yours"  # around lines that both have changed
-# It is given what a copy began as, the copy, and an option. After a conflict the copy has both
-# versions, and counts as begun from what is new; first the copy, or others' changes could be undone
-# by the next merge. Whoever mends it from memory has only what it began as at first: $1.old.
-# The fourth argument lists variables to unset: git must see no configuration and no repository.
-# With --diff3, a union keeps the lines that both sides share in each. It would also repeat an
-# unterminated last line of the base, so that line is terminated first if there is a conflict.
-MERGE: Final = r"""
-cd /; unset GIT_DIR $4
-export GIT_DIR=/dev/null GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1
-unterminated() { [ -n "$(tail -c 1 "$1")" ]; }
-terminate() { cat "$1" && if unterminated "$1"; then echo; fi; }
-mine=$2; git merge-file -p --theirs "$1" "$1.old" "$2" > "$1.mine" 2> /dev/null && mine=$1.mine
-if cmp -s "$LEASE_INPUT" "$1"; then exec cat "$mine" > "$LEASE_OUTPUT"; fi
-command -v git > /dev/null || exec git
-base=$1
-if [ "$3" != -q ] && unterminated "$1" &&
-    ! git merge-file -p -q "$LEASE_INPUT" "$1" "$mine" > /dev/null; then
-    terminate "$1" > "$1.base" && terminate "$mine" > "$1.yours" &&
-        terminate "$LEASE_INPUT" > "$LEASE_OUTPUT" || exit 125
-    base=$1.base mine=$1.yours
-fi
-git merge-file -L others -L before -L yours $3 "$LEASE_OUTPUT" "$base" "$mine" && exit
-if [ $? -lt 128 ]; then
-    [ -e "$1.old" ] || cp "$1" "$1.old"
-    cp "$LEASE_OUTPUT" "$1.$$" && mv "$1.$$" "$2" &&
-        cp "$LEASE_INPUT" "$1.$$" && mv -f "$1.$$" "$1"
-fi; exit 76"""
-
 
 class EditOptions(RunOptions):
     """The arguments of `leases edit`."""
@@ -107,6 +90,10 @@ class EditOptions(RunOptions):
     begin: str | None
     end: str | None
     union: bool
+
+
+class _NotMerged(CommandFailed):
+    """The changes conflict, or git could not merge them."""
 
 
 def edit(words: Sequence[str]) -> int:
@@ -134,7 +121,7 @@ def edit(words: Sequence[str]) -> int:
                 output.clean_up()
             copies.start(Path(os.path.abspath(options.begin)), output.file)
             return 0
-        return run_held(options, editing)
+        return run_held(options, editing, partial(run_command, options))
     except Changed as changed:
         if changed.identical:  # --end would report success and change nothing
             raise CommandError(ExitStatus.LOST, str(changed)) from None
@@ -149,48 +136,78 @@ def edit(words: Sequence[str]) -> int:
 
 
 def _end(options: EditOptions, editing: Editing) -> int:
-    """Let COMMAND be one that merges an earlier copy into what is new, and remove the copy."""
-    output, copy = editing.output, Path(os.path.abspath(options.end or ""))
-    begun, until = copies.begun_of(copy, output.file), time.monotonic() + options.wait
-    if not (copy.exists() and begun.exists()):
+    """Merge the copy into the file and delete it. Retry if the file changes during the merge."""
+    copy = Path(os.path.abspath(options.end or ""))
+    base = copies.begun_of(copy, editing.output.file)
+    deadline = time.monotonic() + options.wait
+    if not (copy.exists() and base.exists()):
         raise CommandError(
             ExitStatus.USAGE,
             f"{options.end!r} is not an active copy of {options.name!r}: "
             "it was already published, or was not created from that file with --begin",
         )
-    how = "--union --diff3" if options.union else "-q"
-    git_variables = " ".join(name for name in os.environ if re.fullmatch("GIT_[A-Z0-9_]+", name))
-    options.command = ["sh", "-c", MERGE, "sh", str(begun), str(copy), how, git_variables]
-    told = "has merge conflicts; reread it, resolve the marked conflicts, and run --end again"
-    while _marks(copy) <= _marks(begun):
+    while not has_unresolved_conflicts(copy, base):
         try:
-            if not (status := run_held(options, editing)):
-                copy.unlink()
-                shutil.rmtree(begun.parents[1])
-            return status
-        except Changed as changed:  # at the last moment
-            if time.monotonic() > until:
+            status = run_held(options, editing, partial(_merge, options, editing, copy, base))
+        except Changed as changed:
+            if time.monotonic() > deadline:
                 raise CommandError(
                     ExitStatus.LOST,
                     f"{options.name!r} was not replaced because {changed.reason}; "
                     f"keep {options.end!r}, wait a moment, and run --end again",
                 ) from None
             time.sleep(POLL_SECONDS)
-        except CommandError as ended:
-            if ended.text or ended.status != ExitStatus.LOST:
-                raise
-            if _marks(copy) <= _marks(begun):
-                told = (
-                    "cannot be merged by git; create a new copy with --begin and redo your change"
-                )
-            break
-    raise CommandError(ExitStatus.LOST, f"{options.end!r} {told}")
+        except _NotMerged:
+            if has_unresolved_conflicts(copy, base):
+                break
+            raise CommandError(
+                ExitStatus.LOST,
+                f"{options.end!r} cannot be merged by git; "
+                "create a new copy with --begin and redo your change",
+            ) from None
+        else:
+            if status == 0:
+                copy.unlink()
+                shutil.rmtree(base.parents[1])
+            return status
+    raise CommandError(
+        ExitStatus.LOST,
+        f"{options.end!r} has merge conflicts; "
+        "reread it, resolve the marked conflicts, and run --end again",
+    )
 
 
-def _marks(path: Path) -> int:
-    """Return how many marks there are around two versions of some lines."""
-    with open(path, "rb") as file:
-        return sum(line.startswith(MARKS) for line in file)
+def _merge(
+    options: EditOptions, editing: Editing, copy: Path, base: Path, held: Held, signals: Signals
+) -> None:
+    """Merge the copy into `held.output`, or raise _NotMerged. Git is supervised like COMMAND."""
+
+    def stop_if_requested() -> None:
+        if held.lost.is_set():
+            editing.confirm()  # raises Cancelled or TimeoutError
+        if signum := signals.asked():
+            raise_for_status(-signum)
+
+    def run_git(command: list[str], environment: Mapping[str, str]) -> int:
+        status = run_child(command, environment, signals, held, options.note)
+        stop_if_requested()
+        if any(status == -signal.Signals[name] for name in PASSED_ON):
+            raise_for_status(status)  # an interruption, whereas a crash is a failed merge
+        return status
+
+    signals.defer()
+    merge = Merge(
+        copy=copy, base=base, current=editing.output.input, output=held.output, run_process=run_git
+    )
+    outcome = merge.run(union=options.union)
+    if outcome is MergeOutcome.CONFLICT:
+        try:
+            merge.save_conflict()
+        except OSError as error:  # the copy still has the user's changes
+            say(told(error))
+    stop_if_requested()
+    if outcome is not MergeOutcome.MERGED:
+        raise _NotMerged(ExitStatus.LOST)
 
 
 def _parse(words: Sequence[str]) -> EditOptions:

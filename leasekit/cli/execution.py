@@ -98,12 +98,17 @@ def run_command(
     status = run_child(command, environment, signals, held, options.note, reads=reads)
     if held.lost.is_set():
         return  # the hold or attempt reports the reason instead of publishing
+    raise_for_status(status)
+    if held.output and not os.path.lexists(held.output):
+        raise CommandFailed(ExitStatus.FAILED, UNWRITTEN)
+
+
+def raise_for_status(status: int) -> None:
+    """Raise CommandFailed or Interrupted unless a status from `run_child` means success."""
     if status == -signal.SIGINT:
         raise Interrupted(signal.SIGINT)
     if status:
         raise CommandFailed(status if status > 0 else 128 - status)
-    if held.output and not os.path.lexists(held.output):
-        raise CommandFailed(ExitStatus.FAILED, UNWRITTEN)
 
 
 def _prepare(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, str]]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS
@@ -21,6 +22,7 @@ from leasekit.cli.execution import (
 from leasekit.cli.options import CommandError, ExitStatus, arguments, leading, told
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, Taken
+from leasekit.lease.block import Held
 from leasekit.lease.hold import Holding, hold
 from leases import LeaseLost
 
@@ -78,18 +80,20 @@ def run(words: Sequence[str]) -> int:
             limit=options.limit,
             db=options.db,
         )
-    return run_held(options, holding)
+    return run_held(options, holding, partial(run_command, options))
 
 
-def run_held(options: CommandOptions, holding: Holding) -> int:
-    """Run COMMAND while something is held, and return the exit status."""
+def run_held(
+    options: CommandOptions, holding: Holding, action: Callable[[Held, Signals], None]
+) -> int:
+    """Call `action` inside `holding`; return an exit status or raise CommandError."""
     holding.tell = lambda reason: options.note(f"{told(reason)}; waiting")
     try:
         with Signals() as signals:
             holding.sleep, holding.patience = signals.sleep, MAX_OUTAGE_SECONDS
             with holding as held:
                 try:
-                    run_command(options, held, signals)
+                    action(held, signals)
                 except CommandFailed:
                     _raise_if_lost(holding)
                     raise

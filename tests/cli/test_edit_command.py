@@ -6,8 +6,10 @@ python3 -m unittest tests.cli.test_edit_command
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 import shutil
+import signal
 import stat
 import subprocess
 import sys
@@ -21,7 +23,7 @@ from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.options import CommandError
 from leasekit.files import copies
 from leasekit.files import swap as exchange
-from tests.support.commands import LIMIT, CommandTest
+from tests.support.commands import CHANGED, LIMIT, LIMIT_AFTER_START, CommandTest
 
 if os.name == "posix":
     from fcntl import LOCK_SH, flock
@@ -190,21 +192,23 @@ class StepsTest(EditCommandTest):
         self.assertEqual(self.file.read_text(), f"zero\n{OLD}theirs and ours\n")
 
     def test_a_full_disk_loses_nothing(self) -> None:
-        calls, tool = self.folder / "calls", self.folder / "cp"
-        for works in 0, 1:  # so many times
+        def fill_disk(source, target, copyfile=shutil.copyfile):
+            if f".{copy.name}.begun" in str(target) and next(writes) >= successful_writes:
+                Path(target).write_text("")
+                raise OSError(errno.ENOSPC, "disk full")
+            return copyfile(source, target)
+
+        for successful_writes in range(3):
+            writes = itertools.count()
             self.file.write_text(OLD)
-            self.edit("--begin", f"{works}.md")
-            (copy := self.folder / f"{works}.md").write_text(f"{OLD}ours\n")
+            copy = self.folder / f"{successful_writes}.md"
+            self.edit("--begin", copy.name)
+            copy.write_text(f"{OLD}ours\n")
             self.file.write_text(f"{OLD}theirs\n")
-            calls.write_text("")
-            tool.write_text(
-                f"#!/bin/sh\necho >> {calls}\n"
-                f'[ $(wc -l < {calls}) -gt {works} ] || exec {shutil.which("cp")} "$@"\n'
-                ': > "$2"; exit 1\n'
-            )
-            tool.chmod(0o700)
-            with mock.patch.dict(self.environment, PATH=f"{self.folder}:{os.environ['PATH']}"):
-                self.assertEqual(self.here("edit", "plan.md", "--end", copy.name)[0], 76)
+            with mock.patch("shutil.copyfile", fill_disk):
+                status, _, stderr = self.here("edit", "plan.md", "--end", copy.name)
+            self.assertEqual(status, 76)
+            self.assertIn("disk full", stderr)
             self.assertEqual(self.here("edit", "plan.md", "--end", copy.name)[0], 76)
             self.assertRegex(copy.read_text(), "(?s)theirs\n.*\nours\n")
             self.assertEqual(self.file.read_text(), f"{OLD}theirs\n")
@@ -251,6 +255,26 @@ class StepsTest(EditCommandTest):
             self.file.write_text(self.file.read_text().replace(theirs, "theirs again"))
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"ours\n{OLD}four\n")
+
+    def test_conflict_keeps_the_copy_private_and_its_bases_read_only(self):
+        self.copy.write_text("ours\n")
+        self.file.write_text("theirs\n")
+        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+        self.assertEqual(stat.S_IMODE(self.copy.stat().st_mode), 0o600)
+        bases = {
+            path.name: (path.read_text(), stat.S_IMODE(path.stat().st_mode))
+            for path in self.folder.glob(".mine.md.begun/*/*")
+        }
+        self.assertEqual(bases, {"plan.md": ("theirs\n", 0o400), "plan.md.old": (OLD, 0o400)})
+
+    def test_resolved_conflict_is_published_without_git(self):
+        self.copy.write_text("ours\n")
+        self.file.write_text("theirs\n")
+        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+        self.copy.write_text("resolved\n")
+        self.environment["PATH"] = str(self.folder)
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), "resolved\n")
 
     def test_a_union_has_both(self) -> None:
         self.copy.write_text(f"{OLD}ours\n")
@@ -311,13 +335,11 @@ class StepsTest(EditCommandTest):
     def test_a_merge_that_fails_spoils_nothing(self) -> None:
         tools = self.folder / "tools"
         tools.mkdir()
-        for name in "sh", "cmp", "cp", "mv", "cat":
-            (tools / name).symlink_to(shutil.which(name) or name)
         self.environment["PATH"] = str(tools)
         self.copy.write_text("ours")
         self.file.write_text("theirs")
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 127)  # without git
-        (git := tools / "git").write_text('#!/bin/sh\n: > "$LEASE_OUTPUT"; exit 255\n')
+        (git := tools / "git").write_text('#!/bin/sh\nshift $(($# - 3)); : > "$1"; exit 255\n')
         git.chmod(0o700)
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
         self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs", "ours"))
@@ -450,6 +472,80 @@ class MergeResultTest(EditCommandTest):
         program = "sh", "-c", script, sys.executable
         status, _, stderr = self.leases("edit", str(self.file), "--end", str(copy), program=program)
         self.assertEqual((status, self.file.read_text()), (0, f"zero\n{OLD}four\n"), stderr)
+
+
+class MergeProcessTest(EditCommandTest):
+    """--end loses nothing if git is missing, broken or interrupted."""
+
+    END = "edit", "plan.md", "--end", "mine.md"
+    HANG = "echo $$ > {pid_file}; exec sleep 60"
+
+    def setUp(self):
+        super().setUp()
+        self.edit("--begin", "mine.md")
+        self.copy = self.folder / "mine.md"
+        self.copy.write_text("ours\n")
+        self.file.write_text("theirs\n")
+
+    def install_git(self, script):
+        pid_file = self.folder / "begun"
+        pid_file.unlink(missing_ok=True)
+        git = self.folder / "git"
+        git.write_text("#!/bin/sh\n" + script.format(pid_file=f"'{pid_file}'"))
+        git.chmod(0o700)
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+
+    def assert_nothing_changed(self):
+        self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs\n", "ours\n"))
+
+    def assert_stopped(self, process, status):
+        _, stderr = process.communicate(timeout=LIMIT)
+        self.assertEqual(process.returncode, status, stderr)
+        self.assertRaises(ProcessLookupError, os.kill, int(self.read("begun")), 0)
+        self.assert_nothing_changed()
+        return stderr
+
+    def test_unchanged_file_needs_no_external_program(self):
+        self.file.write_text(OLD)
+        self.environment["PATH"] = str(self.folder)
+        self.edit("--end", "mine.md")
+        self.assertEqual(self.file.read_text(), "ours\n")
+
+    def test_broken_git_does_not_overwrite_the_copy(self):
+        for script in "kill -KILL $$", "exit 1", "exit 127":
+            self.install_git(script)
+            for options in (), ("--union",):
+                status, _, stderr = self.here(*self.END, *options)
+                self.assertEqual(status, 76)
+                self.assertIn("cannot be merged by git", stderr)
+                self.assert_nothing_changed()
+
+    def test_limit_terminates_git(self):
+        self.install_git(self.HANG)
+        program = sys.executable, "-c", CHANGED.format(LIMIT_AFTER_START)
+        self.assert_stopped(self.start(*self.END, "--limit", "0.1", program=program), 124)
+
+    def test_cancel_terminates_git(self):
+        self.install_git(self.HANG)
+        process = self.start(*self.END, "--db", "jobs.db", "--ttl", "3")
+        self.read("begun")
+        self.assertEqual(self.here("cancel", "--db", "jobs.db", "plan.md")[0], 0)
+        self.assertIn("cancelled", self.assert_stopped(process, 76))
+
+    def test_signals_are_forwarded_to_git(self):
+        for signum in signal.SIGINT, signal.SIGTERM, signal.SIGUSR1:
+            self.install_git(self.HANG)
+            process = self.start(*self.END)
+            self.read("begun")
+            process.send_signal(signum)
+            self.assert_stopped(process, -signum if signum == signal.SIGINT else 128 + signum)
+
+    def test_sigterm_prevents_publishing_even_if_git_succeeds(self):
+        self.install_git("trap 'exit 0' TERM; echo $$ > {pid_file}; while :; do sleep 0.1; done")
+        process = self.start(*self.END)
+        self.read("begun")
+        process.terminate()
+        self.assert_stopped(process, 128 + signal.SIGTERM)
 
 
 if __name__ == "__main__":
