@@ -12,15 +12,9 @@ from typing import Final
 
 from leasekit.backends.passwords import redact
 from leasekit.backends.suspension import defer_suspension
-from leasekit.cli.options import (
-    ENVIRONMENT_HELP,
-    CommandError,
-    ExitStatus,
-    Interrupted,
-    die,
-    say,
-    told,
-)
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, die
+from leasekit.cli.messages import say, told
+from leasekit.cli.options import ENVIRONMENT_HELP
 from leases import LeasesError, __version__
 
 # A verb is a function, in a module of its name that is imported only for it.

@@ -8,8 +8,9 @@ from io import BufferedIOBase
 from typing import Final, cast
 
 from leasekit.backends.suspension import allow_suspension
+from leasekit.cli.exits import arguments
 from leasekit.cli.name_lists import read_exact, read_lines
-from leasekit.cli.options import NameOptions, arguments, parser
+from leasekit.cli.options import NameOptions, parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\

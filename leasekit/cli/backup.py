@@ -12,8 +12,9 @@ from typing import Final
 
 from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files
 from leasekit.backends.urls import existing, locate
+from leasekit.cli.exits import CommandError, ExitStatus, arguments
 from leasekit.cli.integrity import check_file
-from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser
+from leasekit.cli.options import Options, parser
 from leasekit.errors import Taken
 from leasekit.lease.hold import hold
 from leases import LeaseLost

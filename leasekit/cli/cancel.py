@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from leasekit.cli.options import NameOptions, each, parser
+from leasekit.cli.exits import each
+from leasekit.cli.options import NameOptions, parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\

@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from leasekit.backends.urls import existing
+from leasekit.cli.exits import arguments
 from leasekit.cli.integrity import Problem, check_database
-from leasekit.cli.options import Options, arguments, parser, plain
+from leasekit.cli.messages import plain
+from leasekit.cli.options import Options, parser
 
 EXIT_DAMAGED: Final = 1
 EPILOG: Final = """\

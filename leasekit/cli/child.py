@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from leasekit.backends.suspension import allow_suspension
-from leasekit.cli.options import CommandError, ExitStatus, Interrupted
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
 from leasekit.cli.signals import Signals, has_terminal
 from leasekit.lease.block import Held
 

@@ -22,7 +22,8 @@ from leasekit.cli.execution import (
     raise_for_status,
     run_command,
 )
-from leasekit.cli.options import CommandError, ExitStatus, arguments, say, told
+from leasekit.cli.exits import CommandError, ExitStatus, arguments
+from leasekit.cli.messages import say, told
 from leasekit.cli.run import RunOptions, read_held, run_held
 from leasekit.cli.signals import PASSED_ON, Signals
 from leasekit.errors import Changed

@@ -10,7 +10,8 @@ from typing import Final
 
 from leasekit.cli.child import run_child
 from leasekit.cli.durations import seconds
-from leasekit.cli.options import CommandError, ExitStatus, Interrupted, Options, leading, parser
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
+from leasekit.cli.options import Options, leading, parser
 from leasekit.cli.placeholders import fill, literal_placeholder_warning
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held

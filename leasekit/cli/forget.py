@@ -7,7 +7,8 @@ from functools import partial
 from typing import Final
 
 from leasekit.cli.durations import seconds
-from leasekit.cli.options import NameOptions, arguments, each, parser
+from leasekit.cli.exits import arguments, each
+from leasekit.cli.options import NameOptions, parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\

@@ -9,8 +9,9 @@ from typing import Final
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import existing
+from leasekit.cli.exits import CommandError, ExitStatus, arguments
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
-from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser
+from leasekit.cli.options import Options, parser
 from leases import check_int
 from leases import reconcile as put_right
 

@@ -19,7 +19,9 @@ from leasekit.cli.execution import (
     read_command,
     run_command,
 )
-from leasekit.cli.options import CommandError, ExitStatus, arguments, leading, told
+from leasekit.cli.exits import CommandError, ExitStatus, arguments
+from leasekit.cli.messages import told
+from leasekit.cli.options import leading
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, Taken
 from leasekit.lease.block import Held

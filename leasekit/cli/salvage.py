@@ -16,8 +16,10 @@ from typing import Any, Final
 from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
 from leasekit.backends.urls import existing, locate
+from leasekit.cli.exits import CommandError, ExitStatus, arguments
 from leasekit.cli.integrity import is_corruption
-from leasekit.cli.options import CommandError, ExitStatus, Options, arguments, parser, say
+from leasekit.cli.messages import say
+from leasekit.cli.options import Options, parser
 from leasekit.files.permissions import copy_permissions
 from leasekit.queue.sql import ROW_VERSION
 from leases import FULL_FSYNC

@@ -10,7 +10,7 @@ from types import FrameType
 from typing import Final
 
 from leasekit.backends.suspension import deferred, stop
-from leasekit.cli.options import Interrupted
+from leasekit.cli.exits import Interrupted
 
 SIGNAL_POLL_SECONDS: Final = 0.025  # between checks for signals and for a lost lease
 TYPED: Final = "SIGINT", "SIGQUIT"  # by keys, which reach all of the terminal's foreground

@@ -13,7 +13,9 @@ from unicodedata import combining, east_asian_width
 from leasekit.backends.lock_holder import describe_lock_holder
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate
-from leasekit.cli.options import ExitStatus, NameOptions, arguments, parser, plain, say
+from leasekit.cli.exits import ExitStatus, arguments
+from leasekit.cli.messages import plain, say
+from leasekit.cli.options import NameOptions, parser
 from leasekit.queue import api
 from leasekit.queue.api import Job
 

@@ -16,7 +16,8 @@ from leasekit.cli.execution import (
     read_command,
     run_command,
 )
-from leasekit.cli.options import CommandError, ExitStatus, Interrupted, arguments, say
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, arguments
+from leasekit.cli.messages import say
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
 from leasekit.queue.names import NAME_PLACEHOLDER

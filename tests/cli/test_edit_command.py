@@ -20,7 +20,7 @@ from unittest import mock
 
 from leasekit import hold
 from leasekit.backends.retry import POLL_SECONDS
-from leasekit.cli.options import CommandError
+from leasekit.cli.exits import CommandError
 from leasekit.files import copies
 from leasekit.files import swap as exchange
 from tests.support.commands import CHANGED, LIMIT, LIMIT_AFTER_START, CommandTest

@@ -11,7 +11,7 @@ import unittest
 from typing import Final
 from unittest import mock
 
-from leasekit.cli.options import Interrupted
+from leasekit.cli.exits import Interrupted
 from leasekit.cli.signals import Signals
 from tests.support.commands import CHANGED, LEASES, LIMIT, LIMIT_AFTER_START, CommandTest, Process
 
