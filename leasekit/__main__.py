@@ -12,13 +12,13 @@ from typing import Final
 
 from leasekit.backends.passwords import redact
 from leasekit.backends.suspension import defer_suspension
-from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, die
-from leasekit.cli.messages import say, told
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, exit_by_signal
+from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import ENVIRONMENT_HELP
 from leases import LeasesError, __version__
 
-# A verb is a function, in a module of its name that is imported only for it.
-VERBS: Final = {
+# Subcommand NAME is the function `leasekit.cli.NAME.NAME`. Its module is imported on demand.
+SUBCOMMANDS: Final = {
     "run": "run a command while holding a lease",
     "edit": "change a shared file without overwriting concurrent changes",
     "add": "add jobs to the queue",
@@ -32,7 +32,9 @@ VERBS: Final = {
     "salvage": "copy the readable rows of a corrupt database to a new file",
     "reconcile": "raise the epochs after a restore, to fence off earlier workers",
 }
-SUBCOMMAND_LIST: Final = "\n".join(f"  {name:11} {summary}" for name, summary in VERBS.items())
+SUBCOMMAND_LIST: Final = "\n".join(
+    f"  {name:11} {summary}" for name, summary in SUBCOMMANDS.items()
+)
 USAGE: Final = f"""\
 usage: leases SUBCOMMAND [ARGUMENT ...]
 
@@ -55,54 +57,56 @@ example:
 Run `leases SUBCOMMAND --help` for its arguments and exit statuses."""
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Do what a verb says, and return the exit status."""
-    status = _do(*(sys.argv[1:] if arguments is None else arguments))
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run the subcommand in `argv` (default: the command line) and return its exit status."""
+    status = _run(*(sys.argv[1:] if argv is None else argv))
     try:
         print(end="", flush=True)
-    except OSError:  # that is told by now, and Python's own last flush would complain again
+    except OSError:  # already reported; the interpreter's final flush would report it again
         os._exit(status)
     return status
 
 
-def _do(verb: str = "", *words: str) -> int:
+def _run(subcommand: str = "", *argv: str) -> int:
     try:
         try:
             with defer_suspension():
-                return _find(verb)(words)
+                return _find(subcommand)(argv)
         finally:
             print(end="", flush=True)
     except BrokenPipeError:
         return 128 + 13  # as SIGPIPE ends what is read by `head`
-    except CommandError as ended:
-        if ended.text:
-            say(ended.text)
-        return ended.status
+    except CommandError as error:
+        if error.message:
+            print_message(error.message)
+        return error.status
     except Interrupted as interrupted:
-        return die(interrupted.number)
+        return exit_by_signal(interrupted.signum)
     except KeyboardInterrupt:
-        return die(signal.SIGINT)
+        return exit_by_signal(signal.SIGINT)
     except (LeasesError, OSError, sqlite3.Error) as error:
-        say(told(error))
+        print_message(describe_error(error))
         return ExitStatus.FAILED
-    except Exception:  # a mistake of ours, which must not look like COMMAND's exit status 1
+    except Exception:  # a bug in leases, which must not look like COMMAND's exit status 1
         sys.excepthook(*sys.exc_info())
         return ExitStatus.FAILED
 
 
-def _find(verb: str) -> Callable[[Sequence[str]], int]:
-    if not verb:
+def _find(subcommand: str) -> Callable[[Sequence[str]], int]:
+    if not subcommand:
         return lambda _: print(USAGE) or ExitStatus.USAGE
-    if verb in ("-h", "--help"):
+    if subcommand in ("-h", "--help"):
         return lambda _: print(USAGE) or 0
-    if verb == "--version":
+    if subcommand == "--version":
         return lambda _: print(f"leases {__version__}") or 0
-    if verb not in VERBS:
-        verbs = ", ".join(VERBS)
+    if subcommand not in SUBCOMMANDS:
+        choices = ", ".join(SUBCOMMANDS)
         raise CommandError(
-            ExitStatus.USAGE, f"unknown subcommand {redact(verb)!r} (choose from {verbs})"
+            ExitStatus.USAGE, f"unknown subcommand {redact(subcommand)!r} (choose from {choices})"
         )
-    found: Callable[[Sequence[str]], int] = getattr(import_module(f"leasekit.cli.{verb}"), verb)
+    found: Callable[[Sequence[str]], int] = getattr(
+        import_module(f"leasekit.cli.{subcommand}"), subcommand
+    )
     return found
 
 

@@ -13,40 +13,44 @@ from typing import Final
 
 from leasekit.backends.retry import is_transient
 
-# Where a writer's locks begin: in the index of the log, or in the file if there is no log.
-WRITING: Final = {"-shm": (120,), "": (0x40000000, 0x40000001)}
+# Byte offsets of SQLite's write locks, by file suffix: in the WAL index or, without a WAL, in the
+# database file (the PENDING and RESERVED bytes).
+WRITE_LOCK_OFFSETS: Final = {"-shm": (120,), "": (0x40000000, 0x40000001)}
 MAX_LISTINGS: Final = 5
 ATOMIC_LISTING_BYTES: Final = 2048  # safely less than a page
 
 
 def explain_error(error: Exception) -> str:
-    """Return an error's message; where a file is busy, with who has it locked, or a full disk."""
-    text = str(error)
-    path = text.partition("(database: ")[2]
-    if not is_transient(error) or not path.endswith(")"):  # or it was explained before
-        return text
-    told = describe_lock_holder(path[:-1])
-    if "I/O" in text:
+    """Return an error's message, with the lock holder or a full disk added as its cause."""
+    message = str(error)
+    path = message.partition("(database: ")[2]
+    if not is_transient(error) or not path.endswith(")"):  # no path, or already explained
+        return message
+    cause = describe_lock_holder(path[:-1])
+    if "I/O" in message:
         from shutil import disk_usage  # slow to import
 
-        told = told if disk_usage(os.path.dirname(path)).free else "the disk is full"
-    return "; ".join(filter(None, (text, told)))
+        cause = cause if disk_usage(os.path.dirname(path)).free else "the disk is full"
+    return "; ".join(filter(None, (message, cause)))
 
 
-def describe_lock_holder(database: str, *, stopped: bool = False) -> str:
-    """Say which process has a database locked, or "" if none is known; or only a `stopped` one."""
-    places = [*_places(os.path.realpath(database))]
+def describe_lock_holder(database: str, *, only_stopped: bool = False) -> str:
+    """Describe the process that holds the write lock, or return "" if none is found.
+
+    With `only_stopped`, ignore a holder that is running.
+    """
+    locations = [*_write_lock_locations(os.path.realpath(database))]
     for lock in _list_locks():
-        if " WRITE " not in lock or not any(place in lock for place in places):
+        if " WRITE " not in lock or not any(location in lock for location in locations):
             continue
         owner = lock.split()[4]  # -1 if the lock belongs to a descriptor
-        for number in filter(str.isdigit, os.listdir("/proc")) if owner == "-1" else [owner]:
-            is_stopped = _read(f"/proc/{number}/stat").rpartition(")")[2].startswith(" T ")
-            if stopped > is_stopped or (owner == "-1" and not _has(number, lock)):
+        for pid in filter(str.isdigit, os.listdir("/proc")) if owner == "-1" else [owner]:
+            is_stopped = _read_proc(f"/proc/{pid}/stat").rpartition(")")[2].startswith(" T ")
+            if only_stopped > is_stopped or (owner == "-1" and not _owns_lock(pid, lock)):
                 continue
-            told = f"process {number} ({_command(number)}) holds the write lock"
-            more = f" and is stopped; resume it with `kill -CONT {number}`"
-            return told + more * is_stopped
+            cause = f"process {pid} ({_command_summary(pid)}) holds the write lock"
+            more = f" and is stopped; resume it with `kill -CONT {pid}`"
+            return cause + more * is_stopped
     return ""
 
 
@@ -57,40 +61,40 @@ def _list_locks() -> Iterator[str]:
     between two pages. A long list is therefore read several times.
     """
     for _ in range(MAX_LISTINGS):
-        listing = _read("/proc/locks")
+        listing = _read_proc("/proc/locks")
         yield from listing.splitlines()
         if len(listing) < ATOMIC_LISTING_BYTES:
             return
 
 
-def _places(path: str) -> Iterator[str]:
-    """Return the places of a writer's locks, as the system lists them."""
-    for ending, starts in WRITING.items():
-        with suppress(OSError, AttributeError):  # Windows has no such numbers
-            file = os.stat(path + ending)
-            major, minor = os.major(file.st_dev), os.minor(file.st_dev)
-            # Without a disk of its own a file may have another number there, as on btrfs.
+def _write_lock_locations(path: str) -> Iterator[str]:
+    """Yield the device, inode and offset of each write lock, in the format of /proc/locks."""
+    for suffix, offsets in WRITE_LOCK_OFFSETS.items():
+        with suppress(OSError, AttributeError):  # Windows has no os.major()
+            status = os.stat(path + suffix)
+            major, minor = os.major(status.st_dev), os.minor(status.st_dev)
+            # For an anonymous device, as on btrfs, /proc/locks may show a different number.
             device = f" {major:02x}:{minor:02x}" if major else ""
-            yield from (f"{device}:{file.st_ino} {start} " for start in starts)
+            yield from (f"{device}:{status.st_ino} {offset} " for offset in offsets)
 
 
-def _has(number: str, lock: str) -> bool:
-    """Tell whether a lock belongs to one of a process's descriptors."""
-    _, _, same = lock.partition(" ")
-    return any(same in _read(file) for file in glob(f"/proc/{number}/fdinfo/*"))
+def _owns_lock(pid: str, lock: str) -> bool:
+    """Return whether a line of /proc/locks belongs to one of a process's descriptors."""
+    _, _, description = lock.partition(" ")
+    return any(description in _read_proc(file) for file in glob(f"/proc/{pid}/fdinfo/*"))
 
 
-def _command(number: str) -> str:
-    """Return the first words of a process's command, without the Python that runs `leases`."""
-    words = _read(f"/proc/{number}/cmdline").replace("\0", " ").split()
-    for place, word in enumerate(words[:3]):
-        if os.path.basename(word) in ("leases", "leasekit"):
-            words = ["leases", *words[place + 1 :]]
-    return " ".join(words[:3])
+def _command_summary(pid: str) -> str:
+    """Return the start of a process's command line, without the interpreter of `leases`."""
+    argv = _read_proc(f"/proc/{pid}/cmdline").replace("\0", " ").split()
+    for index, argument in enumerate(argv[:3]):
+        if os.path.basename(argument) in ("leases", "leasekit"):
+            argv = ["leases", *argv[index + 1 :]]
+    return " ".join(argv[:3])
 
 
-def _read(path: str) -> str:
-    """Return what the system tells; "" where it doesn't."""
+def _read_proc(path: str) -> str:
+    """Return the text of a file in /proc, or "" if it cannot be read."""
     with suppress(OSError), open(path, encoding="utf-8", errors="replace") as file:
         return file.read()
     return ""

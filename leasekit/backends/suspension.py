@@ -11,50 +11,54 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Final
 
-# By Ctrl-Z, and by a terminal that COMMAND uses in the background.
-STOPS: Final = "SIGTSTP", "SIGTTIN", "SIGTTOU"
+# Sent on Ctrl-Z, and when COMMAND uses the terminal from the background.
+STOP_SIGNALS: Final = "SIGTSTP", "SIGTTIN", "SIGTTOU"
 
-deferred: Final = set[int]()  # those that wait; none but in the command
-_background: Final = threading.Lock()
+deferred_signals: Final = set[int]()  # always empty outside the `leases` command
+_suspension_lock: Final = threading.Lock()
 
 
 @contextmanager
 def defer_suspension() -> Iterator[None]:
-    """Let what would stop this process wait until `allow_suspension` or the block's end."""
-    found = {n for n in signal.Signals if n.name in STOPS and signal.getsignal(n) == signal.SIG_DFL}
-    if found:  # Windows has none
-        deferred.update(found - signal.pthread_sigmask(signal.SIG_BLOCK, found))
+    """Block the stop signals during the block, except inside `allow_suspension`."""
+    signals = {
+        n
+        for n in signal.Signals
+        if n.name in STOP_SIGNALS and signal.getsignal(n) == signal.SIG_DFL
+    }
+    if signals:  # Windows has none
+        deferred_signals.update(signals - signal.pthread_sigmask(signal.SIG_BLOCK, signals))
     try:
         yield
     finally:
-        if deferred:
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, deferred)
-        deferred.clear()
+        if deferred_signals:
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, deferred_signals)
+        deferred_signals.clear()
 
 
 @contextmanager
 def allow_suspension() -> Iterator[None]:
-    """Let the command be stopped in a block of the main thread, which has no transaction open."""
-    if not deferred:
+    """Unblock the stop signals. Use this in the main thread, with no transaction open."""
+    if not deferred_signals:
         yield
         return
-    with _background:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, deferred)
+    with _suspension_lock:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, deferred_signals)
         try:
             yield
         finally:
-            signal.pthread_sigmask(signal.SIG_BLOCK, deferred)
+            signal.pthread_sigmask(signal.SIG_BLOCK, deferred_signals)
 
 
 @contextmanager
 def prevent_suspension() -> Iterator[None]:
-    """Let the command be stopped only before or after a block of a thread in the background."""
-    with _background if deferred else nullcontext():
+    """Keep the process from being suspended while a background thread runs the block."""
+    with _suspension_lock if deferred_signals else nullcontext():
         yield
 
 
-def stop(number: int) -> None:
-    """Stop by a signal that was taken from those that wait; return once all goes on."""
-    signal.raise_signal(number)  # so that it waits again, unless a SIGCONT comes
+def suspend(signum: int) -> None:
+    """Deliver a stop signal that the caller has consumed. Return when the process resumes."""
+    signal.raise_signal(signum)  # pending again, unless a SIGCONT discards it
     with allow_suspension():
         pass

@@ -13,7 +13,7 @@ from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend
 from leases import PASSWORD_PATTERN, expand_home, is_connection_string
 
-VARIABLE: Final = "LEASES_DB"
+DB_VARIABLE: Final = "LEASES_DB"
 POSTGRES_URL: Final = r"postgres(ql)?(:|\+\w+://)"
 SQLITE_URL: Final = r"sqlite(\+pysqlite|\+aiosqlite)?://"
 # These configure SQLAlchemy's own connections, and do not affect which file is opened.
@@ -23,15 +23,18 @@ IGNORED_SQLITE_OPTIONS: Final = frozenset(
 
 
 def locate(db: str | os.PathLike[str] | None = None) -> Backend:
-    """Return the database at `db`, or at $LEASES_DB where that is None.
+    """Return the backend for `db`, or for $LEASES_DB if `db` is None.
 
-    Raise ValueError if neither names one: two workers that guess differently exclude nobody.
+    Raise ValueError if neither is set. There is no default, because workers that resolved it to
+    different databases would not exclude each other.
     """
-    source = VARIABLE if db is None else "db"
+    source = DB_VARIABLE if db is None else "db"
     if db is None:
-        db = os.environ.get(VARIABLE, "")
+        db = os.environ.get(DB_VARIABLE, "")
         if not db:
-            raise ValueError(f"no database specified: use --db (db= in Python) or set {VARIABLE}")
+            raise ValueError(
+                f"no database specified: use --db (db= in Python) or set {DB_VARIABLE}"
+            )
     address = os.fspath(db)
     if not isinstance(address, str):
         raise TypeError(f"db must be a str or a path of str, not {type(address).__name__}")
@@ -47,12 +50,12 @@ def locate(db: str | os.PathLike[str] | None = None) -> Backend:
     else:
         _check_path(source, address)
         # The variable must mean the same file in every working directory.
-        path = os.path.expanduser(address) if source == VARIABLE else expand_home(address)
+        path = os.path.expanduser(address) if source == DB_VARIABLE else expand_home(address)
     if path == ":memory:":
         raise ValueError(f"{source} must name a file: workers cannot share an in-memory database")
-    if source == VARIABLE and not os.path.isabs(path):
+    if source == DB_VARIABLE and not os.path.isabs(path):
         examples = "/data/jobs.db, ~/jobs.db or sqlite:////data/jobs.db"
-        raise ValueError(f"{VARIABLE} must be an absolute path, such as {examples}")
+        raise ValueError(f"{DB_VARIABLE} must be an absolute path, such as {examples}")
     return SQLiteBackend(os.path.abspath(path))
 
 
@@ -65,7 +68,7 @@ def check_command_line(db: str) -> None:
     if has_password and not os.path.isfile(db):  # `locate` explains how to open such a file
         raise ValueError(
             "a password on the command line is visible to other users: put the URL in "
-            f"{VARIABLE}, or use postgresql://USER@HOST/DATABASE with PGPASSWORD or ~/.pgpass"
+            f"{DB_VARIABLE}, or use postgresql://USER@HOST/DATABASE with PGPASSWORD or ~/.pgpass"
         )
 
 
@@ -100,12 +103,12 @@ def _sqlite_path(source: str, url: str) -> str:
 
 
 def existing(db: str | os.PathLike[str] | None = None) -> Backend:
-    """Return the same, but make none: a wrong path would look like an empty database.
+    """Like `locate`, but raise FileNotFoundError if the database does not exist.
 
-    Raise FileNotFoundError if there is none.
+    Otherwise a mistyped path would look like an empty database.
     """
-    database = locate(db)
-    if not retry_briefly(database.exists):
-        missing = "database has no lease tables" if database.is_server else "no such database"
-        raise FileNotFoundError(errno.ENOENT, missing, database.address)
-    return database
+    backend = locate(db)
+    if not retry_briefly(backend.exists):
+        missing = "database has no lease tables" if backend.is_server else "no such database"
+        raise FileNotFoundError(errno.ENOENT, missing, backend.address)
+    return backend

@@ -8,9 +8,9 @@ from io import BufferedIOBase
 from typing import Final, cast
 
 from leasekit.backends.suspension import allow_suspension
-from leasekit.cli.exits import arguments
+from leasekit.cli.exits import usage_errors
 from leasekit.cli.name_lists import read_exact, read_lines
-from leasekit.cli.options import NameOptions, parser
+from leasekit.cli.options import NameOptions, create_parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\
@@ -33,28 +33,28 @@ class AddOptions(NameOptions):
     null: bool
 
 
-def add(words: Sequence[str]) -> int:
-    """Do `leases add`, and return its exit status."""
-    made = parser("add", "[--db PATH] [-q] [-0 | NAME ...]", DESCRIPTION, EPILOG)
-    told = "job name (default: read one name per line from standard input)"
-    made.add_argument("names", metavar="NAME", nargs="*", help=told)
-    made.add_argument(
+def add(argv: Sequence[str]) -> int:
+    """Run `leases add` and return its exit status."""
+    parser = create_parser("add", "[--db PATH] [-q] [-0 | NAME ...]", DESCRIPTION, EPILOG)
+    name_help = "job name (default: read one name per line from standard input)"
+    parser.add_argument("names", metavar="NAME", nargs="*", help=name_help)
+    parser.add_argument(
         "--null",
         action="store_true",
         help="read NUL-separated names from standard input, without trimming or unquoting "
         "them (short form: -0)",
     )
     # If argparse knew an option -0, it would no longer accept names such as -1.
-    end = words.index("--") if "--" in words else len(words)
-    expanded = ["--null" if word == "-0" else word for word in words[:end]]
-    options = made.parse_args([*expanded, *words[end:]], AddOptions())
+    options_end = argv.index("--") if "--" in argv else len(argv)
+    expanded = ["--null" if argument == "-0" else argument for argument in argv[:options_end]]
+    options = parser.parse_args([*expanded, *argv[options_end:]], AddOptions())
     if options.null and options.names:
-        made.error("-0 reads standard input, and cannot be combined with NAME")
-    with arguments():
+        parser.error("-0 reads standard input, and cannot be combined with NAME")
+    with usage_errors():
         names = options.names or _read_names(options)
-        new = api.add(*names, db=options.db)
-    if new < len(names):
-        options.note(f"{len(names) - new} of {len(names)} names were already in the queue")
+        added = api.add(*names, db=options.db)
+    if added < len(names):
+        options.note(f"{len(names) - added} of {len(names)} names were already in the queue")
     return 0
 
 

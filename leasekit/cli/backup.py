@@ -12,9 +12,9 @@ from typing import Final
 
 from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files
 from leasekit.backends.urls import existing, locate
-from leasekit.cli.exits import CommandError, ExitStatus, arguments
+from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import check_file
-from leasekit.cli.options import Options, parser
+from leasekit.cli.options import Options, create_parser
 from leasekit.errors import Taken
 from leasekit.lease.hold import hold
 from leases import LeaseLost
@@ -44,62 +44,62 @@ class BackupOptions(Options):
     file: str
 
 
-def backup(words: Sequence[str]) -> int:
-    """Do `leases backup`, and return its exit status."""
-    made = parser("backup", "[--db PATH] FILE", DESCRIPTION, EPILOG)
-    made.add_argument(
+def backup(argv: Sequence[str]) -> int:
+    """Run `leases backup` and return its exit status."""
+    parser = create_parser("backup", "[--db PATH] FILE", DESCRIPTION, EPILOG)
+    parser.add_argument(
         "file",
         metavar="FILE",
         help="backup file; if it exists, it must be empty or a SQLite database that is not in use",
     )
-    options = made.parse_args(words, BackupOptions())
-    with arguments():
-        database = locate(options.db)
-    if database.is_server:
-        told = f"backup supports only SQLite; use pg_dump for {database.address!r}"
-        raise CommandError(ExitStatus.FAILED, told)
+    options = parser.parse_args(argv, BackupOptions())
+    with usage_errors():
+        backend = locate(options.db)
+    if backend.is_server:
+        message = f"backup supports only SQLite; use pg_dump for {backend.address!r}"
+        raise CommandError(ExitStatus.FAILED, message)
     existing(options.db)
-    _check_target(options.file, database.address)
+    _check_target(options.file, backend.address)
     # Taking the lease writes to the database, which could spread corruption or make a truncated
     # file look like a new database. So check the source first, as well as the copy afterwards.
-    _require_undamaged(database.address, repr(database.address))
-    # A backup that was stopped last night must not replace today's: its file is leased, too.
-    with arguments():
-        holding = hold(f"backup to {options.file}", output=options.file, db=database.address)
+    _require_undamaged(backend.address, repr(backend.address))
+    # Lease the file, so that a suspended backup cannot later overwrite a newer one.
+    with usage_errors():
+        holding = hold(f"backup to {options.file}", output=options.file, db=backend.address)
     try:
         with holding as held:
-            _copy(database.address, held.output)
+            _copy(backend.address, held.output)
     except Taken as taken:
         raise CommandError(ExitStatus.TAKEN, str(taken)) from None
     except LeaseLost:
-        told = f"lost the lease on {options.file!r}; this backup was discarded"
-        raise CommandError(ExitStatus.LOST, told) from None
+        message = f"lost the lease on {options.file!r}; this backup was discarded"
+        raise CommandError(ExitStatus.LOST, message) from None
     return 0
 
 
 def _check_target(file: str, database: str) -> None:
-    """Refuse to replace what is no backup: the database itself, another in use, a document."""
-    real = os.path.realpath(file)
-    if real in database_files(database) or (
-        os.path.exists(real) and os.path.samefile(real, database)
+    """Refuse to overwrite the database itself, a database in use, or any other kind of file."""
+    real_path = os.path.realpath(file)
+    if real_path in database_files(database) or (
+        os.path.exists(real_path) and os.path.samefile(real_path, database)
     ):
         raise CommandError(ExitStatus.USAGE, f"{file!r} is the database itself")
-    for ending in SIDECAR_SUFFIXES:
-        if os.path.lexists(real + ending):
-            told = f"refusing to overwrite {file!r}: it has a {ending} file and may be in use"
-            raise CommandError(ExitStatus.FAILED, told)
-    if os.path.isfile(real) and os.path.getsize(real):
-        with open(real, "rb") as old:
-            if old.read(16) != b"SQLite format 3\0":
+    for suffix in SIDECAR_SUFFIXES:
+        if os.path.lexists(real_path + suffix):
+            message = f"refusing to overwrite {file!r}: it has a {suffix} file and may be in use"
+            raise CommandError(ExitStatus.FAILED, message)
+    if os.path.isfile(real_path) and os.path.getsize(real_path):
+        with open(real_path, "rb") as target:
+            if target.read(16) != b"SQLite format 3\0":
                 raise CommandError(
                     ExitStatus.FAILED, f"refusing to overwrite {file!r}: not a SQLite database"
                 )
 
 
 def _copy(database: str, file: Path) -> None:
-    """Copy a database as it is at one moment, and make sure that the copy is sound."""
+    """Copy a consistent snapshot of a database, and check the copy for damage."""
     file.touch()
-    file.chmod(stat.S_IMODE(os.stat(database).st_mode))  # as secret as the database is
+    file.chmod(stat.S_IMODE(os.stat(database).st_mode))  # no more readable than the database
     with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(file)) as copy:
         source.backup(copy)
     _require_undamaged(str(file), f"the copy of {database!r}")

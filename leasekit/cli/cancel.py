@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from leasekit.cli.exits import each
-from leasekit.cli.options import NameOptions, parser
+from leasekit.cli.exits import for_each_name
+from leasekit.cli.options import NameOptions, create_parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\
@@ -24,14 +24,14 @@ exit status (a rejected NAME does not stop the others from being processed):
   125  a NAME is already done, or a database or file error occurred"""
 
 
-def cancel(words: Sequence[str]) -> int:
-    """Do `leases cancel`, and return its exit status."""
-    made = parser("cancel", "[--db PATH] NAME ...", DESCRIPTION, EPILOG)
-    made.add_argument(
+def cancel(argv: Sequence[str]) -> int:
+    """Run `leases cancel` and return its exit status."""
+    parser = create_parser("cancel", "[--db PATH] NAME ...", DESCRIPTION, EPILOG)
+    parser.add_argument(
         "names",
         metavar="NAME",
         nargs="+",
         help="name of a job or lease, or the path of a file that is being edited",
     )
-    options = made.parse_args(words, NameOptions())
-    return each(options.names, partial(api.cancel, db=options.db))
+    options = parser.parse_args(argv, NameOptions())
+    return for_each_name(options.names, partial(api.cancel, db=options.db))

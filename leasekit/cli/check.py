@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from leasekit.backends.urls import existing
-from leasekit.cli.exits import arguments
+from leasekit.cli.exits import usage_errors
 from leasekit.cli.integrity import Problem, check_database
-from leasekit.cli.messages import plain
-from leasekit.cli.options import Options, parser
+from leasekit.cli.messages import escape_unprintable
+from leasekit.cli.options import Options, create_parser
 
 EXIT_DAMAGED: Final = 1
 EPILOG: Final = """\
@@ -52,10 +52,10 @@ Work whose completion was lost can run again. See docs/operations/recovery.md.""
 def check(argv: Sequence[str]) -> int:
     """Run `leases check` and return its exit status."""
     description = "Check the database for damage. Read-only; workers can keep running."
-    options = parser("check", "[--db PATH]", description, EPILOG).parse_args(argv, Options())
-    with arguments():
-        database = existing(options.db)
-    report = check_database(database)
+    options = create_parser("check", "[--db PATH]", description, EPILOG).parse_args(argv, Options())
+    with usage_errors():
+        backend = existing(options.db)
+    report = check_database(backend)
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     _print_problems("damaged", report.damage)
@@ -73,4 +73,4 @@ def _print_problems(label: str, problems: Sequence[Problem]) -> None:
     for problem in problems:
         print(f"{label}: {problem.summary}")
         for example in problem.examples:
-            print(f"  {plain(example)}")
+            print(f"  {escape_unprintable(example)}")

@@ -21,89 +21,93 @@ from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
 from leasekit.cli.signals import Signals, has_terminal
 from leasekit.lease.block import Held
 
-GRACE: Final = 10.0  # seconds from SIGTERM to SIGKILL
+KILL_GRACE_SECONDS: Final = 10.0  # from SIGTERM to SIGKILL
 # How long background processes may outlive a successful COMMAND, with and without an output file.
 WRITER_WAIT_SECONDS: Final = 10.0
 BACKGROUND_WAIT_SECONDS: Final = 1.0
 WAIT_ADVICE: Final = "make COMMAND wait for its background processes, or stop them itself"
-TERMINATED: Final = f"warning: terminated processes that COMMAND left running; {WAIT_ADVICE}"
+TERMINATED_WARNING: Final = (
+    f"warning: terminated processes that COMMAND left running; {WAIT_ADVICE}"
+)
 EXIT_POLL_SECONDS: Final = 0.01  # between checks for processes that COMMAND left running
 
-Identity = tuple[int, str]  # of a process: its number, which another may have later, and its start
+_ProcessId = tuple[
+    int, str
+]  # of a process: its number, which another may have later, and its start
 
 
 class InvalidArguments(CommandError):
     """The system cannot pass COMMAND its arguments or environment, which include the name."""
 
 
-class _Process(NamedTuple):
+class _ProcessInfo(NamedTuple):
     state: str
     parent: int
     group: int
 
 
 class _Child:
-    """COMMAND, or the group that it leads."""
+    """The COMMAND process, or the process group that it leads."""
 
-    def __init__(self, number: int, *, grouped: bool) -> None:
-        self._number, self.grouped = number, grouped
-        self._asked, self._killed = 0.0, 0.0  # when
-        self._family = set[Identity]()  # COMMAND and all below it, once it is to end in a terminal
+    def __init__(self, pid: int, *, has_own_group: bool) -> None:
+        self._pid, self.has_own_group = pid, has_own_group
+        self._terminated_at, self._killed_at = 0.0, 0.0
+        self._tree = set[_ProcessId]()  # COMMAND and its descendants, once terminated
 
-    def send(self, number: int) -> None:
-        """Send a signal, if that is allowed: `sudo` works as somebody else."""
-        targets = [-self._number if self.grouped else self._number]  # a group's is negative
-        if self._family:
-            targets = [process for process, _ in self._family & _processes().keys()]
+    def send_signal(self, signum: int) -> None:
+        """Send a signal where permitted: under `sudo`, COMMAND runs as another user."""
+        targets = [-self._pid if self.has_own_group else self._pid]  # negative means a group
+        if self._tree:
+            targets = [pid for pid, _ in self._tree & _list_processes().keys()]
         for target in targets:
             with suppress(ProcessLookupError, PermissionError):
-                os.kill(target, number)
+                os.kill(target, signum)
 
-    def end(self) -> None:
-        """Ask it to end; asked again after ten seconds, end it."""
-        if not self._asked:
-            self._asked = time.monotonic()
-            if not self.grouped:
-                self._family = _family(self._number)
-            self.send(signal.SIGTERM)
-            self.send(signal.SIGCONT)  # what is stopped can't hear
-        elif time.monotonic() > self._asked + GRACE:
-            self._killed = self._killed or time.monotonic()
-            self.send(signal.SIGKILL)
+    def terminate(self) -> None:
+        """Send SIGTERM on the first call, and SIGKILL on calls after the grace period."""
+        if not self._terminated_at:
+            self._terminated_at = time.monotonic()
+            if not self.has_own_group:
+                self._tree = _process_tree(self._pid)
+            self.send_signal(signal.SIGTERM)
+            self.send_signal(signal.SIGCONT)  # a stopped process cannot handle SIGTERM
+        elif time.monotonic() > self._terminated_at + KILL_GRACE_SECONDS:
+            self._killed_at = self._killed_at or time.monotonic()
+            self.send_signal(signal.SIGKILL)
 
-    def status(self) -> int | None:
-        """Return its exit status, minus the signal that ended it, or None while it runs."""
-        ended, status = os.waitpid(self._number, os.WNOHANG)
-        return os.waitstatus_to_exitcode(status) if ended else None
+    def poll(self) -> int | None:
+        """Return the exit status, -N if signal N killed COMMAND, or None if it is running."""
+        exited_pid, status = os.waitpid(self._pid, os.WNOHANG)
+        return os.waitstatus_to_exitcode(status) if exited_pid else None
 
-    def clear(self) -> None:
-        """End what it has left, and wait for that, but not for what can't be ended.
+    def terminate_remaining(self) -> None:
+        """Terminate the processes that COMMAND left, and wait unless they survive SIGKILL.
 
-        In a terminal that is what was below it as it was asked to end; else, its group.
+        These are its process group or, in a terminal, its descendants at the first `terminate`.
         """
         while self.is_running():
-            if self._killed and time.monotonic() > self._killed + GRACE:
+            if self._killed_at and time.monotonic() > self._killed_at + KILL_GRACE_SECONDS:
                 break
-            self.end()
+            self.terminate()
             time.sleep(EXIT_POLL_SECONDS)
 
     def group_members(self) -> list[int]:
         """Return the live processes of COMMAND's group, which in a terminal is also ours."""
-        group = self._number if self.grouped else os.getpgrp()
+        group = self._pid if self.has_own_group else os.getpgrp()
         return [
             pid
-            for (pid, _), process in _processes().items()
+            for (pid, _), process in _list_processes().items()
             if process.group == group and process.state != "Z"
         ]
 
     def is_running(self) -> bool:
-        """Return whether any process is left that `clear` would terminate."""
-        if self.grouped:
-            return _has_living(self._number)
-        if not self._family:
+        """Return whether any process is left that `terminate_remaining` would terminate."""
+        if self.has_own_group:
+            return _group_is_running(self._pid)
+        if not self._tree:
             return False
-        listed = _processes()
-        return any(listed[process].state != "Z" for process in self._family & listed.keys())
+        processes = _list_processes()
+        return any(processes[process].state != "Z" for process in self._tree & processes.keys())
 
 
 def run_child(
@@ -113,32 +117,38 @@ def run_child(
     held: Held,
     warn: Callable[[str], None],
     *,
-    reads: bool = True,
+    inherit_stdin: bool = True,
 ) -> int:
-    """Run COMMAND to its end and return its exit status, or minus the signal that ended it.
+    """Run COMMAND and return its exit status, or -N if signal N killed it.
 
-    Once `held.lost` is set, it gets SIGTERM, and SIGKILL ten seconds later. Unless it `reads` our
-    standard input, it has an empty one; a terminal it has anyway. Raise Ended if it can't be
-    started, or if a background process may have left its output incomplete.
+    Once `held.lost` is set, COMMAND gets SIGTERM, and SIGKILL after the grace period. Without
+    `inherit_stdin`, its standard input is /dev/null, unless ours is a terminal. Raise CommandError
+    if it cannot be started, or if a background process may have left its output incomplete.
     """
     signals.defer()
-    grouped, reads = not has_terminal(), reads or os.isatty(0)
-    number = _start(command, environment, signals.mask, grouped=grouped, reads=reads)
-    child = _Child(number, grouped=grouped)
-    while (status := child.status()) is None:
-        if number := signals.next():
-            child.send(number)
+    has_own_group, inherit_stdin = not has_terminal(), inherit_stdin or os.isatty(0)
+    pid = _spawn(
+        command,
+        environment,
+        signals.original_mask,
+        has_own_group=has_own_group,
+        inherit_stdin=inherit_stdin,
+    )
+    child = _Child(pid, has_own_group=has_own_group)
+    while (status := child.poll()) is None:
+        if signum := signals.poll():
+            child.send_signal(signum)
         if held.lost.is_set():
-            child.end()
+            child.terminate()
     try:
         if status == 0 and not held.lost.is_set():
             if held.output:
                 _wait_for_writers(child, signals, held, warn)
             elif not _wait_while(child.is_running, BACKGROUND_WAIT_SECONDS, signals, held):
-                warn(TERMINATED)
+                warn(TERMINATED_WARNING)
     finally:
-        child.clear()
-    with allow_suspension():  # COMMAND may have asked for it at its end
+        child.terminate_remaining()
+    with allow_suspension():  # apply a stop signal that COMMAND caused just before exiting
         pass
     return status
 
@@ -146,7 +156,7 @@ def run_child(
 def _wait_for_writers(
     child: _Child, signals: Signals, held: Held, warn: Callable[[str], None]
 ) -> None:
-    """Let background processes finish the output; raise Ended if they may not have.
+    """Let background processes finish the output; raise CommandError if they may not have.
 
     A process that outlasts the wait and shows no sign of writing, such as an SSH tunnel, does not
     fail the run.
@@ -157,16 +167,16 @@ def _wait_for_writers(
 
     def _background_pids() -> list[int]:
         members = child.group_members()
-        return members if child.grouped else list(filter(output.was_inherited_by, members))
+        return members if child.has_own_group else list(filter(output.was_inherited_by, members))
 
     def _may_write() -> bool:
-        is_running = child.is_running() if child.grouped else bool(_background_pids())
+        is_running = child.is_running() if child.has_own_group else bool(_background_pids())
         return is_running or output.is_open_for_writing()
 
     if _wait_while(_may_write, WRITER_WAIT_SECONDS, signals, held) or held.lost.is_set():
         return
     was_open = output.is_open_for_writing() or output.may_be_open_in(_background_pids())
-    child.clear()
+    child.terminate_remaining()
     if was_open or not output.was_finished_at_exit():
         raise CommandError(
             ExitStatus.FAILED,
@@ -174,7 +184,11 @@ def _wait_for_writers(
             f"{WRITER_WAIT_SECONDS:g} s after COMMAND exited, so nothing was published; "
             f"{WAIT_ADVICE}",
         )
-    warn(TERMINATED if child.grouped else f"warning: COMMAND left processes running; {WAIT_ADVICE}")
+    warn(
+        TERMINATED_WARNING
+        if child.has_own_group
+        else f"warning: COMMAND left processes running; {WAIT_ADVICE}"
+    )
 
 
 def _wait_while(
@@ -189,23 +203,23 @@ def _wait_while(
     while condition():
         if held.lost.is_set() or time.monotonic() > deadline:
             return False
-        signals.next()
+        signals.poll()
         if signals.received != earlier_signal:
             raise Interrupted(signals.received)
     return True
 
 
-def _start(
+def _spawn(
     command: list[str],
     environment: Mapping[str, str],
     mask: set[int],
     *,
-    grouped: bool,
-    reads: bool,
+    has_own_group: bool,
+    inherit_stdin: bool,
 ) -> int:
-    """Start a program as a shell would, with all descriptors that were inherited."""
-    spawn = partial(os.posix_spawnp, setpgroup=0) if grouped else os.posix_spawnp
-    if not reads:
+    """Start a program as a shell would, passing on inherited descriptors. Return its PID."""
+    spawn = partial(os.posix_spawnp, setpgroup=0) if has_own_group else os.posix_spawnp
+    if not inherit_stdin:
         spawn = partial(spawn, file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)])
     # Python ignores these two, and a child would inherit it.
     spawn = partial(spawn, setsigmask=mask, setsigdef=(signal.SIGPIPE, signal.SIGXFSZ))
@@ -217,59 +231,66 @@ def _start(
         raise InvalidArguments(
             ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}"
         ) from None
-    except (FileNotFoundError, ValueError):  # the latter if it is empty
+    except (FileNotFoundError, ValueError):  # ValueError if the program name is empty
         from shlex import quote  # these are slow to import, and rarely needed
         from shutil import which
 
         if not which(program):
-            here = f" in $PATH; did you mean './{program}'?" if os.path.isfile(program) else ""
+            hint = f" in $PATH; did you mean './{program}'?" if os.path.isfile(program) else ""
             if len(command) == 1 and any(c in program for c in " |&;<>$"):
-                here = f"; to run a shell command, use: sh -c {quote(program)}"
-            raise CommandError(ExitStatus.NOT_FOUND, f"{program!r} was not found{here}") from None
-        told = "the interpreter in its first line was not found"
+                hint = f"; to run a shell command, use: sh -c {quote(program)}"
+            raise CommandError(ExitStatus.NOT_FOUND, f"{program!r} was not found{hint}") from None
+        problem = "the interpreter in its first line was not found"
     except OSError as error:
-        if error.errno == errno.ENOEXEC:  # a script without such a line
+        if error.errno == errno.ENOEXEC:  # a script without a #! line
             from shutil import which
 
             script = [which(program) or program, *command[1:]]
             return spawn("/bin/sh", ["sh", *script], environment)
-        told = os.strerror(error.errno or 0)
+        problem = os.strerror(error.errno or 0)
         if error.errno == errno.E2BIG:
             raise InvalidArguments(
-                ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {told}"
+                ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}"
             ) from None
-    raise CommandError(ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {told}")
+    raise CommandError(ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}")
 
 
-def _has_living(group: int) -> bool:
-    """Tell whether a group has processes left that are not dead."""
+def _group_is_running(group: int) -> bool:
+    """Return whether a process group has any member that is not a zombie."""
     try:
         os.killpg(group, 0)
     except ProcessLookupError:
         return False
     except PermissionError:
         return True
-    # A container's first process may never ask after the dead, and they stay as zombies.
-    at_work = {each.state for each in _processes().values() if each.group == group} != {"Z"}
-    with suppress(ChildProcessError):  # a container's first process inherits them
+    # A container's init process may never reap orphans, so zombies do not count.
+    is_running = {
+        process.state for process in _list_processes().values() if process.group == group
+    } != {"Z"}
+    with suppress(ChildProcessError):  # as PID 1, this process must reap the orphans itself
         while os.waitpid(-group, os.WNOHANG)[0]:
             pass
-    return at_work
+    return is_running
 
 
-def _family(number: int) -> set[Identity]:
-    """Return a process and all that stand below it."""
-    listed, found = _processes(), {number}
-    while more := {each for (each, _), (_, parent, _) in listed.items() if parent in found} - found:
+def _process_tree(pid: int) -> set[_ProcessId]:
+    """Return a process and all its descendants."""
+    processes, found = _list_processes(), {pid}
+    while (
+        more := {process for (process, _), (_, parent, _) in processes.items() if parent in found}
+        - found
+    ):
         found |= more
-    return {process for process in listed if process[0] in found}
+    return {process for process in processes if process[0] in found}
 
 
-def _processes() -> dict[Identity, _Process]:
-    """Return all processes, as far as /proc tells them."""
-    found = {}
-    for number in filter(str.isdigit, os.listdir("/proc") if os.path.isdir("/proc") else ()):
-        with suppress(OSError), open(f"/proc/{number}/stat", encoding="latin-1") as file:
-            words = file.read().rpartition(")")[2].split()
-            found[int(number), words[19]] = _Process(words[0], int(words[1]), int(words[2]))
-    return found
+def _list_processes() -> dict[_ProcessId, _ProcessInfo]:
+    """Return the processes listed in /proc, or none on a system without it."""
+    processes = {}
+    for pid in filter(str.isdigit, os.listdir("/proc") if os.path.isdir("/proc") else ()):
+        with suppress(OSError), open(f"/proc/{pid}/stat", encoding="latin-1") as file:
+            fields = file.read().rpartition(")")[2].split()
+            processes[int(pid), fields[19]] = _ProcessInfo(
+                fields[0], int(fields[1]), int(fields[2])
+            )
+    return processes

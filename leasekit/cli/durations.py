@@ -18,7 +18,7 @@ NUMBER: Final = r"[0-9]{1,9}(?:\.[0-9]{1,9})?|\.[0-9]{1,9}"
 TERM: Final = rf"({NUMBER})\s*([A-Za-z]+)\s*"
 
 
-def seconds(text: str) -> float:
+def parse_duration(text: str) -> float:
     """Return the seconds in a duration such as "90", "30 s" or "1h30m"."""
     duration = text.strip()
     if re.fullmatch(NUMBER, duration):
@@ -35,6 +35,6 @@ def seconds(text: str) -> float:
     return milliseconds / 1000
 
 
-def seconds_or_forever(text: str) -> float:
+def parse_duration_or_forever(text: str) -> float:
     """Return the seconds in a duration, or infinity for "forever"."""
-    return float("inf") if text.strip().lower() == "forever" else seconds(text)
+    return float("inf") if text.strip().lower() == "forever" else parse_duration(text)

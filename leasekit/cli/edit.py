@@ -15,21 +15,21 @@ from typing import Final
 from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.child import run_child
 from leasekit.cli.execution import (
-    REFUSALS,
+    SPAWN_STATUS_HELP,
     SYNTAX_HELP,
     CommandFailed,
-    command_parser,
+    create_command_parser,
     raise_for_status,
     run_command,
 )
-from leasekit.cli.exits import CommandError, ExitStatus, arguments
-from leasekit.cli.messages import say, told
-from leasekit.cli.run import RunOptions, read_held, run_held
-from leasekit.cli.signals import PASSED_ON, Signals
+from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
+from leasekit.cli.messages import describe_error, print_message
+from leasekit.cli.run import RunOptions, parse_name_and_command, run_under_lease
+from leasekit.cli.signals import FORWARDED_SIGNALS, Signals
 from leasekit.errors import Changed
 from leasekit.files import copies
 from leasekit.files.edit import Editing
-from leasekit.files.edit import edit as open_copy
+from leasekit.files.edit import edit as edit_file
 from leasekit.files.merge import Merge, MergeOutcome, has_unresolved_conflicts
 from leasekit.lease.block import Held
 
@@ -56,7 +56,7 @@ edits take turns. An edit cannot empty a file. Requires a POSIX system.
 positional arguments:
   FILE          file to change; a missing file is treated as empty
   COMMAND       program that changes the copy, followed by its arguments"""
-MORE: Final = f"""\
+EPILOG: Final = f"""\
 environment passed to COMMAND:
   LEASE_OUTPUT  the copy to change; placeholder: {{output}}
   LEASE_INPUT   a read-only copy of the original; placeholder: {{input}}
@@ -74,7 +74,7 @@ exit status: that of COMMAND (128 + N if signal N killed it), or:
   {ExitStatus.TIMEOUT:3}  COMMAND exceeded --limit; nothing was published
   {ExitStatus.FAILED:3}  database or file error, or the edit would empty FILE, or COMMAND
        modified $LEASE_INPUT
-{REFUSALS}, or --end needs git and it is not installed
+{SPAWN_STATUS_HELP}, or --end needs git and it is not installed
 
 examples:
   leases edit plan.md -- sh -c 'echo "- add tests" >> "$LEASE_OUTPUT"'
@@ -97,38 +97,38 @@ class _NotMerged(CommandFailed):
     """The changes conflict, or git could not merge them."""
 
 
-def edit(words: Sequence[str]) -> int:
-    """Do `leases edit`, and return its exit status."""
-    options = _parse(words)
-    with arguments():
-        editing = open_copy(
+def edit(argv: Sequence[str]) -> int:
+    """Run `leases edit` and return its exit status."""
+    options = _parse(argv)
+    with usage_errors():
+        editing = edit_file(
             options.name, ttl=options.ttl, wait=options.wait, limit=options.limit, db=options.db
         )
-    output, given = editing.output, options.command
-    if output.file in map(os.path.realpath, given) and "{output}" not in str(given):
+    output, command = editing.output, options.command
+    if output.file in map(os.path.realpath, command) and "{output}" not in str(command):
         raise CommandError(
             ExitStatus.USAGE,
             f"COMMAND must edit the copy: pass {{output}} instead of {options.name!r}",
         )
-    output.warn, output.is_copied = say, bool(options.end)
+    output.warn, output.is_merge = print_message, bool(options.end)
     try:
         if options.end:
             with copies.in_use(Path(options.end)):
                 return _end(options, editing)
         if options.begin:
             try:
-                output.create_staging_dir()  # or say at once why the file can't be replaced
+                output.create_staging_dir()  # fails early if the file cannot be replaced
             finally:
                 output.clean_up()
-            copies.start(Path(os.path.abspath(options.begin)), output.file)
+            copies.create(Path(os.path.abspath(options.begin)), output.file)
             return 0
-        return run_held(options, editing, partial(run_command, options))
+        return run_under_lease(options, editing, partial(run_command, options))
     except Changed as changed:
         if changed.identical:  # --end would report success and change nothing
             raise CommandError(ExitStatus.LOST, str(changed)) from None
-        merging = f"leases edit {quote(options.name)} --end {quote(str(changed.output))}"
+        merge_command = f"leases edit {quote(options.name)} --end {quote(str(changed.output))}"
         raise CommandError(
-            ExitStatus.LOST, f"{changed}; to merge both changes, run: {merging}"
+            ExitStatus.LOST, f"{changed}; to merge both changes, run: {merge_command}"
         ) from None
     except FileExistsError:
         raise CommandError(
@@ -139,7 +139,7 @@ def edit(words: Sequence[str]) -> int:
 def _end(options: EditOptions, editing: Editing) -> int:
     """Merge the copy into the file and delete it. Retry if the file changes during the merge."""
     copy = Path(os.path.abspath(options.end or ""))
-    base = copies.begun_of(copy, editing.output.file)
+    base = copies.base_path(copy, editing.output.file)
     deadline = time.monotonic() + options.wait
     if not (copy.exists() and base.exists()):
         raise CommandError(
@@ -149,7 +149,9 @@ def _end(options: EditOptions, editing: Editing) -> int:
         )
     while not has_unresolved_conflicts(copy, base):
         try:
-            status = run_held(options, editing, partial(_merge, options, editing, copy, base))
+            status = run_under_lease(
+                options, editing, partial(_merge, options, editing, copy, base)
+            )
         except Changed as changed:
             if time.monotonic() > deadline:
                 raise CommandError(
@@ -186,13 +188,13 @@ def _merge(
     def stop_if_requested() -> None:
         if held.lost.is_set():
             editing.confirm()  # raises Cancelled or TimeoutError
-        if signum := signals.asked():
+        if signum := signals.shutdown_signal():
             raise_for_status(-signum)
 
     def run_git(command: list[str], environment: Mapping[str, str]) -> int:
         status = run_child(command, environment, signals, held, options.note)
         stop_if_requested()
-        if any(status == -signal.Signals[name] for name in PASSED_ON):
+        if any(status == -signal.Signals[name] for name in FORWARDED_SIGNALS):
             raise_for_status(status)  # an interruption, whereas a crash is a failed merge
         return status
 
@@ -205,23 +207,23 @@ def _merge(
         try:
             merge.save_conflict()
         except OSError as error:  # the copy still has the user's changes
-            say(told(error))
+            print_message(describe_error(error))
     stop_if_requested()
     if outcome is not MergeOutcome.MERGED:
         raise _NotMerged(ExitStatus.LOST)
 
 
-def _parse(words: Sequence[str]) -> EditOptions:
-    made = command_parser("edit", USAGE, DESCRIPTION, MORE)
-    made.add_argument("--begin", metavar="COPY", help="copy FILE to COPY, which must not exist")
-    made.add_argument("--end", metavar="COPY", help="merge COPY into FILE, then delete COPY")
-    made.add_argument(
+def _parse(argv: Sequence[str]) -> EditOptions:
+    parser = create_command_parser("edit", USAGE, DESCRIPTION, EPILOG)
+    parser.add_argument("--begin", metavar="COPY", help="copy FILE to COPY, which must not exist")
+    parser.add_argument("--end", metavar="COPY", help="merge COPY into FILE, then delete COPY")
+    parser.add_argument(
         "--union",
         action="store_true",
         help="with --end, keep both versions of conflicting lines instead of failing",
     )
     options = EditOptions()
-    read_held(made, words, options)
+    parse_name_and_command(parser, argv, options)
     if sum(map(bool, (options.command, options.begin, options.end))) != 1:
-        made.error("expected a FILE and exactly one of COMMAND, --begin COPY or --end COPY")
+        parser.error("expected a FILE and exactly one of COMMAND, --begin COPY or --end COPY")
     return options

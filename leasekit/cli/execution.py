@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from leasekit.cli.child import run_child
-from leasekit.cli.durations import seconds
+from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
-from leasekit.cli.options import Options, leading, parser
-from leasekit.cli.placeholders import fill, literal_placeholder_warning
+from leasekit.cli.options import Options, create_parser, parse_leading_options
+from leasekit.cli.placeholders import literal_placeholder_warning, substitute
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
 
@@ -25,15 +25,15 @@ SYNTAX_HELP: Final = """\
 COMMAND runs without a shell. A placeholder is substituted only if it is a whole
 argument or everything after the argument's first "=". In sh -c '...', use the
 variables instead. TIME is seconds or has units: 90, 500ms, 5min, 1h30m, 2d, 1w."""
-REFUSALS: Final = f"""\
+SPAWN_STATUS_HELP: Final = f"""\
   {ExitStatus.NOT_EXECUTABLE:3}  COMMAND could not be executed
   {ExitStatus.NOT_FOUND:3}  COMMAND was not found"""
-UNWRITTEN: Final = """\
+MISSING_OUTPUT_MESSAGE: Final = """\
 COMMAND succeeded but did not create $LEASE_OUTPUT; try: sh -c '... > "$LEASE_OUTPUT"'"""
 
 
 class CommandOptions(Options):
-    """The arguments of a verb that runs a COMMAND."""
+    """The arguments of a subcommand that runs a COMMAND."""
 
     command: list[str]
     output: str | None
@@ -41,45 +41,56 @@ class CommandOptions(Options):
     limit: float | None
 
 
-def command_parser(
-    verb: str, usage: str, about: str, more: str, *, output: tuple[str, str] | None = None
+def create_command_parser(
+    subcommand: str,
+    usage: str,
+    description: str,
+    epilog: str,
+    *,
+    output: tuple[str, str] | None = None,
 ) -> argparse.ArgumentParser:
-    """Return the parser of such a verb; `output` says what its --output is, and does."""
+    """Return the parser of a subcommand that runs a COMMAND.
+
+    `output` is the metavar and help text of its --output option, if it has one.
+    """
     if os.name != "posix":
-        called = {"run": "hold", "work": "work"}.get(verb)
-        instead = f"; on this platform, use leasekit.{called} from Python" if called else ""
-        raise CommandError(ExitStatus.FAILED, f"{verb} requires a POSIX system{instead}")
-    made = parser(verb, usage, about, more)
+        function = {"run": "hold", "work": "work"}.get(subcommand)
+        advice = f"; on this platform, use leasekit.{function} from Python" if function else ""
+        raise CommandError(ExitStatus.FAILED, f"{subcommand} requires a POSIX system{advice}")
+    parser = create_parser(subcommand, usage, description, epilog)
     if output:
-        made.add_argument("--output", metavar=output[0], help=output[1])
-    made.add_argument(
+        parser.add_argument("--output", metavar=output[0], help=output[1])
+    parser.add_argument(
         "--ttl",
-        type=seconds,
+        type=parse_duration,
         default=30.0,
         metavar="TIME",
         help="lease duration, renewed automatically; another worker can take over this long "
         "after the last renewal (default: 30s, minimum: 100ms)",
     )
-    made.add_argument(
+    parser.add_argument(
         "--limit",
-        type=seconds,
+        type=parse_duration,
         metavar="TIME",
         help="maximum run time of COMMAND, which then gets SIGTERM, and SIGKILL 10 seconds "
         "later (default: no limit)",
     )
-    made.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
-    return made
+    parser.add_argument("remainder", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
+    return parser
 
 
-def read_command(
-    made: argparse.ArgumentParser, words: Sequence[str], options: CommandOptions, needed: str
+def parse_command(
+    parser: argparse.ArgumentParser, argv: Sequence[str], options: CommandOptions, expected: str
 ) -> None:
-    """Find the COMMAND at the end of the words."""
-    options.command = leading(made, words, options)
-    if not options.command and needed:
-        made.error(f"expected {needed}")
-    if options.output is None and fill(options.command, {"{output}": "-"}) != options.command:
-        made.error("the {output} placeholder requires --output")
+    """Parse options followed by COMMAND into `options`.
+
+    `expected` describes the required arguments in a usage error. If empty, COMMAND is optional.
+    """
+    options.command = parse_leading_options(parser, argv, options)
+    if not options.command and expected:
+        parser.error(f"expected {expected}")
+    if options.output is None and substitute(options.command, {"{output}": "-"}) != options.command:
+        parser.error("the {output} placeholder requires --output")
     if warning := literal_placeholder_warning(options.command):
         options.note(warning)
 
@@ -89,19 +100,21 @@ class CommandFailed(CommandError):
 
 
 def run_command(
-    options: CommandOptions, held: Held, signals: Signals, *, reads: bool = True
+    options: CommandOptions, held: Held, signals: Signals, *, inherit_stdin: bool = True
 ) -> None:
     """Run COMMAND under a lease. Return if it succeeded, or if `held.lost` stopped it.
 
     Raise CommandError if it failed or could not be started, and Interrupted if SIGINT killed it.
     """
-    command, environment = _prepare(options.command, held)
-    status = run_child(command, environment, signals, held, options.note, reads=reads)
+    command, environment = _prepare_command(options.command, held)
+    status = run_child(
+        command, environment, signals, held, options.note, inherit_stdin=inherit_stdin
+    )
     if held.lost.is_set():
         return  # the hold or attempt reports the reason instead of publishing
     raise_for_status(status)
     if held.output and not os.path.lexists(held.output):
-        raise CommandFailed(ExitStatus.FAILED, UNWRITTEN)
+        raise CommandFailed(ExitStatus.FAILED, MISSING_OUTPUT_MESSAGE)
 
 
 def raise_for_status(status: int) -> None:
@@ -112,12 +125,12 @@ def raise_for_status(status: int) -> None:
         raise CommandFailed(status if status > 0 else 128 - status)
 
 
-def _prepare(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, str]]:
-    """Return COMMAND's words and its environment, which say what is held."""
+def _prepare_command(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, str]]:
+    """Return COMMAND with its placeholders substituted, and its environment."""
     values = {"{name}": held.name}
     environment = {**os.environ, "LEASE_NAME": held.name, "LEASE_EPOCH": str(held.epoch)}
     for variable, name in ("LEASE_OUTPUT", "output"), ("LEASE_INPUT", "input"):
-        environment.pop(variable, None)  # that of a `leases run` around this one
+        environment.pop(variable, None)  # may be inherited from an enclosing `leases run`
         if path := getattr(held, name, None):
             environment[variable] = values[f"{{{name}}}"] = str(path)
-    return fill(command, values), environment
+    return substitute(command, values), environment

@@ -8,69 +8,69 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum
 
-from leasekit.cli.messages import say, told
+from leasekit.cli.messages import describe_error, print_message
 from leasekit.errors import Done
 
 
 class ExitStatus(IntEnum):
     """The exit statuses that are not COMMAND's own."""
 
-    USAGE = 2  # arguments
-    TAKEN = 75  # by others; "try again later" in sysexits.h
+    USAGE = 2
+    TAKEN = 75  # EX_TEMPFAIL in sysexits.h
     LOST = 76
-    GIVEN_UP = 123  # some of many, as xargs(1) has it
-    TIMEOUT = 124  # this and the next three as timeout(1) has them
+    GIVEN_UP = 123  # as in xargs(1) when some invocations fail
+    TIMEOUT = 124  # this and the next three match timeout(1)
     FAILED = 125
     NOT_EXECUTABLE = 126
     NOT_FOUND = 127
 
 
 class CommandError(Exception):
-    """The command is over: its exit `status`, and the error that it has to tell, if any."""
+    """Ends the subcommand with exit status `status`. A non-empty `message` is printed."""
 
-    def __init__(self, status: int, text: str = "") -> None:
-        super().__init__(status, text)
-        self.status, self.text = status, text
+    def __init__(self, status: int, message: str = "") -> None:
+        super().__init__(status, message)
+        self.status, self.message = status, message
 
 
 class Interrupted(BaseException):
-    """The signal `number` came while there was no COMMAND to pass it on to, or ended COMMAND."""
+    """Signal `signum` killed COMMAND, or arrived while there was no COMMAND to forward it to."""
 
-    def __init__(self, number: int) -> None:
-        super().__init__(number)
-        self.number = number
+    def __init__(self, signum: int) -> None:
+        super().__init__(signum)
+        self.signum = signum
 
 
 @contextmanager
-def arguments() -> Iterator[None]:
-    """Tell what a block refuses as what it is while arguments are looked at: the user's mistake."""
+def usage_errors() -> Iterator[None]:
+    """Report a ValueError raised in the block as invalid arguments."""
     try:
         yield
     except ValueError as error:
         raise CommandError(ExitStatus.USAGE, str(error)) from None
 
 
-def each(names: list[str], do: Callable[[str], object]) -> int:
-    """Do something with each name, and return the first exit status that says more than 0."""
-    ended = 0
+def for_each_name(names: list[str], action: Callable[[str], object]) -> int:
+    """Call `action` for each name, even if some are rejected; return the first failure status."""
+    status = 0
     for name in names:
         try:
-            do(name)
+            action(name)
         except Done as done:
-            say(str(done))
-            ended = ended or ExitStatus.FAILED
+            print_message(str(done))
+            status = status or ExitStatus.FAILED
         except ValueError as error:
-            say(str(error))
-            ended = ended or ExitStatus.USAGE
-        except PermissionError as error:  # another user's file: the lease alone shuts them out
-            say(f"{name!r}: {told(error)}")
-            ended = ended or ExitStatus.FAILED
-    return ended
+            print_message(str(error))
+            status = status or ExitStatus.USAGE
+        except PermissionError as error:  # another user's file: only the lease fences them off
+            print_message(f"{name!r}: {describe_error(error)}")
+            status = status or ExitStatus.FAILED
+    return status
 
 
-def die(number: int) -> int:
-    """End by a signal, so that whoever started us knows; return a status if that can't be."""
+def exit_by_signal(signum: int) -> int:
+    """Die from a signal, so that the parent sees the cause. Failing that, return a status."""
     if os.name == "posix":  # on Windows, SIGINT would exit with status 2, a usage error
-        signal.signal(number, signal.SIG_DFL)
-        os.kill(os.getpid(), number)
-    return 128 + number  # a container's first process does not die of what it sends itself
+        signal.signal(signum, signal.SIG_DFL)
+        os.kill(os.getpid(), signum)
+    return 128 + signum  # PID 1, as in a container, is not killed by its own signal

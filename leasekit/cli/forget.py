@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from leasekit.cli.durations import seconds
-from leasekit.cli.exits import arguments, each
-from leasekit.cli.options import NameOptions, parser
+from leasekit.cli.durations import parse_duration
+from leasekit.cli.exits import for_each_name, usage_errors
+from leasekit.cli.options import NameOptions, create_parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\
@@ -31,24 +31,26 @@ class ForgetOptions(NameOptions):
     before: float | None
 
 
-def forget(words: Sequence[str]) -> int:
-    """Do `leases forget`, and return its exit status."""
-    made = parser("forget", "[--db PATH] [-q] [--before TIME] [NAME ...]", DESCRIPTION, EPILOG)
-    made.add_argument(
+def forget(argv: Sequence[str]) -> int:
+    """Run `leases forget` and return its exit status."""
+    parser = create_parser(
+        "forget", "[--db PATH] [-q] [--before TIME] [NAME ...]", DESCRIPTION, EPILOG
+    )
+    parser.add_argument(
         "names", metavar="NAME", nargs="*", help="name that is done, given up or cancelled"
     )
-    made.add_argument(
+    parser.add_argument(
         "--before",
-        type=seconds,
+        type=parse_duration,
         metavar="TIME",
         help="forget every name that is done and whose last lease deadline is more than TIME "
         "ago, such as 12h or 30d; 0 selects any age",
     )
-    options = made.parse_args(words, ForgetOptions())
+    options = parser.parse_args(argv, ForgetOptions())
     if not options.names and options.before is None:
-        made.error("expected at least one NAME, or --before")
+        parser.error("expected at least one NAME, or --before")
     if options.before is not None:
-        with arguments():
+        with usage_errors():
             count = api.forget(before=options.before, db=options.db)
         options.note(f"names forgotten: {count}")
-    return each(options.names, partial(api.forget, db=options.db))
+    return for_each_name(options.names, partial(api.forget, db=options.db))

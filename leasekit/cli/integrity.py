@@ -105,20 +105,20 @@ _CONSTRAINTS: Final = {
 }
 
 
-def check_database(database: Backend) -> CheckReport:
+def check_database(backend: Backend) -> CheckReport:
     """Check one snapshot of an existing database.
 
     Raise the store's error if it is busy or unavailable, which says nothing about damage.
     """
-    if not database.is_server:
-        return check_file(database.address)
-    return retry_briefly(lambda: _check_server(database))
+    if not backend.is_server:
+        return check_file(backend.address)
+    return retry_briefly(lambda: _check_server(backend))
 
 
-def _check_server(database: Backend) -> CheckReport:
-    tables = {name for (name,) in database.read((LIST_TABLES, {})).results[0]}
+def _check_server(backend: Backend) -> CheckReport:
+    tables = {name for (name,) in backend.read((LIST_TABLES, {})).results[0]}
     return _check_consistency(
-        tables, lambda queries: database.read(*((query, {}) for query in queries)).results
+        tables, lambda queries: backend.read(*((query, {}) for query in queries)).results
     )
 
 
@@ -139,11 +139,11 @@ def check_file(path: str) -> CheckReport:
     return _check_snapshot(path, "mode=ro")
 
 
-def lost_attempts(database: Backend) -> list[tuple[str, int]]:
+def lost_attempts(backend: Backend) -> list[tuple[str, int]]:
     """Return the name and epoch of each job whose latest attempt the lease table has lost."""
-    if not database.read((sql.HAS_QUEUE, {})).results[0]:
+    if not backend.read((sql.HAS_QUEUE, {})).results[0]:
         return []
-    (rows,) = database.read((sql.LIST_LOST_ATTEMPTS, {})).results
+    (rows,) = backend.read((sql.LIST_LOST_ATTEMPTS, {})).results
     return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
 
 

@@ -9,25 +9,25 @@ from typing import Final
 
 from leasekit.backends.lock_holder import explain_error
 
-JOINERS: Final = "\u200c\u200d"  # Persian and Hindi are spelled with them; they steer nothing
+JOINERS: Final = "\u200c\u200d"  # needed to spell Persian and Hindi, and harmless on a terminal
 
 
-def say(text: str) -> None:
-    """Write one line to standard error; no name in it can steer a terminal."""
-    if sys.stderr is None:  # closed from the start: its number may be another file's by now
+def print_message(text: str) -> None:
+    """Write one line to standard error, with control characters escaped."""
+    if sys.stderr is None:  # closed at startup, so descriptor 2 may now belong to another file
         return
-    line = f"leases: {plain(text)}\n".encode(sys.stderr.encoding, "backslashreplace")
+    line = f"leases: {escape_unprintable(text)}\n".encode(sys.stderr.encoding, "backslashreplace")
     with suppress(OSError):  # the terminal may be gone
         os.write(2, line)
 
 
-def told(error: Exception) -> str:
-    """Return an error's message without the numbers of the system's own."""
+def describe_error(error: Exception) -> str:
+    """Return an error's message for users, without an `[Errno N]` prefix."""
     if isinstance(error, OSError) and error.strerror:
         return f"{error.strerror}: {error.filename!r}" if error.filename else error.strerror
     return explain_error(error)
 
 
-def plain(text: str) -> str:
-    """Return a text in which nothing can steer a terminal."""
+def escape_unprintable(text: str) -> str:
+    """Escape unprintable characters, so that `text` cannot send commands to a terminal."""
     return "".join(c if c.isprintable() or c in JOINERS else ascii(c)[1:-1] for c in text)

@@ -9,8 +9,8 @@ from typing import Final, NoReturn
 
 from leasekit.backends.passwords import redact
 from leasekit.backends.urls import check_command_line
-from leasekit.cli.exits import arguments
-from leasekit.cli.messages import say
+from leasekit.cli.exits import usage_errors
+from leasekit.cli.messages import print_message
 
 ENVIRONMENT_HELP: Final = """\
 environment:
@@ -19,59 +19,68 @@ environment:
 
 
 class Options(argparse.Namespace):
-    """The options that all verbs have, and the words that follow them."""
+    """The options that all subcommands accept, and the arguments that follow them."""
 
     db: str | None
     quiet: bool
-    words: list[str]
+    remainder: list[str]
 
-    def note(self, text: str) -> None:
-        """Say what is no error, unless that was not wanted."""
+    def note(self, message: str) -> None:
+        """Print an informational message, unless --quiet was given."""
         if not self.quiet:
-            say(text)
+            print_message(message)
 
 
 class NameOptions(Options):
-    """The arguments of a verb that is given names."""
+    """The arguments of a subcommand that takes a list of names."""
 
     names: list[str]
 
 
-class _Parser(argparse.ArgumentParser):
+class _RedactingParser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Report a usage error, which may quote a misplaced database URL."""
         super().error(redact(message))
 
 
-def _database(value: str) -> str:
-    with arguments():  # argparse would print the value along with a ValueError
+def _database_argument(value: str) -> str:
+    with usage_errors():  # argparse would print the value along with a ValueError
         check_command_line(value)
     return value
 
 
-def parser(verb: str, usage: str, description: str, more: str = "") -> argparse.ArgumentParser:
-    """Return a verb's parser, with the options that all verbs have."""
-    made = _Parser(
-        prog=f"leases {verb}",
-        usage=f"leases {verb} {usage}",
+def create_parser(
+    subcommand: str, usage: str, description: str, epilog: str = ""
+) -> argparse.ArgumentParser:
+    """Return a subcommand's parser, with the shared options already added."""
+    parser = _RedactingParser(
+        prog=f"leases {subcommand}",
+        usage=f"leases {subcommand} {usage}",
         description=description,
-        epilog=f"{ENVIRONMENT_HELP}\n\n{more}",
-        # Asked for the terminal's width, it would import more than all the rest of this start.
+        epilog=f"{ENVIRONMENT_HELP}\n\n{epilog}",
+        # Without a fixed width, argparse imports shutil, which slows down startup.
         formatter_class=partial(argparse.RawDescriptionHelpFormatter, width=80),
         allow_abbrev=False,  # a later option could make a short form ambiguous
     )
-    made.add_argument(
-        "--db", type=_database, metavar="PATH", help="database path or URL (default: $LEASES_DB)"
+    parser.add_argument(
+        "--db",
+        type=_database_argument,
+        metavar="PATH",
+        help="database path or URL (default: $LEASES_DB)",
     )
-    made.add_argument("-q", "--quiet", action="store_true", help="suppress informational messages")
-    return made
+    parser.add_argument(
+        "-q", "--quiet", action="store_true", help="suppress informational messages"
+    )
+    return parser
 
 
-def leading(made: argparse.ArgumentParser, words: Sequence[str], options: Options) -> list[str]:
-    """Parse the options before the first other word, and return the words from there on.
+def parse_leading_options(
+    parser: argparse.ArgumentParser, argv: Sequence[str], options: Options
+) -> list[str]:
+    """Parse the options before the first positional argument, and return the rest of `argv`.
 
-    `made` puts them into `words`. What follows a COMMAND is its own, though it may look like an
-    option of ours.
+    `parser` must collect the rest in `remainder`. Arguments after COMMAND belong to COMMAND, even
+    if they look like options of `leases`.
     """
-    made.parse_args(words, options)
-    return options.words[1:] if options.words[:1] == ["--"] else options.words
+    parser.parse_args(argv, options)
+    return options.remainder[1:] if options.remainder[:1] == ["--"] else options.remainder

@@ -13,25 +13,25 @@ CODE_CHARACTERS: Final = frozenset("\"'|;\n")  # braces have their own meaning i
 SHELLS: Final = "sh", "ash", "bash", "dash", "ksh", "zsh"
 
 
-def fill(words: Sequence[str], values: dict[str, str]) -> list[str]:
+def substitute(command: Sequence[str], values: dict[str, str]) -> list[str]:
     """Substitute each placeholder that is a whole argument, or all that follows its first "="."""
-    filled = []
-    for word in words:
-        before, equals, after = word.partition("=")
-        filled.append(values.get(word) or before + equals + values.get(after, after))
-    return filled
+    substituted = []
+    for argument in command:
+        before, equals, after = argument.partition("=")
+        substituted.append(values.get(argument) or before + equals + values.get(after, after))
+    return substituted
 
 
 def literal_placeholder_warning(command: Sequence[str]) -> str | None:
-    """Return a warning if a path or a shell script has a placeholder that `fill` would leave."""
-    for word in fill(command, dict.fromkeys(PLACEHOLDERS, "...")):
-        if "{" not in word or not (match := re.search(EMBEDDED, word)):
+    """Return a warning if a path or a shell script has a placeholder that would stay literal."""
+    for argument in substitute(command, dict.fromkeys(PLACEHOLDERS, "...")):
+        if "{" not in argument or not (match := re.search(EMBEDDED, argument)):
             continue
         is_shell = os.path.basename(command[0]) in SHELLS
-        if is_shell or CODE_CHARACTERS.isdisjoint(word):
+        if is_shell or CODE_CHARACTERS.isdisjoint(argument):
             variable = f'"$LEASE_{match[1].upper()}"'
             return (
-                f"warning: {match[0]} is not substituted inside {word!r}; "
+                f"warning: {match[0]} is not substituted inside {argument!r}; "
                 f"use {variable} in a shell, as in: sh -c 'cp {variable} {variable}.bak'"
             )
     return None

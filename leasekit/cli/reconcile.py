@@ -6,14 +6,13 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import Final
 
+import leases
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import existing
-from leasekit.cli.exits import CommandError, ExitStatus, arguments
+from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
-from leasekit.cli.options import Options, parser
-from leases import check_int
-from leases import reconcile as put_right
+from leasekit.cli.options import Options, create_parser
 
 DESCRIPTION: Final = """\
 Fence off all earlier workers after a restore or a lost write. This ends the
@@ -28,15 +27,15 @@ exit status:
     2  invalid arguments
   125  the database is missing, corrupt, locked or unreachable"""
 
-MENDED: Final = {
+REPAIRED_MESSAGES: Final = {
     "lease": "{!r}: lease epoch {} was below the fence; both are now {}",
     "fence": "{!r}: fence {} was below the lease epoch; both are now {}",
 }
-OPEN: Final = {
+UNRESOLVED_MESSAGES: Final = {
     "value": "{!r}: recorded as done, but its value is missing from the sink; verify the work",
     "exhausted": "{!r}: not reconciled: the epoch would overflow; use a new name",
 }
-READY: Final = """\
+NEXT_STEPS: Final = """\
 Earlier workers are fenced off. Make a new backup, then restart the workers.
 If you restore an older backup later, use a --margin larger than the sum of all
 margins used so far."""
@@ -48,10 +47,10 @@ class ReconcileOptions(Options):
     margin: int
 
 
-def reconcile(words: Sequence[str]) -> int:
-    """Do `leases reconcile`, and return its exit status."""
-    made = parser("reconcile", "[--db PATH] [--margin N]", DESCRIPTION, EPILOG)
-    made.add_argument(
+def reconcile(argv: Sequence[str]) -> int:
+    """Run `leases reconcile` and return its exit status."""
+    parser = create_parser("reconcile", "[--db PATH] [--margin N]", DESCRIPTION, EPILOG)
+    parser.add_argument(
         "--margin",
         type=int,
         default=DEFAULT_MARGIN,
@@ -59,23 +58,23 @@ def reconcile(words: Sequence[str]) -> int:
         help="number of epochs to skip; must exceed the number that any one name has used since "
         "the backup, including the margins of earlier runs (default: %(default)s)",
     )
-    options = made.parse_args(words, ReconcileOptions())
-    with arguments():
-        database = existing(options.db)
-        check_int("margin", options.margin, 1)
-    if not database.is_server:
-        _refuse_corrupt_file(database.address)
-    session = retry_briefly(lambda: database.session(BUSY_TIMEOUT_SECONDS))
-    with closing(session), arguments():
-        for name, epoch in lost_attempts(database):  # the library does not read the queue
+    options = parser.parse_args(argv, ReconcileOptions())
+    with usage_errors():
+        backend = existing(options.db)
+        leases.check_int("margin", options.margin, 1)
+    if not backend.is_server:
+        _refuse_corrupt_file(backend.address)
+    session = retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))
+    with closing(session), usage_errors():
+        for name, epoch in lost_attempts(backend):  # the library does not read the queue
             session.leases.advance(name, epoch)
-        findings = put_right(session.leases, session.sink, margin=options.margin)
-    lines = OPEN if options.quiet else OPEN | MENDED
-    for name, what, found, expected in findings:
-        if what in lines:
-            print(lines[what].format(name, found, expected))
+        findings = leases.reconcile(session.leases, session.sink, margin=options.margin)
+    messages = UNRESOLVED_MESSAGES if options.quiet else UNRESOLVED_MESSAGES | REPAIRED_MESSAGES
+    for name, kind, found, expected in findings:
+        if kind in messages:
+            print(messages[kind].format(name, found, expected))
     if not options.quiet:
-        print(READY)
+        print(NEXT_STEPS)
     return 0
 
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from leasekit.cli.exits import arguments, each
-from leasekit.cli.options import NameOptions, parser
+from leasekit.cli.exits import for_each_name, usage_errors
+from leasekit.cli.options import NameOptions, create_parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\
@@ -21,15 +21,15 @@ exit status (a rejected NAME does not stop the others from being processed):
   125  a NAME is already done, or a database error occurred"""
 
 
-def retry(words: Sequence[str]) -> int:
-    """Do `leases retry`, and return its exit status."""
-    made = parser("retry", "[--db PATH] [-q] [NAME ...]", DESCRIPTION, EPILOG)
-    told = "job to requeue (default: all jobs that were given up)"
-    made.add_argument("names", metavar="NAME", nargs="*", help=told)
-    options = made.parse_args(words, NameOptions())
+def retry(argv: Sequence[str]) -> int:
+    """Run `leases retry` and return its exit status."""
+    parser = create_parser("retry", "[--db PATH] [-q] [NAME ...]", DESCRIPTION, EPILOG)
+    name_help = "job to requeue (default: all jobs that were given up)"
+    parser.add_argument("names", metavar="NAME", nargs="*", help=name_help)
+    options = parser.parse_args(argv, NameOptions())
     if options.names:
-        return each(options.names, partial(api.retry, db=options.db))
-    with arguments():
-        opened = api.retry(db=options.db)
-    options.note(f"jobs requeued: {len(opened)}")
+        return for_each_name(options.names, partial(api.retry, db=options.db))
+    with usage_errors():
+        requeued = api.retry(db=options.db)
+    options.note(f"jobs requeued: {len(requeued)}")
     return 0

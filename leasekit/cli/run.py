@@ -8,20 +8,20 @@ from functools import partial
 from typing import Final
 
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS
-from leasekit.cli.durations import seconds_or_forever
+from leasekit.cli.durations import parse_duration_or_forever
 from leasekit.cli.execution import (
     COMMAND_ENVIRONMENT_HELP,
-    REFUSALS,
+    SPAWN_STATUS_HELP,
     SYNTAX_HELP,
     CommandFailed,
     CommandOptions,
-    command_parser,
-    read_command,
+    create_command_parser,
+    parse_command,
     run_command,
 )
-from leasekit.cli.exits import CommandError, ExitStatus, arguments
-from leasekit.cli.messages import told
-from leasekit.cli.options import leading
+from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
+from leasekit.cli.messages import describe_error
+from leasekit.cli.options import parse_leading_options
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, Taken
 from leasekit.lease.block import Held
@@ -41,7 +41,7 @@ the next holder, but its output is never published. Requires a POSIX system.
 positional arguments:
   NAME           name of the lease; one worker at a time can hold it
   COMMAND        program to run, followed by its arguments"""
-MORE: Final = f"""\
+EPILOG: Final = f"""\
 {COMMAND_ENVIRONMENT_HELP}
 
 {SYNTAX_HELP}
@@ -55,7 +55,7 @@ exit status: that of COMMAND (128 + N if signal N killed it), or:
        `leases reconcile`; COMMAND may have run in part or in full
   {ExitStatus.TIMEOUT:3}  COMMAND exceeded --limit; nothing was published
   {ExitStatus.FAILED:3}  database or file error, or COMMAND did not create $LEASE_OUTPUT
-{REFUSALS}
+{SPAWN_STATUS_HELP}
 
 example:
   leases run report --output report.md -- sh -c 'date > "$LEASE_OUTPUT"'"""
@@ -69,10 +69,10 @@ class RunOptions(CommandOptions):
     wait = 0.0
 
 
-def run(words: Sequence[str]) -> int:
-    """Do `leases run`, and return its exit status."""
-    options = _parse(words)
-    with arguments():
+def run(argv: Sequence[str]) -> int:
+    """Run `leases run` and return its exit status."""
+    options = _parse(argv)
+    with usage_errors():
         holding = hold(
             options.name,
             output=options.output,
@@ -82,14 +82,14 @@ def run(words: Sequence[str]) -> int:
             limit=options.limit,
             db=options.db,
         )
-    return run_held(options, holding, partial(run_command, options))
+    return run_under_lease(options, holding, partial(run_command, options))
 
 
-def run_held(
+def run_under_lease(
     options: CommandOptions, holding: Holding, action: Callable[[Held, Signals], None]
 ) -> int:
     """Call `action` inside `holding`; return an exit status or raise CommandError."""
-    holding.tell = lambda reason: options.note(f"{told(reason)}; waiting")
+    holding.tell = lambda reason: options.note(f"{describe_error(reason)}; waiting")
     try:
         with Signals() as signals:
             holding.sleep, holding.patience = signals.sleep, MAX_OUTAGE_SECONDS
@@ -109,11 +109,11 @@ def run_held(
         options.note(str(taken))
         return ExitStatus.TAKEN
     except LeaseLost as lost:
-        what = str(lost) if isinstance(lost, Cancelled) else f"lost the lease on {lost.resource!r}"
+        cause = str(lost) if isinstance(lost, Cancelled) else f"lost the lease on {lost.resource!r}"
         consequence = "nothing was published"
         if holding.output and holding.output.published:
             consequence = f"{holding.output.file!r} was published, but completion was not recorded"
-        raise CommandError(ExitStatus.LOST, f"{what}; {consequence}") from None
+        raise CommandError(ExitStatus.LOST, f"{cause}; {consequence}") from None
     return 0
 
 
@@ -127,31 +127,32 @@ def _raise_if_lost(holding: Holding) -> None:
         pass
 
 
-def _parse(words: Sequence[str]) -> RunOptions:
+def _parse(argv: Sequence[str]) -> RunOptions:
     output = "FILE", "atomically replace FILE with $LEASE_OUTPUT if COMMAND exits with status 0"
-    made = command_parser("run", USAGE, DESCRIPTION, MORE, output=output)
-    made.add_argument(
+    parser = create_command_parser("run", USAGE, DESCRIPTION, EPILOG, output=output)
+    parser.add_argument(
         "--once",
         action="store_true",
         help="record NAME as done if COMMAND succeeds, so that later runs are skipped",
     )
     options = RunOptions()
-    read_held(made, words, options, "a NAME and a COMMAND")
+    parse_name_and_command(parser, argv, options, "a NAME and a COMMAND")
     return options
 
 
-def read_held(
-    made: ArgumentParser, words: Sequence[str], options: RunOptions, needed: str = ""
+def parse_name_and_command(
+    parser: ArgumentParser, argv: Sequence[str], options: RunOptions, expected: str = ""
 ) -> None:
-    """Find the name of what is held, and the COMMAND behind it."""
-    made.add_argument(
+    """Add the --wait option, and parse `[OPTIONS] NAME [OPTIONS] COMMAND` into `options`."""
+    parser.add_argument(
         "--wait",
-        type=seconds_or_forever,
+        type=parse_duration_or_forever,
         metavar="TIME",
         help="how long to wait for another holder or an unavailable database, or 'forever' "
         f"(default: {options.wait:g}s)",
     )
-    options.name, *rest = leading(made, words, options) or [""]
-    if options.words[:1] == ["--"] and rest[:1] != ["--"]:  # else COMMAND's own name would be held
-        made.error("no NAME before --; if the name starts with '-', use: -- NAME -- COMMAND")
-    read_command(made, rest, options, needed)
+    options.name, *rest = parse_leading_options(parser, argv, options) or [""]
+    # In `leases run -- COMMAND ARGUMENT`, COMMAND would otherwise be mistaken for NAME.
+    if options.remainder[:1] == ["--"] and rest[:1] != ["--"]:
+        parser.error("no NAME before --; if the name starts with '-', use: -- NAME -- COMMAND")
+    parse_command(parser, rest, options, expected)

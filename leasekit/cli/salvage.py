@@ -16,10 +16,10 @@ from typing import Any, Final
 from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
 from leasekit.backends.urls import existing, locate
-from leasekit.cli.exits import CommandError, ExitStatus, arguments
+from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import is_corruption
-from leasekit.cli.messages import say
-from leasekit.cli.options import Options, parser
+from leasekit.cli.messages import print_message
+from leasekit.cli.options import Options, create_parser
 from leasekit.files.permissions import copy_permissions
 from leasekit.queue.sql import ROW_VERSION
 from leases import FULL_FSYNC
@@ -58,10 +58,10 @@ class SalvageOptions(Options):
 
 def salvage(argv: Sequence[str]) -> int:
     """Run `leases salvage` and return its exit status."""
-    command = parser("salvage", "[--db PATH] FILE", DESCRIPTION, EPILOG)
-    command.add_argument("file", metavar="FILE", help="the new database; must not exist")
-    options = command.parse_args(argv, SalvageOptions())
-    with arguments():
+    parser = create_parser("salvage", "[--db PATH] FILE", DESCRIPTION, EPILOG)
+    parser.add_argument("file", metavar="FILE", help="the new database; must not exist")
+    options = parser.parse_args(argv, SalvageOptions())
+    with usage_errors():
         if locate(options.db).is_server:
             raise CommandError(ExitStatus.FAILED, "only a SQLite database can be salvaged")
     database, file = existing(options.db).address, os.path.abspath(options.file)
@@ -112,9 +112,9 @@ def _create_objects(
 ) -> list[str]:
     """Create the schema objects of one kind, and return the names of those created."""
     created = []
-    for name, sql in ((name, sql) for found, name, sql in schema if found == kind):
+    for name, sql in ((name, sql) for object_kind, name, sql in schema if object_kind == kind):
         if sql.startswith("CREATE VIRTUAL"):
-            say(f"{kind} {name!r} was not copied: virtual tables are not supported")
+            print_message(f"{kind} {name!r} was not copied: virtual tables are not supported")
             continue
         try:
             target.execute(sql)
@@ -123,7 +123,7 @@ def _create_objects(
             # It may depend on a function or collation that only the application registers.
             if name in ROW_VERSIONS or not str(error).startswith("no such "):
                 raise
-            say(f"{kind} {name!r} was not copied: {error}")
+            print_message(f"{kind} {name!r} was not copied: {error}")
     return created
 
 
@@ -149,7 +149,7 @@ def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: s
         except sqlite3.IntegrityError:
             skipped += 1
     if skipped:
-        say(f"table {table!r}: {skipped:,} invalid rows skipped")
+        print_message(f"table {table!r}: {skipped:,} invalid rows skipped")
     return int(target.execute(f"SELECT count(*) FROM {_quote(table)}").fetchone()[0])
 
 
@@ -164,7 +164,7 @@ def _readable_rows(
     except sqlite3.DatabaseError as error:
         if not is_corruption(error):
             raise
-    say(f"table {table!r} is partly unreadable; an unknown number of rows is lost")
+    print_message(f"table {table!r} is partly unreadable; an unknown number of rows is lost")
     if table in ROW_VERSIONS:
         order = "resource" if table == "lease" else "rowid"
         tail = []

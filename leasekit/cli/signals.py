@@ -9,102 +9,107 @@ import time
 from types import FrameType
 from typing import Final
 
-from leasekit.backends.suspension import deferred, stop
+from leasekit.backends.suspension import deferred_signals, suspend
 from leasekit.cli.exits import Interrupted
 
 SIGNAL_POLL_SECONDS: Final = 0.025  # between checks for signals and for a lost lease
-TYPED: Final = "SIGINT", "SIGQUIT"  # by keys, which reach all of the terminal's foreground
-# Each of these would end `leases` alone, and COMMAND would work on without a lease.
-ENDING: Final = *TYPED, "SIGHUP", "SIGTERM"
-PASSED_ON: Final = *ENDING, "SIGALRM", "SIGUSR1", "SIGUSR2"
+KEYBOARD_SIGNALS: Final = "SIGINT", "SIGQUIT"  # sent to the whole foreground process group
+# By default these would kill only `leases`, and leave COMMAND running without a lease.
+SHUTDOWN_SIGNALS: Final = *KEYBOARD_SIGNALS, "SIGHUP", "SIGTERM"
+FORWARDED_SIGNALS: Final = *SHUTDOWN_SIGNALS, "SIGALRM", "SIGUSR1", "SIGUSR2"
 
 
 class Signals:
-    """The signals that end a process: they raise Interrupted, or go to COMMAND while it runs.
+    """A context manager that forwards fatal signals to COMMAND, or raises Interrupted for them.
 
-    From COMMAND's start on they wait, so that none cuts short what is done after its end; one that
-    came then raises Interrupted as the block ends well. What was ignored from the start, as under
-    `nohup`, stays so, for COMMAND too. Where they are waited for, Ctrl-Z stops this process.
+    Until `defer` is called, a signal raises Interrupted immediately. After that, signals are
+    blocked, so that they cannot interrupt publishing or cleanup, and `poll` and `sleep` consume
+    them. Ctrl-Z also takes effect in those two methods. A signal that is still pending when the
+    block exits normally raises Interrupted.
+
+    Signals that were ignored at startup, as under `nohup`, stay ignored, also in COMMAND.
     """
 
-    received = 0  # the first shutdown signal that `next` has consumed
+    received = 0  # the first shutdown signal that `poll` has consumed
 
     def __enter__(self) -> Signals:
-        numbers = [signal.Signals[name] for name in PASSED_ON]
-        self._heeded = {n for n in numbers if signal.getsignal(n) != signal.SIG_IGN}
-        self._awaited = self._heeded | deferred
-        # With which we were started, and COMMAND is.
-        self.mask = signal.pthread_sigmask(signal.SIG_BLOCK, ()) - deferred
-        # Where whoever started us ignores SIGCHLD, a child's status would be thrown away.
-        self._handlers = {signal.SIGCHLD: signal.signal(signal.SIGCHLD, signal.SIG_DFL)}
-        for number in self._heeded:
-            self._handlers[number] = signal.signal(number, _interrupt)
+        forwarded = [signal.Signals[name] for name in FORWARDED_SIGNALS]
+        self._handled = {n for n in forwarded if signal.getsignal(n) != signal.SIG_IGN}
+        self._awaited = self._handled | deferred_signals
+        # COMMAND starts with the same signal mask as this process did.
+        self.original_mask = signal.pthread_sigmask(signal.SIG_BLOCK, ()) - deferred_signals
+        # If SIGCHLD was inherited as ignored, the kernel would discard COMMAND's exit status.
+        self._original_handlers = {signal.SIGCHLD: signal.signal(signal.SIGCHLD, signal.SIG_DFL)}
+        for signum in self._handled:
+            self._original_handlers[signum] = signal.signal(signum, _interrupt)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self.received = self.asked()
-        late = [signal.sigwait({n}) for n in signal.sigpending() & self._heeded]
-        for number, handler in self._handlers.items():
-            signal.signal(number, handler)
-        signal.pthread_sigmask(signal.SIG_SETMASK, self.mask)
-        if late and kind is None:
-            raise Interrupted(min(late))
+        self.received = self.shutdown_signal()
+        pending = [signal.sigwait({n}) for n in signal.sigpending() & self._handled]
+        for signum, handler in self._original_handlers.items():
+            signal.signal(signum, handler)
+        signal.pthread_sigmask(signal.SIG_SETMASK, self.original_mask)
+        if pending and kind is None:
+            raise Interrupted(min(pending))
 
-    def asked(self) -> int:
-        """Return a signal that asked for an end since COMMAND began, whatever it did, or 0."""
-        waiting = {
-            n for n in signal.sigpending() & self._heeded if signal.Signals(n).name in ENDING
+    def shutdown_signal(self) -> int:
+        """Return a shutdown signal received since `defer`, even if COMMAND ignored it, or 0."""
+        pending = {
+            n
+            for n in signal.sigpending() & self._handled
+            if signal.Signals(n).name in SHUTDOWN_SIGNALS
         }
-        return self.received or min(waiting, default=0)
+        return self.received or min(pending, default=0)
 
     def sleep(self, seconds: float) -> None:
-        """Wait while there is no COMMAND; raise Interrupted for a signal that comes or has come."""
+        """Sleep while no COMMAND is running. Raise Interrupted for a new or earlier signal."""
         if sys.platform == "linux":
             deadline = time.monotonic() + seconds
-            while not (found := signal.sigtimedwait(self._awaited, 0)):  # no timeout: see `next`
+            while not (info := signal.sigtimedwait(self._awaited, 0)):  # no timeout: see `poll`
                 if (remaining := deadline - time.monotonic()) <= 0:
                     break
                 time.sleep(min(remaining, SIGNAL_POLL_SECONDS))
-            number = found.si_signo if found else 0
+            signum = info.si_signo if info else 0
         else:
             time.sleep(seconds)
-            number = min(signal.sigpending() & self._awaited, default=0)
-        if number in deferred:
-            stop(number)
-        if number in self._heeded or self.received:
-            raise Interrupted(self.received or number)
+            signum = min(signal.sigpending() & self._awaited, default=0)
+        if signum in deferred_signals:
+            suspend(signum)
+        if signum in self._handled or self.received:
+            raise Interrupted(self.received or signum)
 
     def defer(self) -> None:
-        """Let signals wait until `next` or `sleep` asks for them, or the block ends."""
-        signal.pthread_sigmask(signal.SIG_BLOCK, {*self._heeded, signal.SIGCHLD})
+        """Block the signals until `poll` or `sleep` consumes them, or the block exits."""
+        signal.pthread_sigmask(signal.SIG_BLOCK, {*self._handled, signal.SIGCHLD})
 
-    def next(self) -> int:
-        """Wait a moment, less if a child ends; return a signal that is to be passed on, or 0."""
+    def poll(self) -> int:
+        """Wait briefly, or until a child exits. Return a signal to forward to COMMAND, or 0."""
         if sys.platform == "linux":
             # If the process is stopped during sigtimedwait() and resumed after the timeout, CPython
             # returns uninitialized memory, which can read as SIGHUP. So use only the result of a
             # call that does not block.
             signal.sigtimedwait({signal.SIGCHLD}, SIGNAL_POLL_SECONDS)
-            found = signal.sigtimedwait(self._awaited, 0)
-            number = found.si_signo if found else 0
-            typed = found is not None and found.si_code > 0  # by the kernel: sigaction(2)
-        else:  # macOS neither waits for a time nor says who sent it
+            info = signal.sigtimedwait(self._awaited, 0)
+            signum = info.si_signo if info else 0
+            from_keyboard = info is not None and info.si_code > 0  # kernel-sent: sigaction(2)
+        else:  # macOS has no sigtimedwait(), so the sender is unknown
             time.sleep(SIGNAL_POLL_SECONDS)
             pending = signal.sigpending() & self._awaited
-            number = signal.sigwait(pending) if pending else 0
-            typed = has_terminal()
-        if number in deferred:
-            stop(number)
-        if number not in self._heeded:
+            signum = signal.sigwait(pending) if pending else 0
+            from_keyboard = has_terminal()
+        if signum in deferred_signals:
+            suspend(signum)
+        if signum not in self._handled:
             return 0
-        name = signal.Signals(number).name
-        if name in ENDING:
-            self.received = self.received or number
-        return 0 if typed and name in TYPED else number
+        name = signal.Signals(signum).name
+        if name in SHUTDOWN_SIGNALS:
+            self.received = self.received or signum
+        return 0 if from_keyboard and name in KEYBOARD_SIGNALS else signum
 
 
 def has_terminal() -> bool:
-    """Tell whether a terminal controls this process, whatever its standard streams are."""
+    """Return whether this process has a controlling terminal, even if its I/O is redirected."""
     try:
         os.close(os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY))
     except OSError:
@@ -112,5 +117,5 @@ def has_terminal() -> bool:
     return True
 
 
-def _interrupt(number: int, _: FrameType | None) -> None:
-    raise Interrupted(number)
+def _interrupt(signum: int, _: FrameType | None) -> None:
+    raise Interrupted(signum)

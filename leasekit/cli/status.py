@@ -13,9 +13,9 @@ from unicodedata import combining, east_asian_width
 from leasekit.backends.lock_holder import describe_lock_holder
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate
-from leasekit.cli.exits import ExitStatus, arguments
-from leasekit.cli.messages import plain, say
-from leasekit.cli.options import NameOptions, parser
+from leasekit.cli.exits import ExitStatus, usage_errors
+from leasekit.cli.messages import escape_unprintable, print_message
+from leasekit.cli.options import NameOptions, create_parser
 from leasekit.queue import api
 from leasekit.queue.api import Job
 
@@ -41,11 +41,11 @@ exit status:
     2  invalid arguments, or a NAME is neither in the queue, held nor done
   125  the database is missing or cannot be read"""
 
-LINES: Final = 15  # of jobs: with the counts, they fit a terminal
-WIDTH: Final = 80  # columns, at least
-NAMES: Final = 30  # columns, at most
-ORDER: Final = "running", "held", "free again", "given up", "cancelled", "waiting", "done"
-UNITS: Final = (86400, "d"), (3600, "h"), (60, "min")
+MAX_ROWS: Final = 15  # in an abbreviated table, so that it fits on one screen with the counts
+MIN_TABLE_WIDTH: Final = 80
+MAX_NAME_WIDTH: Final = 30  # in an abbreviated table
+STATE_ORDER: Final = "running", "held", "free again", "given up", "cancelled", "waiting", "done"
+TIME_UNITS: Final = (86400, "d"), (3600, "h"), (60, "min")
 
 
 class StatusOptions(NameOptions):
@@ -55,89 +55,106 @@ class StatusOptions(NameOptions):
     json: bool
 
 
-@allow_suspension()  # it writes to nothing but a pager, which Ctrl-Z stops too
-def status(words: Sequence[str]) -> int:
-    """Do `leases status`, and return its exit status."""
-    made = parser("status", "[--db PATH] [--json] [--done] [NAME ...]", DESCRIPTION, EPILOG)
-    made.add_argument(
+@allow_suspension()  # it takes no write lock, and may block on a pager that Ctrl-Z has stopped
+def status(argv: Sequence[str]) -> int:
+    """Run `leases status` and return its exit status."""
+    parser = create_parser(
+        "status", "[--db PATH] [--json] [--done] [NAME ...]", DESCRIPTION, EPILOG
+    )
+    parser.add_argument(
         "names", metavar="NAME", nargs="*", help="show only these names, even if they are done"
     )
-    made.add_argument("--done", action="store_true", help="also list the jobs that are done")
-    made.add_argument(
+    parser.add_argument("--done", action="store_true", help="also list the jobs that are done")
+    parser.add_argument(
         "--json",
         action="store_true",
         help="print an unabridged JSON object with the keys 'counts' and 'jobs'",
     )
-    options = made.parse_args(words, StatusOptions())
-    with arguments():
-        found = api.status(*options.names, done=options.done, db=options.db)
-    if told := describe_lock_holder(locate(options.db).address, stopped=True):
-        options.note(f"writes to the database are blocked: {told}")
-    unknown = {*options.names} - {job.name for job in found.jobs}
+    options = parser.parse_args(argv, StatusOptions())
+    with usage_errors():
+        report = api.status(*options.names, done=options.done, db=options.db)
+    if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
+        options.note(f"writes to the database are blocked: {lock_holder}")
+    unknown = {*options.names} - {job.name for job in report.jobs}
     for name in sorted(unknown):
-        say(f"{name!r} is not in the queue and is not held")
-    ended = ExitStatus.USAGE if unknown else 0
+        print_message(f"{name!r} is not in the queue and is not held")
+    exit_status = ExitStatus.USAGE if unknown else 0
     if options.json:
-        jobs = [job._asdict() for job in found.jobs]
-        print(json.dumps({"counts": found.counts, "jobs": jobs}))
-        return ended
+        jobs = [job._asdict() for job in report.jobs]
+        print(json.dumps({"counts": report.counts, "jobs": jobs}))
+        return exit_status
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
-    for state, count in found.counts.items():
+    for state, count in report.counts.items():
         if count:
             print(f"{count:9,} {state}")
-    if found.jobs:
+    if report.jobs:
         abbreviate = bool(sys.stdout) and sys.stdout.isatty() and not options.names
-        print("", *_table(found.jobs, abbreviate=abbreviate), sep="\n")
-    elif not any(found.counts.values()) and not unknown:
+        print("", *_format_table(report.jobs, abbreviate=abbreviate), sep="\n")
+    elif not any(report.counts.values()) and not unknown:
         print("the queue is empty")
-    return ended
+    return exit_status
 
 
-def _table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
+def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
     """Yield a line for each job, active and failed ones first; `abbreviate` fits one screen."""
-    shown = sorted(jobs, key=lambda job: ORDER.index(job.state))[: LINES if abbreviate else None]
+    shown = sorted(jobs, key=lambda job: STATE_ORDER.index(job.state))[
+        : MAX_ROWS if abbreviate else None
+    ]
     rows = [("name", "state", "attempts", "time left", "worker or error")]
     for job in shown:
-        about = job.owner if job.state in ("running", "held") else job.reason
-        tried = "" if job.state == "held" else str(job.attempts)
-        rows.append((plain(job.name), job.state, tried, _duration(job.seconds), plain(about or "")))
-    names = min(NAMES if abbreviate else WIDTH, max(_width(name) for name, *_ in rows))
-    width = max(WIDTH, get_terminal_size().columns)
-    for name, state, attempts, time_left, about in rows if shown else ():
+        detail = job.owner if job.state in ("running", "held") else job.reason
+        attempts = "" if job.state == "held" else str(job.attempts)
+        rows.append(
+            (
+                escape_unprintable(job.name),
+                job.state,
+                attempts,
+                _format_duration(job.seconds),
+                escape_unprintable(detail or ""),
+            )
+        )
+    name_width = min(
+        MAX_NAME_WIDTH if abbreviate else MIN_TABLE_WIDTH, max(_width(name) for name, *_ in rows)
+    )
+    table_width = max(MIN_TABLE_WIDTH, get_terminal_size().columns)
+    for name, state, attempts, time_left, detail in rows if shown else ():
         if abbreviate:
-            name, about = _shorten(name, names), _cut(about, width - names - 35)
-        padding = " " * (names - _width(name))
-        yield f"{name}{padding}  {state:10}  {attempts:>8}  {time_left:>9}  {about}".rstrip()
+            name, detail = (
+                _elide_middle(name, name_width),
+                _truncate(detail, table_width - name_width - 35),
+            )
+        padding = " " * (name_width - _width(name))
+        yield f"{name}{padding}  {state:10}  {attempts:>8}  {time_left:>9}  {detail}".rstrip()
     if len(jobs) > len(shown):
         yield f"and {len(jobs) - len(shown):,} more; use --json to list all"
 
 
-def _duration(seconds: float | None) -> str:
-    """Return a time in its largest unit."""
+def _format_duration(seconds: float | None) -> str:
+    """Format a duration, rounded to the largest unit that fits."""
     if seconds is None:
         return ""
-    for size, unit in UNITS:
-        if seconds >= size:
-            return f"{seconds / size:.0f} {unit}"
+    for unit_seconds, unit in TIME_UNITS:
+        if seconds >= unit_seconds:
+            return f"{seconds / unit_seconds:.0f} {unit}"
     return f"{seconds:.0f} s"
 
 
-def _shorten(name: str, width: int) -> str:
+def _elide_middle(name: str, width: int) -> str:
     """Remove the middle of a name that is wider than its column."""
     if _width(name) > width:
-        tail = _cut(name[::-1], width // 2)[::-1]
-        name = _cut(name, width - _width(tail) - 3) + "..." + tail
+        tail = _truncate(name[::-1], width // 2)[::-1]
+        name = _truncate(name, width - _width(tail) - 3) + "..." + tail
     return name
 
 
-def _cut(text: str, width: int) -> str:
-    """Return as much of a text's beginning as fits."""
+def _truncate(text: str, width: int) -> str:
+    """Return the longest prefix of `text` that fits in `width` columns."""
     while _width(text) > width:
         text = text[:width] if len(text) > width else text[:-1]
     return text
 
 
 def _width(text: str) -> int:
-    """Return how many columns of a terminal a text takes."""
+    """Return the number of terminal columns that `text` occupies."""
     return sum(0 if combining(c) else 1 + (east_asian_width(c) in "WF") for c in text)

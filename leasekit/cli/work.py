@@ -9,15 +9,15 @@ from typing import Final
 from leasekit.cli.child import InvalidArguments
 from leasekit.cli.execution import (
     COMMAND_ENVIRONMENT_HELP,
-    REFUSALS,
+    SPAWN_STATUS_HELP,
     SYNTAX_HELP,
     CommandOptions,
-    command_parser,
-    read_command,
+    create_command_parser,
+    parse_command,
     run_command,
 )
-from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, arguments
-from leasekit.cli.messages import say
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
+from leasekit.cli.messages import print_message
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
 from leasekit.queue.names import NAME_PLACEHOLDER
@@ -43,7 +43,7 @@ a job can run again even with --attempts 1.
 positional arguments:
   COMMAND           program to run, followed by its arguments; its standard
                     input is /dev/null unless the worker's is a terminal"""
-MORE: Final = f"""\
+EPILOG: Final = f"""\
 {COMMAND_ENVIRONMENT_HELP}
 
 {SYNTAX_HELP}
@@ -53,7 +53,7 @@ exit status: 128 + N if signal N stopped the worker, or:
   {ExitStatus.USAGE:3}  invalid arguments
   {ExitStatus.GIVEN_UP:3}  this worker gave up at least one job; see `leases status`
   {ExitStatus.FAILED:3}  database or file error; a database outage is first retried for an hour
-{REFUSALS}
+{SPAWN_STATUS_HELP}
 
 example:
   leases add monday tuesday
@@ -66,11 +66,11 @@ class WorkOptions(CommandOptions):
     attempts: int
 
 
-def work(words: Sequence[str]) -> int:
-    """Do `leases work`, and return its exit status."""
-    options = _parse(words)
+def work(argv: Sequence[str]) -> int:
+    """Run `leases work` and return its exit status."""
+    options = _parse(argv)
     signals = Signals()
-    with arguments():
+    with usage_errors():
         worker = Worker(
             output=options.output,
             attempts=options.attempts,
@@ -92,7 +92,7 @@ def work(words: Sequence[str]) -> int:
     return ExitStatus.GIVEN_UP if given_up else 0
 
 
-def _parse(words: Sequence[str]) -> WorkOptions:
+def _parse(argv: Sequence[str]) -> WorkOptions:
     output = (
         "PATTERN",
         (
@@ -100,8 +100,8 @@ def _parse(words: Sequence[str]) -> WorkOptions:
             "with $LEASE_OUTPUT if COMMAND exits with status 0"
         ),
     )
-    made = command_parser("work", USAGE, DESCRIPTION, MORE, output=output)
-    made.add_argument(
+    parser = create_command_parser("work", USAGE, DESCRIPTION, EPILOG, output=output)
+    parser.add_argument(
         "--attempts",
         type=int,
         default=5,
@@ -109,7 +109,7 @@ def _parse(words: Sequence[str]) -> WorkOptions:
         help="attempts per job, across all workers, before it is given up (default: %(default)s)",
     )
     options = WorkOptions()
-    read_command(made, words, options, "a COMMAND")
+    parse_command(parser, argv, options, "a COMMAND")
     return options
 
 
@@ -123,13 +123,13 @@ class _StderrReporter:
         self._options.note(message)
 
     def warning(self, message: str, error: BaseException | None = None) -> None:
-        say(message)
+        print_message(message)
 
 
 def _execute(options: WorkOptions, signals: Signals, held: Held) -> Failure | None:
     """Run COMMAND for one job. Return the job's own failure; raise what must stop the worker."""
     try:
-        run_command(options, held, signals, reads=False)
+        run_command(options, held, signals, inherit_stdin=False)
     except Interrupted as interrupted:
         _stop_if_requested(signals)
         # Only COMMAND received SIGINT, and it could do so again after every restart.
@@ -137,19 +137,19 @@ def _execute(options: WorkOptions, signals: Signals, held: Held) -> Failure | No
     except CommandError as error:
         _stop_if_requested(signals)
         cannot_start = (
-            error.status in (ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE) and error.text
+            error.status in (ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE) and error.message
         )
         depends_on_job = options.command[0] == NAME_PLACEHOLDER or isinstance(
             error, InvalidArguments
         )
         if cannot_start and not depends_on_job:
             raise  # every other job would fail in the same way
-        return Failure(error.text or f"exit status {error.status}")
+        return Failure(error.message or f"exit status {error.status}")
     except Exception as error:
         return Failure.from_exception(error)
     return None
 
 
 def _stop_if_requested(signals: Signals) -> None:
-    if number := signals.asked():
-        raise Interrupted(number) from None
+    if signum := signals.shutdown_signal():
+        raise Interrupted(signum) from None

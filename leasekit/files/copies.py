@@ -1,4 +1,14 @@
-"""Manage the working copies of an edit, their base versions, and unpublished changes."""
+"""Manage the working copies of an edit, their base versions, and unpublished changes.
+
+A copy is at the path given to `--begin`, or in a staging directory named `.FILE.edit-TOKEN`. Its
+base version, the content that it started from, is stored next to it:
+
+    COPY
+    .COPY.begun/.gitignore
+    .COPY.begun/HASH/FILE        the base version; HASH identifies the path of FILE
+    .COPY.begun/HASH/FILE.old    after a conflict, the original base version
+    .COPY.begun/published/FILE   see `mark_redundant`
+"""
 
 from __future__ import annotations
 
@@ -14,115 +24,129 @@ from pathlib import Path
 from typing import IO, Final
 
 from leasekit.files.publish import list_staging_dirs
-from leasekit.files.swap import EMPTY, OPEN, content
+from leasekit.files.swap import EMPTY_DIGEST, OPEN_FOR_WRITING, file_digest
 
-if sys.platform != "win32":  # which has no `edit`, but the rest of the kit
+if sys.platform != "win32":  # Windows has no `edit`, but must be able to import this module
     from fcntl import LOCK_EX, LOCK_NB, LOCK_SH, LOCK_UN, flock
 
-SIGN: Final = ".gitignore"  # in a place, and locked while somebody works there
-MOST, MONTH = 10, 30 * 86400  # of what was not published; more stay for so many seconds
+LOCK_FILE_NAME: Final = ".gitignore"  # also hides the directory from Git
+KEEP_NEWEST, RETENTION_SECONDS = (
+    10,
+    30 * 86400,
+)  # of what was not published; more stay for so many seconds
 
 
-def hide(folder: str | Path) -> IO[bytes]:
-    """Make a folder that Git ignores. It is in use until `leave` is given what is returned.
+def lock_directory(directory: str | Path) -> IO[bytes]:
+    """Create a directory that Git ignores, lock it against pruning, and return the lock file.
 
-    Whatever is started meanwhile may outlive this process, and keeps it in use.
+    Child processes inherit the lock, so an editor that outlives this process keeps its directory.
     """
-    os.makedirs(folder, 0o700, exist_ok=True)
-    sign = open(os.path.join(folder, SIGN), "wb", buffering=0)  # noqa: SIM115  # until the end
-    os.set_inheritable(sign.fileno(), True)
-    with suppress(OSError):  # where there are no locks, nobody clears anything away
-        flock(sign, LOCK_EX)
-    sign.write(b"*\n")
-    return sign
+    os.makedirs(directory, 0o700, exist_ok=True)
+    lock_file = open(os.path.join(directory, LOCK_FILE_NAME), "wb", buffering=0)  # noqa: SIM115  # the caller closes it
+    os.set_inheritable(lock_file.fileno(), True)
+    with suppress(OSError):  # without lock support, nothing is ever pruned either
+        flock(lock_file, LOCK_EX)
+    lock_file.write(b"*\n")
+    return lock_file
 
 
-def leave(sign: IO[bytes]) -> None:
-    """Let others clear a folder away, also while something goes on that was started there."""
-    with suppress(OSError), sign:
-        flock(sign, LOCK_UN)
+def unlock_directory(lock_file: IO[bytes]) -> None:
+    """Allow the directory to be pruned, even if a child process still has the lock file open."""
+    with suppress(OSError), lock_file:
+        flock(lock_file, LOCK_UN)
 
 
 @contextmanager
 def in_use(copy: Path) -> Iterator[None]:
-    """Keep others from clearing a copy away that was left, if it is one."""
-    sign = copy.parent / SIGN
-    with open(sign if sign.exists() else os.devnull, "rb") as used:
-        flock(used, LOCK_SH)
+    """Protect a copy from pruning during the block, if it is in a staging directory."""
+    lock_path = copy.parent / LOCK_FILE_NAME
+    with open(lock_path if lock_path.exists() else os.devnull, "rb") as lock_file:
+        flock(lock_file, LOCK_SH)
         yield
 
 
-def begun_of(copy: Path, file: str) -> Path:
-    """Return where there is what a copy began as, if it was begun from this very file."""
-    whose = sha256(os.fsencode(file)).hexdigest()[:8]
-    return copy.with_name(f".{copy.name}.begun") / whose / os.path.basename(file)
+def base_path(copy: Path, file: str) -> Path:
+    """Return the path of a copy's base version, which exists only if it was made from `file`."""
+    path_hash = sha256(os.fsencode(file)).hexdigest()[:8]
+    return copy.with_name(f".{copy.name}.begun") / path_hash / os.path.basename(file)
 
 
-def start(copy: Path, file: str) -> Path:
-    """Make a copy of a file for nobody else to read, and another of what it begins as.
+def create(copy: Path, file: str) -> Path:
+    """Create a private copy of `file` and its base version, and return the path of the base.
 
-    Return the path of the second. Raise FileExistsError if there is a copy already.
+    Raise FileExistsError if `copy` exists.
     """
-    begun = begun_of(copy, file)
+    base = base_path(copy, file)
     os.close(os.open(copy, os.O_CREAT | os.O_EXCL, 0o600))
     try:
-        shutil.rmtree(begun.parents[1], ignore_errors=True)  # of a copy that was removed
-        hide(begun.parents[1]).close()
-        begun.parent.mkdir()
-        with suppress(FileNotFoundError):  # none counts as empty
+        shutil.rmtree(base.parents[1], ignore_errors=True)  # left by a deleted copy
+        lock_directory(base.parents[1]).close()
+        base.parent.mkdir()
+        with suppress(FileNotFoundError):  # a missing file counts as empty
             shutil.copyfile(file, copy)
-        shutil.copyfile(copy, begun)
-        begun.chmod(0o400)
+        shutil.copyfile(copy, base)
+        base.chmod(0o400)
     except BaseException:
-        shutil.rmtree(begun.parents[1], ignore_errors=True)
+        shutil.rmtree(base.parents[1], ignore_errors=True)
         copy.unlink()
         raise
-    return begun
+    return base
 
 
 def mark_redundant(copy: Path, file: str) -> None:
-    """Record that the file has had this copy's content, so `unpublished` never reports it."""
-    begun = begun_of(copy, file)
-    directory = begun.parent.with_name("published")  # counts as a second base version
+    """Record that the file has had this copy's content, so it is not reported as unpublished."""
+    base = base_path(copy, file)
+    directory = base.parent.with_name("published")  # counts as a second base version
     with suppress(OSError):  # at worst, later edits report the copy
         directory.mkdir()
-        shutil.copyfile(copy, directory / begun.name)
+        shutil.copyfile(copy, directory / base.name)
 
 
-def unpublished(place: str, file: str) -> dict[bytes, Path]:
-    """Return what is in a place, and neither in the file nor what a copy began as.
+def _find_unpublished(directory: str, file: str) -> dict[bytes, Path]:
+    """Return, by digest, the versions in `directory` that differ from `file` and their bases.
 
-    Raise BlockingIOError if somebody has some of it open to write.
+    Raise BlockingIOError if a file in the directory is open for writing.
     """
-    paths = [path for path in Path(place).rglob("*") if path.name != SIGN]
-    found = {path: content(path, alone=True) for path in sorted(paths, reverse=True)}
-    if OPEN in found.values():
-        raise BlockingIOError(errno.EAGAIN, "a copy is open for writing", place)
-    begun = {path for path in paths if path.parents[1].suffix == ".begun"}
-    known = {b"", EMPTY, content(file)}
-    known |= {found[path] for path in begun if path.name == os.path.basename(file)}  # no merge's
-    return {has: path for path, has in found.items() if has not in known and path not in begun}
+    paths = [path for path in Path(directory).rglob("*") if path.name != LOCK_FILE_NAME]
+    digests = {path: file_digest(path, check_writers=True) for path in sorted(paths, reverse=True)}
+    if OPEN_FOR_WRITING in digests.values():
+        raise BlockingIOError(errno.EAGAIN, "a copy is open for writing", directory)
+    base_files = {path for path in paths if path.parents[1].suffix == ".begun"}
+    known = {b"", EMPTY_DIGEST, file_digest(file)}
+    # Only base versions count as known, not the other files that a merge keeps next to them.
+    known |= {digests[path] for path in base_files if path.name == os.path.basename(file)}
+    return {
+        digest: path
+        for path, digest in digests.items()
+        if digest not in known and path not in base_files
+    }
 
 
-def left_over(file: str, *, keep: Path | None = None) -> list[Path]:
-    """Return what nobody has published, from the newest; clear away the rest.
+def prune_unpublished(file: str, *, keep: Path | None = None) -> list[Path]:
+    """Remove obsolete staging directories, and return the unpublished copies, newest first.
 
-    Equal ones stay once, and more than ten for a month. The copy `keep` is never removed.
+    Identical copies are kept once. Those beyond KEEP_NEWEST are removed after RETENTION_SECONDS.
+    Directories that are in use are skipped, and the copy `keep` is never removed.
     """
-    left = dict[bytes, Path]()
-    for place in sorted(list_staging_dirs(file, "edit"), reverse=True):
+    kept = dict[bytes, Path]()
+    for directory in sorted(list_staging_dirs(file, "edit"), reverse=True):
         with suppress(OSError):
-            if SIGN not in (names := os.listdir(place)) and names:
-                hide(place).close()  # an editor that did not wait has made it anew, to save there
-            with open(os.path.join(place, SIGN), "r+b") as sign:  # as NFS wants it
-                flock(sign, LOCK_EX | LOCK_NB)  # or somebody works there
-                if not sign.read():  # it is being made
+            if LOCK_FILE_NAME not in (names := os.listdir(directory)) and names:
+                # A detached editor has recreated the directory to save its buffer.
+                lock_directory(directory).close()
+            # On NFS, an exclusive lock requires write access.
+            with open(os.path.join(directory, LOCK_FILE_NAME), "r+b") as lock_file:
+                flock(lock_file, LOCK_EX | LOCK_NB)  # fails if the directory is in use
+                if not lock_file.read():  # its creator has not locked it yet
                     continue
-                found = unpublished(place, file)
-                is_old = len(left) >= MOST and os.path.getmtime(place) < time.time() - MONTH
-                is_kept = keep is not None and keep.parent == Path(place)
-                if not is_kept and (is_old or found.keys() <= left.keys()):
-                    shutil.rmtree(place)
+                versions = _find_unpublished(directory, file)
+                is_old = (
+                    len(kept) >= KEEP_NEWEST
+                    and os.path.getmtime(directory) < time.time() - RETENTION_SECONDS
+                )
+                is_kept = keep is not None and keep.parent == Path(directory)
+                if not is_kept and (is_old or versions.keys() <= kept.keys()):
+                    shutil.rmtree(directory)
                 else:
-                    left |= found
-    return [*left.values()]
+                    kept |= versions
+    return [*kept.values()]

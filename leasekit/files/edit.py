@@ -12,13 +12,13 @@ from typing import IO
 
 from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.retry import RetryPolicy
-from leasekit.backends.urls import VARIABLE, locate
+from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
 from leasekit.files.durability import syncing
 from leasekit.files.permissions import copy_permissions
 from leasekit.files.publish import StagedFile
-from leasekit.files.swap import EMPTY, content, replace
+from leasekit.files.swap import EMPTY_DIGEST, file_digest, replace_if_unchanged
 from leasekit.lease.block import Held
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.durations import check_times, wait_seconds
@@ -90,7 +90,7 @@ def edit(
         raise NotImplementedError("edit requires a POSIX system")
     ttl, limit = check_times(ttl, limit)
     wait = wait_seconds(wait)
-    backend = locate(db) if db is not None or os.environ.get(VARIABLE) else None
+    backend = locate(db) if db is not None or os.environ.get(DB_VARIABLE) else None
     output = StagedEdit(file, backend)
     name = output.resource.removeprefix(FILE_SCHEME)
     return Editing(backend, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
@@ -112,49 +112,53 @@ class HeldCopy(Held):
 
 
 class StagedEdit(StagedFile):
-    """A file of which one holder changes a copy."""
+    """A staged file that starts as a copy of its target, and is published by compare-and-swap."""
 
     argument_name = "file"
     staging_kind = "edit"
     warn: Callable[[str], object] = logging.getLogger("leasekit").warning
-    is_copied = False  # whether all that is written is in another copy, too
-    _sign: IO[bytes] | None = None  # that the copy is in use
-    _told: Path | None = None
+    is_merge = False  # set by --end, where the user's own copy also has the changes
+    _lock_file: IO[bytes] | None = None  # protects the staging directory from pruning
+    _reported_copy: Path | None = None  # already named in a Changed exception
 
     def stage(self, keeper: LeaseKeeper | None, *, check_work: Callable[[], None]) -> None:
-        """Copy the file, and shut out whoever may replace it by a lease that is over."""
-        self._told = None
+        """Fence off the earlier holders of the file's lease, and copy the file."""
+        self._reported_copy = None
         super().stage(keeper, check_work=check_work)
-        self._sign = copies.hide(self.staging_dir)
-        self.input = copies.start(self.path, self.file)
-        self._begun = content(self.input)
+        self._lock_file = copies.lock_directory(self.staging_dir)
+        self.input = copies.create(self.path, self.file)
+        self._base_digest = file_digest(self.input)
 
     def replace(self) -> None:
-        """Put the copy in the file's place, if others have not changed it; else raise Changed."""
-        written, begun = content(self.path), self._begun
-        told = "read $LEASE_INPUT or {input}, and write $LEASE_OUTPUT or {output}"
-        if content(self.input) != begun:
-            if written == begun:  # swap the copies, so that --end can publish the change
+        """Replace the file with the copy. Raise Changed if another process has changed it."""
+        edited_digest, base_digest = file_digest(self.path), self._base_digest
+        advice = "read $LEASE_INPUT or {input}, and write $LEASE_OUTPUT or {output}"
+        if file_digest(self.input) != base_digest:
+            if (
+                edited_digest == base_digest
+            ):  # swap the copies, so that --end can publish the change
                 original = self.path.rename(f"{self.path}.new")
                 self.input.rename(self.path)
                 original.rename(self.input)
-            raise ValueError(f"the read-only input copy of {self.file!r} was modified; {told}")
-        if written == EMPTY != begun:
-            raise ValueError(f"refusing to replace {self.file!r} with an empty file; {told}")
-        # Only --end, which sets `is_copied`, merges identical changes into one.
-        if written == begun or (self.is_copied and written == content(self.file)):
+            raise ValueError(f"the read-only input copy of {self.file!r} was modified; {advice}")
+        if edited_digest == EMPTY_DIGEST != base_digest:
+            raise ValueError(f"refusing to replace {self.file!r} with an empty file; {advice}")
+        # Only --end merges identical changes into one.
+        if edited_digest == base_digest or (
+            self.is_merge and edited_digest == file_digest(self.file)
+        ):
             return
-        # Nobody else has this one open, and the copy stays, whatever becomes of it.
+        # Publish a duplicate: no other process has it open, and the copy survives any failure.
         new = shutil.copyfile(self.path, f"{self.path}.new")
         with syncing(new):
             copy_permissions(new, self.file)
         with syncing(self._directory):
-            refused = replace(new, self.file, begun)
-        if refused:
-            changed = Changed(self.file, self.path, self.input, refused)
-            if not self.is_copied:
-                self._told = self.path
-                if written == content(self.file):
+            refusal = replace_if_unchanged(new, self.file, base_digest)
+        if refusal:
+            changed = Changed(self.file, self.path, self.input, refusal)
+            if not self.is_merge:
+                self._reported_copy = self.path
+                if edited_digest == file_digest(self.file):
                     changed.identical = True
                     copies.mark_redundant(self.path, self.file)
             raise changed
@@ -165,33 +169,35 @@ class StagedEdit(StagedFile):
             )
 
     def raise_if_fenced(self) -> None:
-        """Do nothing: nobody takes the place away."""
+        """Do nothing: a newer holder never removes an edit's staging directory."""
 
     def clean_up(self) -> None:
-        """Give the file back, and leave nothing but what was written and not published."""
-        if self._sign:
-            if self.is_copied:
+        """Release the file's lease, and remove all copies that have no unpublished changes."""
+        if self._lock_file:
+            if self.is_merge:
                 self.path.unlink(missing_ok=True)
-            copies.leave(self._sign)
-            self.staging_dir = ""  # for `left_over` to clear away
+            copies.unlock_directory(self._lock_file)
+            self.staging_dir = ""  # pruning decides whether to remove it
         super().clean_up()
         if self.keeper:
             self.keeper.release()  # early, because comparing the remaining copies can be slow
-        self.name_left()
+        self._report_unpublished()
 
-    def name_left(self) -> None:
-        """Say where there is what was written to copies, by whomever, and never published."""
-        paths = copies.left_over(self.file, keep=self._told)
-        left = [repr(str(path)) for path in paths if path != self._told]
-        if left:
-            self.warn(f"unpublished changes are kept in {', '.join(left[: copies.MOST])}")
+    def _report_unpublished(self) -> None:
+        """Prune the copies left by all edits of this file, and warn about those that remain."""
+        paths = copies.prune_unpublished(self.file, keep=self._reported_copy)
+        quoted_paths = [repr(str(path)) for path in paths if path != self._reported_copy]
+        if quoted_paths:
+            self.warn(
+                f"unpublished changes are kept in {', '.join(quoted_paths[: copies.KEEP_NEWEST])}"
+            )
 
 
 class EditCancellation(Cancellation):
-    """The alarm of an edit, whose work may count although its lease was lost."""
+    """The stop request for an edit, which can still be published after a takeover."""
 
     def cancel(self, reason: Exception) -> None:
-        """End the work only if somebody wants that."""
+        """Stop the edit only for an explicit cancellation or the time limit."""
         if isinstance(reason, (Cancelled, TimeoutError)):
             super().cancel(reason)
 

@@ -18,9 +18,9 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
 
-EMPTY: Final = sha256().digest()
-OPEN: Final = b"open to write"
-SWAP: Final = 2  # RENAME_EXCHANGE of Linux, and RENAME_SWAP of macOS
+EMPTY_DIGEST: Final = sha256().digest()
+OPEN_FOR_WRITING: Final = b"open to write"
+SWAP: Final = 2  # RENAME_EXCHANGE on Linux, RENAME_SWAP on macOS
 # Linux system call numbers, by machine and by the pointer width of this process.
 SYS_RENAMEAT2: Final = {
     ("x86_64", 64): 316,
@@ -40,35 +40,41 @@ MOUNTINFO: Final = Path("/proc/self/mountinfo")
 NETWORK_FILE_SYSTEMS: Final = b"nfs", b"nfs4", b"cifs", b"smb3"
 
 
-def replace(new: str, file: str, begun: bytes) -> str:
-    """Put a new file in the place of one that still has the content `begun`, and return "".
+def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
+    """Replace `file` with `new` if it still has the expected digest, and return "".
 
-    Otherwise say why not, and leave the file as others left it. What they wrote in the very same
-    moment may be in `new`, which is told, too.
+    Otherwise keep the other writer's version, and return the reason. A write made between the
+    exchange and its reversal ends up in `new`, which is then kept and named in the reason.
     """
-    ours, found = content(new), content(file, alone=True)
-    with suppress(FileNotFoundError, FileExistsError):  # others make and remove it at any moment
-        if found == begun == EMPTY and not os.path.lexists(file):
+    new_digest, actual_digest = file_digest(new), file_digest(file, check_writers=True)
+    with suppress(FileNotFoundError, FileExistsError):  # concurrent deletion or creation
+        if actual_digest == expected_digest == EMPTY_DIGEST and not os.path.lexists(file):
             os.link(new, file)
             return ""
-        if found == begun:
-            if not exchange(new, file) or (found := content(new, alone=True)) == begun:
+        if actual_digest == expected_digest:
+            if (
+                not exchange(new, file)
+                or (actual_digest := file_digest(new, check_writers=True)) == expected_digest
+            ):
                 return ""
             exchange(new, file)
-    told = (
-        "another process has it open for writing" if found == OPEN else "another process changed it"
+    reason = (
+        "another process has it open for writing"
+        if actual_digest == OPEN_FOR_WRITING
+        else "another process changed it"
     )
-    if content(new, alone=True) != ours:
-        return f"{told}, and a simultaneous write was saved in {new!r}"
+    if file_digest(new, check_writers=True) != new_digest:
+        return f"{reason}, and a simultaneous write was saved in {new!r}"
     os.unlink(new)
-    return told
+    return reason
 
 
-def content(path: str | Path, *, alone: bool = False) -> bytes:
-    """Return the digest of a file, as neither size nor time tells a change.
+def file_digest(path: str | Path, *, check_writers: bool = False) -> bytes:
+    """Return a file's SHA-256 digest. Size and modification time can miss a change.
 
-    One that is not there counts as empty, and what is no regular file as b"". If it has to be
-    `alone`, return OPEN while others have it open to write: what comes then would be lost.
+    A missing file counts as empty. Return UNREADABLE for anything but a readable regular file. With
+    `check_writers`, return OPEN_FOR_WRITING if a process has the file open for writing, because
+    replacing the file would lose its later writes.
     """
     digest, itself = sha256(), os.O_NOFOLLOW | os.O_NONBLOCK  # no link, and no pipe is waited for
     try:
@@ -76,48 +82,51 @@ def content(path: str | Path, *, alone: bool = False) -> bytes:
         with open(path, "rb", opener=lambda name, _: os.open(name, itself)) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 return b""
-            if alone and has_writer(file):
-                return OPEN
+            if check_writers and has_writer(file):
+                return OPEN_FOR_WRITING
             for chunk in iter(partial(file.read, 1 << 20), b""):
                 digest.update(chunk)
-            return OPEN if alone and has_writer(file) else digest.digest()
+            return OPEN_FOR_WRITING if check_writers and has_writer(file) else digest.digest()
     except FileNotFoundError:
-        return EMPTY
+        return EMPTY_DIGEST
     except OSError:
         return b""
 
 
 def exchange(new: str, file: str) -> bool:
-    """Let two files change places in one step; or replace the second, and return False.
+    """Atomically exchange two files, given by absolute paths, and return True.
 
-    What others write between the last look and that is lost then.
+    Where that is unsupported, rename `new` over `file` and return False. Anything written to `file`
+    since the caller last compared it is then lost.
     """
     from ctypes import CDLL, c_long, get_errno  # slow to import
 
-    system = CDLL(None, use_errno=True)
-    call = getattr(system, "renameat2", None) or getattr(system, "renameatx_np", None)
-    if not call and sys.platform == "linux" and hasattr(system, "syscall"):  # older musl or glibc
+    libc = CDLL(None, use_errno=True)
+    rename = getattr(libc, "renameat2", None) or getattr(libc, "renameatx_np", None)
+    if not rename and sys.platform == "linux" and hasattr(libc, "syscall"):  # older musl or glibc
         bits = sys.maxsize.bit_length() + 1
         if number := SYS_RENAMEAT2.get((os.uname().machine, bits)):
-            call = partial(system.syscall, c_long(number))
-    if call and call(0, os.fsencode(new), 0, os.fsencode(file), SWAP) == 0:
+            rename = partial(libc.syscall, c_long(number))
+    if rename and rename(0, os.fsencode(new), 0, os.fsencode(file), SWAP) == 0:
         return True
-    if call and get_errno() == errno.ENOENT:  # it may be there again by now
+    if rename and get_errno() == errno.ENOENT:  # no fallback: it may have been recreated
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), file)
     os.replace(new, file)
     return False
 
 
 def has_writer(file: IO[bytes]) -> bool:
-    """Tell whether others have a file open to write; from now on, they wait until we close it.
+    """Return whether a process has the file open for writing.
 
-    Only Linux knows, and tells only the file's owner. Asked again, it tells whether somebody waits.
+    This takes a kernel read lease (see fcntl(2)), so new writers block until `file` is closed, and
+    a second call detects them. It works only on Linux and for the file's owner; otherwise the
+    result is False.
     """
     if sys.platform == "linux":
         from fcntl import F_RDLCK, F_SETLEASE, F_SETSIG, fcntl
 
         try:
-            fcntl(file, F_SETSIG, signal.SIGURG)  # the usual signal would end this process
+            fcntl(file, F_SETSIG, signal.SIGURG)  # the default, SIGIO, would kill this process
             fcntl(file, F_SETLEASE, F_RDLCK)
         except OSError as error:
             # NFSv4 and SMB also return EAGAIN whenever the server has not delegated the file.

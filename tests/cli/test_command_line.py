@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 
-from leasekit.__main__ import VERBS
+from leasekit.__main__ import SUBCOMMANDS
 from leases import LeaseTable, __version__
 from tests.support.commands import CHANGED, LIMIT, CommandTest
 
@@ -48,17 +48,17 @@ class ArgumentsTest(CommandTest):
 
     def test_each_verb_explains_itself(self) -> None:
         printed = self.here("--help")[1]
-        for verb in VERBS:
+        for verb in SUBCOMMANDS:
             self.assertIn(f"\n  {verb} ", printed)
             self.assertRegex(self.here(verb, "--help")[1], f"^usage: leases {verb} ")
 
     def test_help_fits_80_columns(self):
-        for subcommand in [], *([name] for name in VERBS):
+        for subcommand in [], *([name] for name in SUBCOMMANDS):
             for line in self.here(*subcommand, "--help")[1].splitlines():
                 self.assertLessEqual(len(line), 80, line)
 
     def test_help_lists_environment_and_exit_statuses(self):
-        for subcommand in VERBS:
+        for subcommand in SUBCOMMANDS:
             output = self.here(subcommand, "--help")[1]
             self.assertIn("\nenvironment:\n  LEASES_DB ", output)
             self.assertIn("\nexit status", output)
@@ -135,7 +135,7 @@ class MessageTest(CommandTest):
     def test_without_a_database_each_verb_says_so_in_one_line(self) -> None:
         del self.environment["LEASES_DB"]
         given = {"run": ("a", "true"), "work": ("true",), "backup": ("b",), "salvage": ("b",)}
-        for verb in VERBS.keys() - {"edit"}:  # works without
+        for verb in SUBCOMMANDS.keys() - {"edit"}:  # works without
             words = given.get(verb, ("a",) if verb in ("add", "cancel", "forget") else ())
             status, told, complained = self.here(verb, *words)
             self.assertEqual((status, told, complained.count("\n")), (2, "", 1), verb)
@@ -144,7 +144,7 @@ class MessageTest(CommandTest):
 
     def test_an_interrupt_is_no_error(self) -> None:
         with LeaseTable(self.db):
-            change = "from leasekit.cli import reconcile; import signal; reconcile.put_right = "
+            change = "import leases, signal; leases.reconcile = "
             interrupt = "lambda *_, **__: signal.raise_signal(signal.SIGINT)"
             program = sys.executable, "-c", CHANGED.format(change + interrupt)
             self.assertEqual(self.leases("reconcile", program=program), (-signal.SIGINT, "", ""))

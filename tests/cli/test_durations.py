@@ -8,7 +8,7 @@ from argparse import ArgumentTypeError
 from datetime import timedelta
 
 from leasekit import add, coroutines, edit, forget, hold, status
-from leasekit.cli.durations import seconds
+from leasekit.cli.durations import parse_duration
 from tests.support.commands import LIMIT, CommandTest
 from tests.support.holds import enter, write
 from tests.support.queues import QueueTest
@@ -27,12 +27,12 @@ class CommandLineDurationTest(CommandTest):
             604_800: ("1w", "7d", "1 week"),
         }.items():
             for text in texts:
-                self.assertEqual(seconds(text), expected, text)
+                self.assertEqual(parse_duration(text), expected, text)
 
     def test_invalid_and_ambiguous_durations(self):
         invalid = "", "s", "-1", "1e3", "inf", "nan", "5x", "9" * 10, "\u0661", "forever"
         for text in *invalid, "1M", "1 month", "1h30", "1:30", "1,5h", "1 5s":
-            self.assertRaises(ArgumentTypeError, seconds, text)
+            self.assertRaises(ArgumentTypeError, parse_duration, text)
 
     @unittest.skipUnless(os.name == "posix", "`leases run` requires POSIX")
     def test_wait_forever(self):

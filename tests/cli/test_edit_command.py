@@ -243,7 +243,9 @@ class StepsTest(EditCommandTest):
 
     def test_what_ended_the_merge_is_told(self) -> None:
         for status, told in (3, ""), (76, "it was cancelled"):
-            with mock.patch("leasekit.cli.edit.run_held", side_effect=CommandError(status, told)):
+            with mock.patch(
+                "leasekit.cli.edit.run_under_lease", side_effect=CommandError(status, told)
+            ):
                 self.edit("--end", "mine.md", status=status, told=told)
 
     def test_who_mends_it_from_memory_takes_back_no_other_change(self) -> None:
@@ -358,7 +360,7 @@ class StepsTest(EditCommandTest):
         def late(new: str, file: str) -> bool:
             before, text = self.file.read_text(), left.read_text()
             self.file.write_text(text)  # so that nothing of the copy would be missed
-            copies.left_over(file)
+            copies.prune_unpublished(file)
             self.file.write_text(before)
             return swap(new, file) and left.read_text() == text
 

@@ -20,7 +20,11 @@ POLITE: Final = """
 for name in TERM HUP USR1; do trap "echo $name; exit 7" $name; done
 echo > begun; while :; do sleep 0.02; done"""
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
-HURRIED: Final = (sys.executable, "-c", CHANGED.format("child.GRACE = 0.2" + LIMIT_AFTER_START))
+HURRIED: Final = (
+    sys.executable,
+    "-c",
+    CHANGED.format("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START),
+)
 LIMIT_AFTER_STOP: Final = f"""
 from leasekit.lease.block import LeasedBlock
 def expire_after_stop(block, expire=LeasedBlock._expire):
@@ -113,7 +117,7 @@ os.execv(sys.executable, [sys.executable, "-m", "leasekit", *sys.argv[1:]])"""
         with self.assertRaises(Interrupted) as waited, Signals() as signals:
             signals.defer()
             signal.raise_signal(signal.SIGTERM)
-            self.assertEqual(signals.next(), signal.SIGTERM)  # COMMAND has made nothing of it
+            self.assertEqual(signals.poll(), signal.SIGTERM)  # COMMAND has made nothing of it
             signals.sleep(0)
             self.fail("it waits for a database")
         self.assertEqual(waited.exception.number, signal.SIGTERM)
@@ -128,7 +132,7 @@ os.execv(sys.executable, [sys.executable, "-m", "leasekit", *sys.argv[1:]])"""
 
         with Signals() as signals, mock.patch("signal.sigtimedwait", resumed_after_timeout):
             signals.defer()
-            self.assertEqual((signals.next(), signals.asked()), (0, 0))
+            self.assertEqual((signals.poll(), signals.shutdown_signal()), (0, 0))
             signals.sleep(0.01)  # would raise Interrupted
 
     def test_without_the_sender_of_a_signal_it_works(self) -> None:
@@ -164,7 +168,7 @@ class LeftTest(ShellTest):
     @unittest.skipUnless(sys.platform == "linux", "only Linux has such containers")
     def test_the_dead_of_a_container_are_not_waited_for(self) -> None:
         careless = f"{FIRST}; sys.exit(subprocess.call(sys.argv[1:]))"
-        patient = CHANGED.format("child.GRACE = 1000")
+        patient = CHANGED.format("child.KILL_GRACE_SECONDS = 1000")
         program = sys.executable, "-c", careless, sys.executable, "-c", patient
         left = "run", "a", "--", "sh", "-c", "sleep 60 & exit 3"
         self.assertEqual(self.leases(*left, program=program)[0], 3)
@@ -181,7 +185,7 @@ class LeftTest(ShellTest):
 
     def test_what_cannot_be_ended_is_not_waited_for_for_ever(self) -> None:
         deny = "child.os.kill = child.os.killpg = lambda *_: exec('raise PermissionError')"
-        program = sys.executable, "-c", CHANGED.format(f"child.GRACE = 0.1; {deny}")
+        program = sys.executable, "-c", CHANGED.format(f"child.KILL_GRACE_SECONDS = 0.1; {deny}")
         self.assertEqual(self.leases("run", "a", "-q", "true", program=program), (0, "", ""))
 
     def test_after_a_kill_command_works_on_and_cannot_publish(self) -> None:

@@ -17,7 +17,12 @@ from typing import Final
 from unittest import mock
 
 from leasekit import add, hold
-from leasekit.backends.lock_holder import _command, _read, describe_lock_holder, explain_error
+from leasekit.backends.lock_holder import (
+    _command_summary,
+    _read_proc,
+    describe_lock_holder,
+    explain_error,
+)
 from tests.support.commands import CHANGED, LEASES, CommandTest, Process, end
 
 # Each renewal says that it is in the midst of its transaction, and stays there for a moment.
@@ -41,7 +46,7 @@ child.Signals.sleep = lambda *given: (open("waits", "w").close(), sleep(*given))
 # Heeds no signal before COMMAND has ended, as on a busy machine.
 BUSY: Final = """
 import os
-child.Signals.next = lambda _: os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT) and 0"""
+child.Signals.poll = lambda _: os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT) and 0"""
 # Has four databases locked: as SQLite does it with a log and without, and by locks that last.
 LOCKED: Final = """
 import os, signal, sqlite3, threading, time
@@ -156,7 +161,10 @@ class StoppedTest(CommandTest):
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         self.here("add", "a")
         self.assertEqual(signal.pthread_sigmask(signal.SIG_BLOCK, ()), blocked)
-        with mock.patch("leasekit.backends.suspension._background") as lock, hold("a", db=self.db):
+        with (
+            mock.patch("leasekit.backends.suspension._suspension_lock") as lock,
+            hold("a", db=self.db),
+        ):
             pass
         lock.__enter__.assert_not_called()  # a fork would keep it for ever
 
@@ -185,7 +193,7 @@ class StoppedTest(CommandTest):
         woken = f"holds the write lock and is stopped; resume it with `kill -CONT {process.pid}`\n"
         (self.folder / "link.db").symlink_to("log.db")
         for name in "log.db", "link.db", "journal.db", "whole.db", "jobs.db":
-            self.assertIn(named, describe_lock_holder(str(self.folder / name), stopped=True))
+            self.assertIn(named, describe_lock_holder(str(self.folder / name), only_stopped=True))
         for words in ("run", "a", "--ttl", "0.1", "true"), ("status",):
             complained = self.here(*words)[2]
             self.assertIn(named, complained)
@@ -214,13 +222,13 @@ class StoppedTest(CommandTest):
         listings = ["1: POSIX  ADVISORY  READ 1 00:00:1 0 0\n" * 200]
 
         def read(path: str) -> str:
-            return listings.pop() if path == "/proc/locks" and listings else _read(path)
+            return listings.pop() if path == "/proc/locks" and listings else _read_proc(path)
 
-        with self.locked(), mock.patch("leasekit.backends.lock_holder._read", read):
+        with self.locked(), mock.patch("leasekit.backends.lock_holder._read_proc", read):
             self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_a_command_is_named_as_it_was_typed(self) -> None:
         number = str(self.start("add", "-q", "--db", "jobs.db").pid)  # waits for names
-        self.until(lambda: _command(number), "the system knows its command")
-        self.assertEqual(_command(number), "leases add -q")
+        self.until(lambda: _command_summary(number), "the system knows its command")
+        self.assertEqual(_command_summary(number), "leases add -q")

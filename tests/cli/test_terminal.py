@@ -29,8 +29,8 @@ time.sleep(0.4)
 print("interrupts:", len(seen))"""
 # Two signals that come at once are one. So what `leases` sends comes later.
 LATER: Final = """
-import time; send = child._Child.send
-child._Child.send = lambda *sent: (time.sleep(0.2), send(*sent))"""
+import time; send = child._Child.send_signal
+child._Child.send_signal = lambda *sent: (time.sleep(0.2), send(*sent))"""
 
 
 class TerminalTest(CommandTest):
@@ -101,7 +101,7 @@ class TerminalTest(CommandTest):
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_past_its_limit_nothing_of_it_works_on(self) -> None:
         (self.folder / "hurried.py").write_text(
-            CHANGED.format("child.GRACE = 0.2" + LIMIT_AFTER_START)
+            CHANGED.format("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
         )
         stubborn = 'trap "" TERM; echo $$ > begun; while :; do sleep 0.02; done'
         (self.folder / "stubborn.sh").write_text(stubborn)

@@ -579,7 +579,7 @@ class LeftTest(CopyTest):
     def test_nobody_clears_away_what_is_just_being_begun(self) -> None:
         def late(sign: IO[bytes], how: int) -> None:
             with mock.patch.object(copies, "flock", flock):
-                copies.left_over(str(self.file))
+                copies.prune_unpublished(str(self.file))
             flock(sign, how)
 
         with mock.patch.object(copies, "flock", late), edit(self.file) as held:

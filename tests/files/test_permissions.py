@@ -17,7 +17,7 @@ from typing import Any, Final
 from unittest import mock
 
 from leasekit import hold
-from leasekit.files.permissions import ACCESS
+from leasekit.files.permissions import ACL_ATTRIBUTE
 from tests.files.test_publish import IS_ROOT, UserTest
 from tests.support.holds import write
 
@@ -45,7 +45,7 @@ def rights_of(path: Path, whom: int) -> int:
     """Return what the owning group or others may do."""
     mode = path.stat().st_mode
     try:
-        entries = [*struct.iter_unpack("<HHI", os.getxattr(path, ACCESS)[4:])]
+        entries = [*struct.iter_unpack("<HHI", os.getxattr(path, ACL_ATTRIBUTE)[4:])]
     except OSError:
         return mode >> 3 & 7 if whom == GROUP else mode & 7
     rights: dict[int, int] = {entry[0]: entry[1] for entry in entries}
@@ -80,14 +80,14 @@ class AccessTest(UserTest):
         self.assertEqual(self.file.read_text(), "new")
 
     def test_rules_and_attributes_stay(self) -> None:
-        self.give(ACCESS, GIVEN)
+        self.give(ACL_ATTRIBUTE, GIVEN)
         self.give("user.origin", b"here")
         before = self.attributes(), self.file.stat().st_mode
         self.replace()
         self.assertEqual((self.attributes(), self.file.stat().st_mode), before)
 
     def test_who_may_read_the_file_may_not_look_on_as_it_is_written(self) -> None:
-        self.give(ACCESS, GIVEN)
+        self.give(ACL_ATTRIBUTE, GIVEN)
         with hold("job", output=self.file) as held:
             self.assertEqual(stat.S_IMODE(held.output.parent.stat().st_mode), 0o700)
             write(held, "new")
@@ -129,7 +129,7 @@ class AccessTest(UserTest):
                     watching.enter_context(
                         mock.patch(f"leasekit.files.permissions.os.{name}", call)
                     )
-            self.give(ACCESS, GIVEN)
+            self.give(ACL_ATTRIBUTE, GIVEN)
         self.assertEqual({*seen}, {(0, 0)})
 
     def test_what_the_folder_gives_to_new_files_is_not_added(self) -> None:

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 from unittest import mock
 
 from leasekit.files import swap as exchange
-from leasekit.files.swap import OPEN, content
+from leasekit.files.swap import OPEN_FOR_WRITING, file_digest
 from tests.support.holds import HoldTest
 
 FILE: Final = "FILE"
@@ -94,7 +94,7 @@ class Search:
         try:
             self.begun = self.ask("content", FILE, False)
             self.ask("make", who, self.begun | {who})
-            return exchange.replace(who, FILE, self.begun)
+            return exchange.replace_if_unchanged(who, FILE, self.begun)
         except Unanswered as question:
             return question.args
 
@@ -106,11 +106,11 @@ class Search:
             return answer
         raise Unanswered(*question)
 
-    def look(self, path: str, *, alone: bool = False) -> Any:
+    def look(self, path: str, *, check_writers: bool = False) -> Any:
         """Ask for a content; or take what was replaced for what was there before."""
-        if alone and path != FILE and not self.looks:
+        if check_writers and path != FILE and not self.looks:
             return self.begun
-        return self.ask("content", path, alone and self.tells)
+        return self.ask("content", path, check_writers and self.tells)
 
     def swap(self, new: str, file: str) -> bool:
         """Exchange two files, or replace one."""
@@ -125,7 +125,12 @@ class Search:
             path=SimpleNamespace(lexists=partial(self.ask, "exists")),
         )
         stack = ExitStack()
-        changed = {"os": calls, "EMPTY": NONE, "content": self.look, "exchange": self.swap}
+        changed = {
+            "os": calls,
+            "EMPTY_DIGEST": NONE,
+            "file_digest": self.look,
+            "exchange": self.swap,
+        }
         for name, value in changed.items():
             stack.enter_context(mock.patch.object(exchange, name, value))
         return stack
@@ -188,7 +193,7 @@ def answered(state: State, call: str, name: str, more: Any = None) -> tuple[Stat
         return state, here >= 0
     if call == "content":
         is_open = more and state.open == here >= 0
-        return state, exchange.OPEN if is_open else state.words(name)
+        return state, exchange.OPEN_FOR_WRITING if is_open else state.words(name)
     if call == "unlink":
         return state.lead(**{name: -1}), None
     there = state.at(more)
@@ -249,7 +254,7 @@ class SystemTest(HoldTest):
     def test_each_byte_counts(self) -> None:
         for path, last in (self.file, b"a"), (self.new, b"b"):
             path.write_bytes(bytes(1 << 20) + last)
-        self.assertNotEqual(content(self.file), content(self.new))
+        self.assertNotEqual(file_digest(self.file), file_digest(self.new))
 
     def test_what_is_no_regular_file_has_no_content(self) -> None:
         link, pipe = self.folder / "link", self.folder / "pipe"
@@ -259,7 +264,7 @@ class SystemTest(HoldTest):
         self.addCleanup(signal.signal, signal.SIGALRM, before)
         self.addCleanup(signal.alarm, 0)
         signal.alarm(10)
-        self.assertEqual([content(path) for path in (link, pipe, self.folder)], [b""] * 3)
+        self.assertEqual([file_digest(path) for path in (link, pipe, self.folder)], [b""] * 3)
 
     @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "it requires Linux")
     def test_who_comes_to_write_as_it_is_read_waits_and_is_noticed(self) -> None:
@@ -273,16 +278,16 @@ class SystemTest(HoldTest):
         self.addCleanup(signal.signal, signal.SIGURG, before)
         with mock.patch.object(exchange, "sha256") as digest:
             digest().update = read
-            self.assertEqual(content(self.file, alone=True), OPEN)
+            self.assertEqual(file_digest(self.file, check_writers=True), OPEN_FOR_WRITING)
         writer.join()
         self.assertEqual(self.file.read_text(), "new")
 
     def test_who_writes_is_asked_for_only_where_that_counts_and_can_be_known(self) -> None:
-        known = content(self.file)
+        known = file_digest(self.file)
         with self.file.open("a"):
-            self.assertEqual(content(self.file), known)
+            self.assertEqual(file_digest(self.file), known)
         with mock.patch("fcntl.fcntl", side_effect=OSError(errno.EINVAL, "no leases here")):
-            self.assertEqual(content(self.file, alone=True), known)
+            self.assertEqual(file_digest(self.file, check_writers=True), known)
 
     def test_a_file_that_was_removed_is_not_made_anew(self) -> None:
         self.file.unlink()

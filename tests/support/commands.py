@@ -1,4 +1,4 @@
-"""The command `leases` as people start it: by a scheduler without a terminal, and in one."""
+"""Run the `leases` command in tests, with or without a controlling terminal."""
 
 from __future__ import annotations
 
@@ -22,10 +22,11 @@ from leasekit.__main__ import main
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 LEASES: Final = (sys.executable, "-m", "leasekit")
+# A `python -c` program that runs `leases` after the patch that is substituted for {}.
 CHANGED: Final = """
 import sys; from leasekit import __main__
 from leasekit.cli import child, execution, run; {}
-sys.exit(__main__.main(sys.argv[1:]))"""  # for `python -c`
+sys.exit(__main__.main(sys.argv[1:]))"""
 # For CHANGED: --limit expires only after COMMAND has created `begun`, however slowly it starts.
 LIMIT_AFTER_START: Final = """
 import os, time
@@ -35,70 +36,73 @@ def expire_after_start(block, expire=LeasedBlock._expire):
         time.sleep(0.01)
     expire(block)
 LeasedBlock._expire = expire_after_start"""
-LIMIT: Final = 30.0  # seconds, for each wait: a test that works never comes near
+LIMIT: Final = 30.0  # timeout of each wait in seconds; far more than a passing test needs
 
 
 class CommandTest(unittest.TestCase):
-    """A test that starts `leases` in a folder of its own, with a database of its own."""
+    """Base class for tests that run `leases` with a temporary directory and database."""
 
     def setUp(self) -> None:
-        """Make the folder."""
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name).resolve()
         self.db = self.folder / "jobs.db"
-        # Ignored here, as under `nohup` or in a script's background, they would be there, too.
-        for number in (signal.SIGINT, signal.SIGHUP) if os.name == "posix" else ():
-            before = signal.signal(number, signal.default_int_handler)
-            self.addCleanup(signal.signal, number, before)
+        # Children would inherit these as ignored if the tests run under `nohup` or with `&`.
+        for signum in (signal.SIGINT, signal.SIGHUP) if os.name == "posix" else ():
+            original = signal.signal(signum, signal.default_int_handler)
+            self.addCleanup(signal.signal, signum, original)
         self.environment = {**os.environ, "LEASES_DB": str(self.db), "PYTHONPATH": str(ROOT)}
 
-    def start(self, *words: str, program: tuple[str, ...] = LEASES, **options: Any) -> Process:
-        """Start it without a terminal, in a session of its own that ends with the test."""
+    def start(self, *argv: str, program: tuple[str, ...] = LEASES, **options: Any) -> Process:
+        """Start `leases` in a new session without a terminal. Test cleanup terminates it."""
         streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
         options = {"env": self.environment, "cwd": self.folder, **streams, **options}
-        process = subprocess.Popen((*program, *words), text=True, start_new_session=True, **options)
+        process = subprocess.Popen((*program, *argv), text=True, start_new_session=True, **options)
         self.addCleanup(end, process)
         return process
 
-    def leases(self, *words: str, typed: str = "", **options: Any) -> tuple[int, str, str]:
-        """Run it to its end; return its exit status, and what it wrote to both streams."""
-        process = self.start(*words, **options)
-        told, complained = process.communicate(typed, LIMIT)
-        return process.returncode, told, complained
+    def leases(self, *argv: str, typed: str = "", **options: Any) -> tuple[int, str, str]:
+        """Run `leases` with `typed` as its input; return its exit status, stdout and stderr."""
+        process = self.start(*argv, **options)
+        stdout, stderr = process.communicate(typed, LIMIT)
+        return process.returncode, stdout, stderr
 
-    def here(self, *words: str, typed: str = "") -> tuple[int, str, str]:
-        """Do the same without a process of its own, which is faster."""
+    def here(self, *argv: str, typed: str = "") -> tuple[int, str, str]:
+        """Like `leases`, but run in the test process, which is faster."""
         with ExitStack() as stack:
             stack.enter_context(mock.patch.dict(os.environ, self.environment, clear=True))
             stack.callback(os.chdir, os.getcwd())
             os.chdir(self.folder)
-            stack.enter_context(filed(0, typed))
-            typing = stack.enter_context(open(0, encoding="utf-8", closefd=False))
-            stack.enter_context(mock.patch.object(sys, "stdin", typing))
-            told, complained = (stack.enter_context(filed(number)) for number in (1, 2))
+            stack.enter_context(redirect_descriptor(0, typed))
+            stdin = stack.enter_context(open(0, encoding="utf-8", closefd=False))
+            stack.enter_context(mock.patch.object(sys, "stdin", stdin))
+            stdout, stderr = (
+                stack.enter_context(redirect_descriptor(descriptor)) for descriptor in (1, 2)
+            )
             try:
-                status = main(words)
-            except SystemExit as ended:
-                status = int(ended.code or 0)
-            return status, told(), complained()
+                status = main(argv)
+            except SystemExit as error:
+                status = int(error.code or 0)
+            return status, stdout(), stderr()
 
-    def until(self, condition: Callable[[], object], awaited: str) -> None:
-        """Wait until something is so."""
-        give_up = time.monotonic() + LIMIT
+    def until(self, condition: Callable[[], object], description: str) -> None:
+        """Poll until `condition` is true, or fail the test after the timeout."""
+        deadline = time.monotonic() + LIMIT
         while not condition():
-            if time.monotonic() > give_up:
-                self.fail(f"waited {LIMIT:g} s until {awaited}")
+            if time.monotonic() > deadline:
+                self.fail(f"waited {LIMIT:g} s until {description}")
             time.sleep(0.01)
 
     def read(self, name: str) -> str:
-        """Wait until a file has a whole line, and return its text."""
+        """Wait until a file ends with a newline, and return its text."""
         path = self.folder / name
-        self.until(lambda: path.exists() and path.read_text().endswith("\n"), f"{name} is there")
+        self.until(
+            lambda: path.exists() and path.read_text().endswith("\n"), f"{name} ends with a newline"
+        )
         return path.read_text()
 
     def stop(self, process: Process) -> None:
-        """Stop it between two transactions: within one it would keep the database from all."""
+        """Suspend a process between transactions, so that it does not keep the write lock."""
         while True:
             process.send_signal(signal.SIGSTOP)
             os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOWAIT)
@@ -107,7 +111,7 @@ class CommandTest(unittest.TestCase):
             process.send_signal(signal.SIGCONT)
 
     def is_locked(self) -> bool:
-        """Tell whether somebody keeps the database's file from all others."""
+        """Return whether a process holds SQLite's write lock."""
         if "://" in self.environment["LEASES_DB"]:
             return False
         with closing(sqlite3.connect(self.db, timeout=0.2)) as connection:
@@ -118,14 +122,14 @@ class CommandTest(unittest.TestCase):
         return False
 
     def stored(self, sql: str) -> list[tuple[Any, ...]]:
-        """Ask the database through a plain connection."""
+        """Run a query directly on the SQLite database, and return its rows."""
         with closing(sqlite3.connect(self.db, timeout=LIMIT)) as connection:
             return connection.execute(sql).fetchall()
 
 
 @contextmanager
-def filed(number: int, text: str = "") -> Iterator[Callable[[], str]]:
-    """Put a file in the place of a descriptor of this process; give what returns its text."""
+def redirect_descriptor(descriptor: int, text: str = "") -> Iterator[Callable[[], str]]:
+    """Redirect a descriptor to a file containing `text`; yield a function that reads the file."""
     with tempfile.TemporaryFile(buffering=0) as file:
 
         def read() -> str:
@@ -134,20 +138,20 @@ def filed(number: int, text: str = "") -> Iterator[Callable[[], str]]:
 
         file.write(text.encode())
         file.seek(0)
-        before = os.dup(number)
-        os.dup2(file.fileno(), number)
+        original = os.dup(descriptor)
+        os.dup2(file.fileno(), descriptor)
         try:
             yield read
         finally:
-            os.dup2(before, number)
-            os.close(before)
+            os.dup2(original, descriptor)
+            os.close(original)
 
 
 Process = subprocess.Popen[str]
 
 
 def end(process: Process) -> None:
-    """End a process that is left over; one that runs a command ends that, too."""
+    """Terminate a process and wait for it. `leases` forwards the signal to its COMMAND."""
     with process:
         process.terminate()
         if os.name == "posix":
@@ -160,28 +164,28 @@ def end(process: Process) -> None:
 
 
 class Terminal:
-    """A real terminal with an interactive shell in it."""
+    """A pseudo-terminal that runs an interactive shell."""
 
     def __init__(self, test: CommandTest) -> None:
-        self._test, self._seen = test, ""
-        self.keys, screen = os.openpty()
-        # A session's first process gets the first terminal that it opens.
-        opens = ("sh", "-c", 'exec "$@" <"$0" >"$0" 2>&1', os.ttyname(screen))
+        self._test, self._unread = test, ""
+        self._master_fd, slave_fd = os.openpty()
+        # The first terminal that a session leader opens becomes its controlling terminal.
+        attach_terminal = ("sh", "-c", 'exec "$@" <"$0" >"$0" 2>&1', os.ttyname(slave_fd))
         test.environment |= {"PS1": "ready> ", "TERM": "dumb"}
-        self.shell = test.start("bash", "--norc", "--noediting", "-i", program=opens)
+        self.shell = test.start("bash", "--norc", "--noediting", "-i", program=attach_terminal)
         test.addCleanup(self.close)
         self.expect("ready> ")
-        os.close(screen)
+        os.close(slave_fd)
 
     def close(self) -> None:
-        """Close the window."""
-        if self.keys >= 0:
-            os.close(self.keys)
-        self.keys = -1
+        """Hang up, as if the terminal window were closed."""
+        if self._master_fd >= 0:
+            os.close(self._master_fd)
+        self._master_fd = -1
 
     def type(self, keys: str) -> None:
-        """Press keys."""
-        os.write(self.keys, keys.encode())
+        """Send keystrokes to the terminal."""
+        os.write(self._master_fd, keys.encode())
 
     def run(self, line: str) -> str:
         """Type a command, and return what it prints until the shell is ready again."""
@@ -190,11 +194,11 @@ class Terminal:
         return self.expect("ready> ").removesuffix("ready> ")
 
     def expect(self, pattern: str) -> str:
-        """Wait until something is to be seen, and return all up to it."""
-        give_up = time.monotonic() + LIMIT
-        while not (found := re.search(pattern, self._seen)):
-            if not select.select([self.keys], [], [], max(0, give_up - time.monotonic()))[0]:
-                self._test.fail(f"waited {LIMIT:g} s for {pattern!r}; there is {self._seen!r}")
-            self._seen += os.read(self.keys, 65536).decode()
-        seen, self._seen = self._seen[: found.end()], self._seen[found.end() :]
-        return seen
+        """Wait for output that matches `pattern`; consume and return it up to the match's end."""
+        deadline = time.monotonic() + LIMIT
+        while not (match := re.search(pattern, self._unread)):
+            if not select.select([self._master_fd], [], [], max(0, deadline - time.monotonic()))[0]:
+                self._test.fail(f"waited {LIMIT:g} s for {pattern!r}; received {self._unread!r}")
+            self._unread += os.read(self._master_fd, 65536).decode()
+        output, self._unread = self._unread[: match.end()], self._unread[match.end() :]
+        return output
