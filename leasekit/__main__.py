@@ -17,6 +17,7 @@ from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import ENVIRONMENT_HELP
 from leases import LeasesError, __version__
 
+EXIT_BROKEN_PIPE: Final = 141  # 128 + SIGPIPE, which Windows does not define
 # Subcommand NAME is the function `leasekit.cli.NAME.NAME`. Its module is imported on demand.
 SUBCOMMANDS: Final = {
     "run": "run a command while holding a lease",
@@ -59,7 +60,7 @@ Run `leases SUBCOMMAND --help` for its arguments and exit statuses."""
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the subcommand in `argv` (default: the command line) and return its exit status."""
-    status = _run(*(sys.argv[1:] if argv is None else argv))
+    status = _run(sys.argv[1:] if argv is None else argv)
     try:
         print(end="", flush=True)
     except OSError:  # already reported; the interpreter's final flush would report it again
@@ -67,15 +68,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     return status
 
 
-def _run(subcommand: str = "", *argv: str) -> int:
+def _run(argv: Sequence[str]) -> int:
+    """Run a subcommand, and turn its exceptions into messages and exit statuses."""
     try:
         try:
             with defer_suspension():
-                return _find(subcommand)(argv)
+                return _dispatch(argv)
         finally:
             print(end="", flush=True)
     except BrokenPipeError:
-        return 128 + 13  # as SIGPIPE ends what is read by `head`
+        return EXIT_BROKEN_PIPE  # for example, in `leases status | head`
     except CommandError as error:
         if error.message:
             print_message(error.message)
@@ -92,22 +94,25 @@ def _run(subcommand: str = "", *argv: str) -> int:
         return ExitStatus.FAILED
 
 
-def _find(subcommand: str) -> Callable[[Sequence[str]], int]:
+def _dispatch(argv: Sequence[str]) -> int:
+    subcommand = argv[0] if argv else ""
     if not subcommand:
-        return lambda _: print(USAGE) or ExitStatus.USAGE
+        print(USAGE)
+        return ExitStatus.USAGE
     if subcommand in ("-h", "--help"):
-        return lambda _: print(USAGE) or 0
+        print(USAGE)
+        return 0
     if subcommand == "--version":
-        return lambda _: print(f"leases {__version__}") or 0
+        print(f"leases {__version__}")
+        return 0
     if subcommand not in SUBCOMMANDS:
         choices = ", ".join(SUBCOMMANDS)
         raise CommandError(
             ExitStatus.USAGE, f"unknown subcommand {redact(subcommand)!r} (choose from {choices})"
         )
-    found: Callable[[Sequence[str]], int] = getattr(
-        import_module(f"leasekit.cli.{subcommand}"), subcommand
-    )
-    return found
+    module = import_module(f"leasekit.cli.{subcommand}")
+    function: Callable[[Sequence[str]], int] = getattr(module, subcommand)
+    return function(argv[1:])
 
 
 if __name__ == "__main__":

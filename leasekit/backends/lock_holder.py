@@ -16,6 +16,7 @@ from leasekit.backends.retry import is_transient
 # Byte offsets of SQLite's write locks, by file suffix: in the WAL index or, without a WAL, in the
 # database file (the PENDING and RESERVED bytes).
 WRITE_LOCK_OFFSETS: Final = {"-shm": (120,), "": (0x40000000, 0x40000001)}
+SUMMARY_ARGUMENTS: Final = 3  # how much of the holder's command line is shown
 MAX_LISTINGS: Final = 5
 ATOMIC_LISTING_BYTES: Final = 2048  # safely less than a page
 
@@ -26,12 +27,14 @@ def explain_error(error: Exception) -> str:
     path = message.partition("(database: ")[2]
     if not is_transient(error) or not path.endswith(")"):  # no path, or already explained
         return message
-    cause = describe_lock_holder(path[:-1])
+    path = path.removesuffix(")")
+    cause = describe_lock_holder(path)
     if "I/O" in message:
         from shutil import disk_usage  # slow to import
 
-        cause = cause if disk_usage(os.path.dirname(path)).free else "the disk is full"
-    return "; ".join(filter(None, (message, cause)))
+        if disk_usage(os.path.dirname(path)).free == 0:
+            cause = "the disk is full"
+    return f"{message}; {cause}" if cause else message
 
 
 def describe_lock_holder(database: str, *, only_stopped: bool = False) -> str:
@@ -43,14 +46,19 @@ def describe_lock_holder(database: str, *, only_stopped: bool = False) -> str:
     for lock in _list_locks():
         if " WRITE " not in lock or not any(location in lock for location in locations):
             continue
-        owner = lock.split()[4]  # -1 if the lock belongs to a descriptor
-        for pid in filter(str.isdigit, os.listdir("/proc")) if owner == "-1" else [owner]:
+        _index, _kind, _mode, _access, owner, *_ = lock.split()
+        is_descriptor_lock = owner == "-1"  # an open file description lock has no PID
+        candidates = filter(str.isdigit, os.listdir("/proc")) if is_descriptor_lock else [owner]
+        for pid in candidates:
             is_stopped = _read_proc(f"/proc/{pid}/stat").rpartition(")")[2].startswith(" T ")
-            if only_stopped > is_stopped or (owner == "-1" and not _owns_lock(pid, lock)):
+            if only_stopped and not is_stopped:
                 continue
-            cause = f"process {pid} ({_command_summary(pid)}) holds the write lock"
-            more = f" and is stopped; resume it with `kill -CONT {pid}`"
-            return cause + more * is_stopped
+            if is_descriptor_lock and not _owns_lock(pid, lock):
+                continue
+            description = f"process {pid} ({_command_summary(pid)}) holds the write lock"
+            if is_stopped:
+                description += f" and is stopped; resume it with `kill -CONT {pid}`"
+            return description
     return ""
 
 
@@ -87,10 +95,10 @@ def _owns_lock(pid: str, lock: str) -> bool:
 def _command_summary(pid: str) -> str:
     """Return the start of a process's command line, without the interpreter of `leases`."""
     argv = _read_proc(f"/proc/{pid}/cmdline").replace("\0", " ").split()
-    for index, argument in enumerate(argv[:3]):
+    for index, argument in enumerate(argv[:SUMMARY_ARGUMENTS]):
         if os.path.basename(argument) in ("leases", "leasekit"):
             argv = ["leases", *argv[index + 1 :]]
-    return " ".join(argv[:3])
+    return " ".join(argv[:SUMMARY_ARGUMENTS])
 
 
 def _read_proc(path: str) -> str:

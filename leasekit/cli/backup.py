@@ -19,6 +19,7 @@ from leasekit.errors import Taken
 from leasekit.lease.hold import hold
 from leases import LeaseLost
 
+SQLITE_HEADER: Final = b"SQLite format 3\0"
 DESCRIPTION: Final = """\
 Copy a SQLite database to FILE. Workers can keep running. Both the database and
 the copy are checked for damage before FILE is replaced atomically.
@@ -90,7 +91,7 @@ def _check_target(file: str, database: str) -> None:
             raise CommandError(ExitStatus.FAILED, message)
     if os.path.isfile(real_path) and os.path.getsize(real_path):
         with open(real_path, "rb") as target:
-            if target.read(16) != b"SQLite format 3\0":
+            if target.read(len(SQLITE_HEADER)) != SQLITE_HEADER:
                 raise CommandError(
                     ExitStatus.FAILED, f"refusing to overwrite {file!r}: not a SQLite database"
                 )

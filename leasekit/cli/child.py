@@ -31,13 +31,21 @@ TERMINATED_WARNING: Final = (
 )
 EXIT_POLL_SECONDS: Final = 0.01  # between checks for processes that COMMAND left running
 
-_ProcessId = tuple[
-    int, str
-]  # of a process: its number, which another may have later, and its start
+ZOMBIE: Final = "Z"
+# Indexes into the fields of /proc/PID/stat that follow the command name; see proc(5).
+STAT_STATE: Final = 0
+STAT_PARENT: Final = 1
+STAT_GROUP: Final = 2
+STAT_START_TIME: Final = 19
 
 
 class InvalidArguments(CommandError):
     """The system cannot pass COMMAND its arguments or environment, which include the name."""
+
+
+class _ProcessId(NamedTuple):
+    pid: int
+    start_time: str  # distinguishes a later process that reuses the PID
 
 
 class _ProcessInfo(NamedTuple):
@@ -50,8 +58,10 @@ class _Child:
     """The COMMAND process, or the process group that it leads."""
 
     def __init__(self, pid: int, *, has_own_group: bool) -> None:
-        self._pid, self.has_own_group = pid, has_own_group
-        self._terminated_at, self._killed_at = 0.0, 0.0
+        self._pid = pid
+        self.has_own_group = has_own_group
+        self._terminated_at = 0.0
+        self._killed_at = 0.0
         self._tree = set[_ProcessId]()  # COMMAND and its descendants, once terminated
 
     def send_signal(self, signum: int) -> None:
@@ -97,7 +107,7 @@ class _Child:
         return [
             pid
             for (pid, _), process in _list_processes().items()
-            if process.group == group and process.state != "Z"
+            if process.group == group and process.state != ZOMBIE
         ]
 
     def is_running(self) -> bool:
@@ -107,7 +117,7 @@ class _Child:
         if not self._tree:
             return False
         processes = _list_processes()
-        return any(processes[process].state != "Z" for process in self._tree & processes.keys())
+        return any(processes[process].state != ZOMBIE for process in self._tree & processes.keys())
 
 
 def run_child(
@@ -126,7 +136,8 @@ def run_child(
     if it cannot be started, or if a background process may have left its output incomplete.
     """
     signals.defer()
-    has_own_group, inherit_stdin = not has_terminal(), inherit_stdin or os.isatty(0)
+    has_own_group = not has_terminal()
+    inherit_stdin = inherit_stdin or os.isatty(0)
     pid = _spawn(
         command,
         environment,
@@ -264,9 +275,8 @@ def _group_is_running(group: int) -> bool:
     except PermissionError:
         return True
     # A container's init process may never reap orphans, so zombies do not count.
-    is_running = {
-        process.state for process in _list_processes().values() if process.group == group
-    } != {"Z"}
+    states = {process.state for process in _list_processes().values() if process.group == group}
+    is_running = states != {ZOMBIE}  # also true without /proc, where the states are unknown
     with suppress(ChildProcessError):  # as PID 1, this process must reap the orphans itself
         while os.waitpid(-group, os.WNOHANG)[0]:
             pass
@@ -275,13 +285,13 @@ def _group_is_running(group: int) -> bool:
 
 def _process_tree(pid: int) -> set[_ProcessId]:
     """Return a process and all its descendants."""
-    processes, found = _list_processes(), {pid}
-    while (
-        more := {process for (process, _), (_, parent, _) in processes.items() if parent in found}
-        - found
-    ):
-        found |= more
-    return {process for process in processes if process[0] in found}
+    processes = _list_processes()
+    pids = {pid}
+    while True:
+        children = {process.pid for process, info in processes.items() if info.parent in pids}
+        if children <= pids:
+            return {process for process in processes if process.pid in pids}
+        pids |= children
 
 
 def _list_processes() -> dict[_ProcessId, _ProcessInfo]:
@@ -290,7 +300,9 @@ def _list_processes() -> dict[_ProcessId, _ProcessInfo]:
     for pid in filter(str.isdigit, os.listdir("/proc") if os.path.isdir("/proc") else ()):
         with suppress(OSError), open(f"/proc/{pid}/stat", encoding="latin-1") as file:
             fields = file.read().rpartition(")")[2].split()
-            processes[int(pid), fields[19]] = _ProcessInfo(
-                fields[0], int(fields[1]), int(fields[2])
+            processes[_ProcessId(int(pid), fields[STAT_START_TIME])] = _ProcessInfo(
+                state=fields[STAT_STATE],
+                parent=int(fields[STAT_PARENT]),
+                group=int(fields[STAT_GROUP]),
             )
     return processes

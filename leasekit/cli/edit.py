@@ -87,7 +87,8 @@ examples:
 class EditOptions(RunOptions):
     """The arguments of `leases edit`."""
 
-    output, wait = "", 10.0  # a COMMAND always has one
+    output = ""  # not None, because {output} is valid without an --output option
+    wait = 10.0
     begin: str | None
     end: str | None
     union: bool
@@ -104,13 +105,15 @@ def edit(argv: Sequence[str]) -> int:
         editing = edit_file(
             options.name, ttl=options.ttl, wait=options.wait, limit=options.limit, db=options.db
         )
-    output, command = editing.output, options.command
+    output = editing.output
+    command = options.command
     if output.file in map(os.path.realpath, command) and "{output}" not in str(command):
         raise CommandError(
             ExitStatus.USAGE,
             f"COMMAND must edit the copy: pass {{output}} instead of {options.name!r}",
         )
-    output.warn, output.is_merge = print_message, bool(options.end)
+    output.warn = print_message
+    output.is_merge = bool(options.end)
     try:
         if options.end:
             with copies.in_use(Path(options.end)):
@@ -171,7 +174,7 @@ def _end(options: EditOptions, editing: Editing) -> int:
         else:
             if status == 0:
                 copy.unlink()
-                shutil.rmtree(base.parents[1])
+                shutil.rmtree(copies.base_directory(copy))
             return status
     raise CommandError(
         ExitStatus.LOST,
@@ -224,6 +227,7 @@ def _parse(argv: Sequence[str]) -> EditOptions:
     )
     options = EditOptions()
     parse_name_and_command(parser, argv, options)
-    if sum(map(bool, (options.command, options.begin, options.end))) != 1:
+    modes = [mode for mode in (options.command, options.begin, options.end) if mode]
+    if len(modes) != 1:
         parser.error("expected a FILE and exactly one of COMMAND, --begin COPY or --end COPY")
     return options

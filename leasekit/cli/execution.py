@@ -10,7 +10,7 @@ from typing import Final
 
 from leasekit.cli.child import run_child
 from leasekit.cli.durations import parse_duration
-from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
+from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
 from leasekit.cli.options import Options, create_parser, parse_leading_options
 from leasekit.cli.placeholders import literal_placeholder_warning, substitute
 from leasekit.cli.signals import Signals
@@ -59,7 +59,8 @@ def create_command_parser(
         raise CommandError(ExitStatus.FAILED, f"{subcommand} requires a POSIX system{advice}")
     parser = create_parser(subcommand, usage, description, epilog)
     if output:
-        parser.add_argument("--output", metavar=output[0], help=output[1])
+        metavar, help_text = output
+        parser.add_argument("--output", metavar=metavar, help=help_text)
     parser.add_argument(
         "--ttl",
         type=parse_duration,
@@ -122,7 +123,7 @@ def raise_for_status(status: int) -> None:
     if status == -signal.SIGINT:
         raise Interrupted(signal.SIGINT)
     if status:
-        raise CommandFailed(status if status > 0 else 128 - status)
+        raise CommandFailed(status if status > 0 else SIGNAL_STATUS_BASE - status)
 
 
 def _prepare_command(command: Sequence[str], held: Held) -> tuple[list[str], dict[str, str]]:

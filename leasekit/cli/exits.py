@@ -7,9 +7,12 @@ import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum
+from typing import Final
 
 from leasekit.cli.messages import describe_error, print_message
 from leasekit.errors import Done
+
+SIGNAL_STATUS_BASE: Final = 128  # shells report death by signal N as 128 + N
 
 
 class ExitStatus(IntEnum):
@@ -30,7 +33,8 @@ class CommandError(Exception):
 
     def __init__(self, status: int, message: str = "") -> None:
         super().__init__(status, message)
-        self.status, self.message = status, message
+        self.status = status
+        self.message = message
 
 
 class Interrupted(BaseException):
@@ -73,4 +77,4 @@ def exit_by_signal(signum: int) -> int:
     if os.name == "posix":  # on Windows, SIGINT would exit with status 2, a usage error
         signal.signal(signum, signal.SIG_DFL)
         os.kill(os.getpid(), signum)
-    return 128 + signum  # PID 1, as in a container, is not killed by its own signal
+    return SIGNAL_STATUS_BASE + signum  # PID 1, as in a container, is not killed by its own signal

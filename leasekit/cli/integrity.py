@@ -214,7 +214,8 @@ def _check_consistency(tables: set[str], read: Callable[[list[str]], list[_Rows]
         f"SELECT *, count(*) OVER () FROM ({rule.query}) AS found ORDER BY 1 LIMIT {MAX_EXAMPLES}"
         for rule in rules
     ]
-    inconsistencies, notes = list[Problem](), list[Problem]()
+    inconsistencies = list[Problem]()
+    notes = list[Problem]()
     for rule, rows in zip(rules, read(queries), strict=True):
         if rows:
             total = rows[0][-1]

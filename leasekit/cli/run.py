@@ -89,10 +89,15 @@ def run_under_lease(
     options: CommandOptions, holding: Holding, action: Callable[[Held, Signals], None]
 ) -> int:
     """Call `action` inside `holding`; return an exit status or raise CommandError."""
-    holding.tell = lambda reason: options.note(f"{describe_error(reason)}; waiting")
+
+    def report_wait(reason: Exception) -> None:
+        options.note(f"{describe_error(reason)}; waiting")
+
+    holding.tell = report_wait
     try:
         with Signals() as signals:
-            holding.sleep, holding.patience = signals.sleep, MAX_OUTAGE_SECONDS
+            holding.sleep = signals.sleep
+            holding.patience = MAX_OUTAGE_SECONDS
             with holding as held:
                 try:
                     action(held, signals)

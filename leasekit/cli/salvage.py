@@ -64,7 +64,8 @@ def salvage(argv: Sequence[str]) -> int:
     with usage_errors():
         if locate(options.db).is_server:
             raise CommandError(ExitStatus.FAILED, "only a SQLite database can be salvaged")
-    database, file = existing(options.db).address, os.path.abspath(options.file)
+    database = existing(options.db).address
+    file = os.path.abspath(options.file)
     if os.path.realpath(file) in database_files(database):
         raise CommandError(ExitStatus.USAGE, f"{options.file!r} is the database itself")
     if not os.path.getsize(database):
@@ -132,7 +133,8 @@ def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: s
     names = [name for (name,) in target.execute("SELECT name FROM pragma_table_info(?)", (table,))]
     if table == QUEUE_TABLE:
         names = names[1:]  # renumber: after a lost write, two jobs can have the same number
-    columns, placeholders = ", ".join(map(_quote, names)), ", ".join("?" * len(names))
+    columns = ", ".join(map(_quote, names))
+    placeholders = ", ".join("?" * len(names))
     insert = f"INSERT OR ABORT INTO {_quote(table)} ({columns}) VALUES ({placeholders})"
     if table in ROW_VERSIONS:
         key, version = ROW_VERSIONS[table]

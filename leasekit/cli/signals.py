@@ -66,7 +66,8 @@ class Signals:
         """Sleep while no COMMAND is running. Raise Interrupted for a new or earlier signal."""
         if sys.platform == "linux":
             deadline = time.monotonic() + seconds
-            while not (info := signal.sigtimedwait(self._awaited, 0)):  # no timeout: see `poll`
+            # `poll` explains why sigtimedwait() must not block here.
+            while not (info := signal.sigtimedwait(self._awaited, 0)):
                 if (remaining := deadline - time.monotonic()) <= 0:
                     break
                 time.sleep(min(remaining, SIGNAL_POLL_SECONDS))

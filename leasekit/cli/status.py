@@ -44,6 +44,7 @@ exit status:
 MAX_ROWS: Final = 15  # in an abbreviated table, so that it fits on one screen with the counts
 MIN_TABLE_WIDTH: Final = 80
 MAX_NAME_WIDTH: Final = 30  # in an abbreviated table
+FIXED_COLUMNS_WIDTH: Final = 35  # state, attempts, time left, and the gaps between all columns
 STATE_ORDER: Final = "running", "held", "free again", "given up", "cancelled", "waiting", "done"
 TIME_UNITS: Final = (86400, "d"), (3600, "h"), (60, "min")
 
@@ -98,9 +99,9 @@ def status(argv: Sequence[str]) -> int:
 
 def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
     """Yield a line for each job, active and failed ones first; `abbreviate` fits one screen."""
-    shown = sorted(jobs, key=lambda job: STATE_ORDER.index(job.state))[
-        : MAX_ROWS if abbreviate else None
-    ]
+    shown = sorted(jobs, key=lambda job: STATE_ORDER.index(job.state))
+    if abbreviate:
+        shown = shown[:MAX_ROWS]
     rows = [("name", "state", "attempts", "time left", "worker or error")]
     for job in shown:
         detail = job.owner if job.state in ("running", "held") else job.reason
@@ -118,12 +119,10 @@ def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
         MAX_NAME_WIDTH if abbreviate else MIN_TABLE_WIDTH, max(_width(name) for name, *_ in rows)
     )
     table_width = max(MIN_TABLE_WIDTH, get_terminal_size().columns)
-    for name, state, attempts, time_left, detail in rows if shown else ():
+    for name, state, attempts, time_left, detail in rows:
         if abbreviate:
-            name, detail = (
-                _elide_middle(name, name_width),
-                _truncate(detail, table_width - name_width - 35),
-            )
+            name = _elide_middle(name, name_width)
+            detail = _truncate(detail, table_width - name_width - FIXED_COLUMNS_WIDTH)
         padding = " " * (name_width - _width(name))
         yield f"{name}{padding}  {state:10}  {attempts:>8}  {time_left:>9}  {detail}".rstrip()
     if len(jobs) > len(shown):
@@ -144,7 +143,7 @@ def _elide_middle(name: str, width: int) -> str:
     """Remove the middle of a name that is wider than its column."""
     if _width(name) > width:
         tail = _truncate(name[::-1], width // 2)[::-1]
-        name = _truncate(name, width - _width(tail) - 3) + "..." + tail
+        name = _truncate(name, width - _width(tail) - len("...")) + "..." + tail
     return name
 
 
@@ -157,4 +156,4 @@ def _truncate(text: str, width: int) -> str:
 
 def _width(text: str) -> int:
     """Return the number of terminal columns that `text` occupies."""
-    return sum(0 if combining(c) else 1 + (east_asian_width(c) in "WF") for c in text)
+    return sum(2 if east_asian_width(c) in ("W", "F") else 1 for c in text if not combining(c))

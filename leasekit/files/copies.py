@@ -24,16 +24,15 @@ from pathlib import Path
 from typing import IO, Final
 
 from leasekit.files.publish import list_staging_dirs
-from leasekit.files.swap import EMPTY_DIGEST, OPEN_FOR_WRITING, file_digest
+from leasekit.files.swap import EMPTY_DIGEST, OPEN_FOR_WRITING, UNREADABLE, file_digest
 
 if sys.platform != "win32":  # Windows has no `edit`, but must be able to import this module
     from fcntl import LOCK_EX, LOCK_NB, LOCK_SH, LOCK_UN, flock
 
 LOCK_FILE_NAME: Final = ".gitignore"  # also hides the directory from Git
-KEEP_NEWEST, RETENTION_SECONDS = (
-    10,
-    30 * 86400,
-)  # of what was not published; more stay for so many seconds
+BASE_SUFFIX: Final = ".begun"
+KEEP_NEWEST: Final = 10  # unpublished copies that are kept regardless of their age
+RETENTION_SECONDS: Final = 30 * 24 * 60 * 60  # for the other unpublished copies
 
 
 def lock_directory(directory: str | Path) -> IO[bytes]:
@@ -42,7 +41,8 @@ def lock_directory(directory: str | Path) -> IO[bytes]:
     Child processes inherit the lock, so an editor that outlives this process keeps its directory.
     """
     os.makedirs(directory, 0o700, exist_ok=True)
-    lock_file = open(os.path.join(directory, LOCK_FILE_NAME), "wb", buffering=0)  # noqa: SIM115  # the caller closes it
+    lock_path = os.path.join(directory, LOCK_FILE_NAME)
+    lock_file = open(lock_path, "wb", buffering=0)  # noqa: SIM115  # the caller closes it
     os.set_inheritable(lock_file.fileno(), True)
     with suppress(OSError):  # without lock support, nothing is ever pruned either
         flock(lock_file, LOCK_EX)
@@ -65,10 +65,15 @@ def in_use(copy: Path) -> Iterator[None]:
         yield
 
 
+def base_directory(copy: Path) -> Path:
+    """Return the hidden directory that contains a copy's base versions."""
+    return copy.with_name(f".{copy.name}{BASE_SUFFIX}")
+
+
 def base_path(copy: Path, file: str) -> Path:
     """Return the path of a copy's base version, which exists only if it was made from `file`."""
     path_hash = sha256(os.fsencode(file)).hexdigest()[:8]
-    return copy.with_name(f".{copy.name}.begun") / path_hash / os.path.basename(file)
+    return base_directory(copy) / path_hash / os.path.basename(file)
 
 
 def create(copy: Path, file: str) -> Path:
@@ -79,15 +84,15 @@ def create(copy: Path, file: str) -> Path:
     base = base_path(copy, file)
     os.close(os.open(copy, os.O_CREAT | os.O_EXCL, 0o600))
     try:
-        shutil.rmtree(base.parents[1], ignore_errors=True)  # left by a deleted copy
-        lock_directory(base.parents[1]).close()
+        shutil.rmtree(base_directory(copy), ignore_errors=True)  # left by a deleted copy
+        lock_directory(base_directory(copy)).close()
         base.parent.mkdir()
         with suppress(FileNotFoundError):  # a missing file counts as empty
             shutil.copyfile(file, copy)
         shutil.copyfile(copy, base)
         base.chmod(0o400)
     except BaseException:
-        shutil.rmtree(base.parents[1], ignore_errors=True)
+        shutil.rmtree(base_directory(copy), ignore_errors=True)
         copy.unlink()
         raise
     return base
@@ -111,8 +116,8 @@ def _find_unpublished(directory: str, file: str) -> dict[bytes, Path]:
     digests = {path: file_digest(path, check_writers=True) for path in sorted(paths, reverse=True)}
     if OPEN_FOR_WRITING in digests.values():
         raise BlockingIOError(errno.EAGAIN, "a copy is open for writing", directory)
-    base_files = {path for path in paths if path.parents[1].suffix == ".begun"}
-    known = {b"", EMPTY_DIGEST, file_digest(file)}
+    base_files = {path for path in paths if path.parents[1].suffix == BASE_SUFFIX}
+    known = {UNREADABLE, EMPTY_DIGEST, file_digest(file)}
     # Only base versions count as known, not the other files that a merge keeps next to them.
     known |= {digests[path] for path in base_files if path.name == os.path.basename(file)}
     return {
@@ -131,7 +136,8 @@ def prune_unpublished(file: str, *, keep: Path | None = None) -> list[Path]:
     kept = dict[bytes, Path]()
     for directory in sorted(list_staging_dirs(file, "edit"), reverse=True):
         with suppress(OSError):
-            if LOCK_FILE_NAME not in (names := os.listdir(directory)) and names:
+            names = os.listdir(directory)
+            if names and LOCK_FILE_NAME not in names:
                 # A detached editor has recreated the directory to save its buffer.
                 lock_directory(directory).close()
             # On NFS, an exclusive lock requires write access.

@@ -131,17 +131,17 @@ class StagedEdit(StagedFile):
 
     def replace(self) -> None:
         """Replace the file with the copy. Raise Changed if another process has changed it."""
-        edited_digest, base_digest = file_digest(self.path), self._base_digest
+        edited_digest = file_digest(self.path)
+        base_digest = self._base_digest
         advice = "read $LEASE_INPUT or {input}, and write $LEASE_OUTPUT or {output}"
         if file_digest(self.input) != base_digest:
-            if (
-                edited_digest == base_digest
-            ):  # swap the copies, so that --end can publish the change
+            if edited_digest == base_digest:
+                # Swap the copies, so that --end can publish the change.
                 original = self.path.rename(f"{self.path}.new")
                 self.input.rename(self.path)
                 original.rename(self.input)
             raise ValueError(f"the read-only input copy of {self.file!r} was modified; {advice}")
-        if edited_digest == EMPTY_DIGEST != base_digest:
+        if edited_digest == EMPTY_DIGEST and base_digest != EMPTY_DIGEST:
             raise ValueError(f"refusing to replace {self.file!r} with an empty file; {advice}")
         # Only --end merges identical changes into one.
         if edited_digest == base_digest or (

@@ -28,12 +28,14 @@ def copy_permissions(path: str | Path, file: str) -> None:
     except FileNotFoundError:
         return
     new = os.stat(path)
+    is_file = not stat.S_ISDIR(new.st_mode)
     try:
-        if is_file := not stat.S_ISDIR(new.st_mode):
+        if is_file:
             os.chmod(path, 0o600)  # private until the ownership and ACL are in place
         if (old.st_uid, old.st_gid) != (new.st_uid, new.st_gid):
             os.chown(path, old.st_uid, old.st_gid)
-        present, wanted = _preserved_attributes(path), _preserved_attributes(file)
+        present = _preserved_attributes(path)
+        wanted = _preserved_attributes(file)
         if ACL_ATTRIBUTE in present.keys() - wanted.keys():  # inherited from the directory
             os.removexattr(path, ACL_ATTRIBUTE)
         for name, value in wanted.items() - present.items():

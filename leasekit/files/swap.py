@@ -19,7 +19,10 @@ from pathlib import Path
 from typing import IO, Final
 
 EMPTY_DIGEST: Final = sha256().digest()
-OPEN_FOR_WRITING: Final = b"open to write"
+# `file_digest` returns these two in place of a digest.
+OPEN_FOR_WRITING: Final = b"open for writing"
+UNREADABLE: Final = b""
+CHUNK_BYTES: Final = 1024 * 1024
 SWAP: Final = 2  # RENAME_EXCHANGE on Linux, RENAME_SWAP on macOS
 # Linux system call numbers, by machine and by the pointer width of this process.
 SYS_RENAMEAT2: Final = {
@@ -46,23 +49,23 @@ def replace_if_unchanged(new: str, file: str, expected_digest: bytes) -> str:
     Otherwise keep the other writer's version, and return the reason. A write made between the
     exchange and its reversal ends up in `new`, which is then kept and named in the reason.
     """
-    new_digest, actual_digest = file_digest(new), file_digest(file, check_writers=True)
+    new_digest = file_digest(new)
+    actual_digest = file_digest(file, check_writers=True)
     with suppress(FileNotFoundError, FileExistsError):  # concurrent deletion or creation
         if actual_digest == expected_digest == EMPTY_DIGEST and not os.path.lexists(file):
             os.link(new, file)
             return ""
         if actual_digest == expected_digest:
-            if (
-                not exchange(new, file)
-                or (actual_digest := file_digest(new, check_writers=True)) == expected_digest
-            ):
+            if not exchange(new, file):
+                return ""  # a plain rename leaves no old file to compare
+            actual_digest = file_digest(new, check_writers=True)  # `new` now names the old file
+            if actual_digest == expected_digest:
                 return ""
-            exchange(new, file)
-    reason = (
-        "another process has it open for writing"
-        if actual_digest == OPEN_FOR_WRITING
-        else "another process changed it"
-    )
+            exchange(new, file)  # undo
+    if actual_digest == OPEN_FOR_WRITING:
+        reason = "another process has it open for writing"
+    else:
+        reason = "another process changed it"
     if file_digest(new, check_writers=True) != new_digest:
         return f"{reason}, and a simultaneous write was saved in {new!r}"
     os.unlink(new)
@@ -76,21 +79,22 @@ def file_digest(path: str | Path, *, check_writers: bool = False) -> bytes:
     `check_writers`, return OPEN_FOR_WRITING if a process has the file open for writing, because
     replacing the file would lose its later writes.
     """
-    digest, itself = sha256(), os.O_NOFOLLOW | os.O_NONBLOCK  # no link, and no pipe is waited for
+    digest = sha256()
+    flags = os.O_NOFOLLOW | os.O_NONBLOCK  # do not follow a symbolic link or block on a FIFO
     try:
         # With an opener, open() closes the descriptor when it rejects a directory.
-        with open(path, "rb", opener=lambda name, _: os.open(name, itself)) as file:
+        with open(path, "rb", opener=lambda name, _: os.open(name, flags)) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-                return b""
+                return UNREADABLE
             if check_writers and has_writer(file):
                 return OPEN_FOR_WRITING
-            for chunk in iter(partial(file.read, 1 << 20), b""):
+            for chunk in iter(partial(file.read, CHUNK_BYTES), b""):
                 digest.update(chunk)
             return OPEN_FOR_WRITING if check_writers and has_writer(file) else digest.digest()
     except FileNotFoundError:
         return EMPTY_DIGEST
     except OSError:
-        return b""
+        return UNREADABLE
 
 
 def exchange(new: str, file: str) -> bool:
@@ -139,6 +143,7 @@ def _is_remote(file: IO[bytes]) -> bool:
     device = os.fstat(file.fileno()).st_dev
     with suppress(OSError):
         for line in MOUNTINFO.read_bytes().split(b"\n"):
+            # ID PARENT_ID MAJOR:MINOR ... - TYPE ...
             mount, _, file_system = line.partition(b" - ")
             if mount.split()[2:3] == [b"%d:%d" % (os.major(device), os.minor(device))]:
                 return file_system.split()[0] in NETWORK_FILE_SYSTEMS

@@ -167,7 +167,8 @@ class Terminal:
     """A pseudo-terminal that runs an interactive shell."""
 
     def __init__(self, test: CommandTest) -> None:
-        self._test, self._unread = test, ""
+        self._test = test
+        self._unread = ""
         self._master_fd, slave_fd = os.openpty()
         # The first terminal that a session leader opens becomes its controlling terminal.
         attach_terminal = ("sh", "-c", 'exec "$@" <"$0" >"$0" 2>&1', os.ttyname(slave_fd))
@@ -200,5 +201,6 @@ class Terminal:
             if not select.select([self._master_fd], [], [], max(0, deadline - time.monotonic()))[0]:
                 self._test.fail(f"waited {LIMIT:g} s for {pattern!r}; received {self._unread!r}")
             self._unread += os.read(self._master_fd, 65536).decode()
-        output, self._unread = self._unread[: match.end()], self._unread[match.end() :]
+        output = self._unread[: match.end()]
+        self._unread = self._unread[match.end() :]
         return output
