@@ -111,7 +111,7 @@ os.execv(sys.executable, [sys.executable, "-m", "leasekit", *sys.argv[1:]])"""
             signals.defer()
             signal.raise_signal(signal.SIGTERM)  # to this thread: another may not let it wait
             published = True
-        self.assertEqual((late.exception.number, published), (signal.SIGTERM, True))
+        self.assertEqual((late.exception.signum, published), (signal.SIGTERM, True))
 
     def test_one_that_command_outlives_ends_the_next_wait(self) -> None:
         with self.assertRaises(Interrupted) as waited, Signals() as signals:
@@ -120,7 +120,7 @@ os.execv(sys.executable, [sys.executable, "-m", "leasekit", *sys.argv[1:]])"""
             self.assertEqual(signals.poll(), signal.SIGTERM)  # COMMAND has made nothing of it
             signals.sleep(0)
             self.fail("it waits for a database")
-        self.assertEqual(waited.exception.number, signal.SIGTERM)
+        self.assertEqual(waited.exception.signum, signal.SIGTERM)
 
     @unittest.skipUnless(sys.platform == "linux", "sigtimedwait is used only on Linux")
     def test_resuming_after_sigstop_invents_no_signal(self) -> None:
