@@ -272,7 +272,10 @@ class ActorTest(unittest.TestCase):
         server._port = 0
         for mode, up in ((b"", False), (b"null", False), (b"rw", True)):
             says = {b"ruok": b"imok", b"isro": mode}  # the first as soon as it listens
-            with mock.patch("tools.servers.zookeeper_server.tcp_request", lambda _, asked, says=says: says[asked]):
+            with mock.patch(
+                "tools.servers.zookeeper_server.tcp_request",
+                lambda _, asked, says=says: says[asked],
+            ):
                 self.assertIs(server._ready(0), up)
 
 

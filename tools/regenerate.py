@@ -7,20 +7,21 @@ This writes results.json, the interactive demo, the picture and the tables in th
 
 from __future__ import annotations
 
+import io
 import json
 import subprocess
 import sys
+from collections.abc import Callable
+from contextlib import redirect_stdout
 
 import run_experiment
 from experiment.report.markdown import put
 from experiment.report.terminal import overview, show_main_traces, show_table, show_tables
 from experiment.web.build import build_page, unpacked
 from experiment.web.diagram import draw_diagram
-from tests.experiment.test_printed_output import printed
-from tools.import_graph import import_diagram
-from tests.support.core import HERE
+from tools.import_graph import PROJECT_ROOT, import_diagram
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 def experiment_blocks() -> dict[str, dict[str, str]]:
@@ -38,6 +39,13 @@ def experiment_blocks() -> dict[str, dict[str, str]]:
             "scenarios": code_block(printed(show_table, overview(results["scenarios"]))),
         },
     }
+
+
+def printed(show: Callable[..., object], *arguments: object) -> str:
+    """Return what a function prints."""
+    with redirect_stdout(io.StringIO()) as output:
+        show(*arguments)
+    return output.getvalue()
 
 
 def code_block(output: str) -> str:
@@ -61,14 +69,16 @@ def main() -> int:
         ("schedules.html", build_page(results, str)),
         ("stale-write.svg", draw_diagram(results)),
     ):
-        page = HERE / "docs" / name
+        page = PROJECT_ROOT / "docs" / name
         if unpacked(page.read_text(encoding="utf-8")) != unpacked(content):
             page.write_text(content, encoding="utf-8")
             changed.append(f"docs/{name}")
-    measurements = json.loads((HERE / "benchmarks" / "measured.json").read_text(encoding="utf-8"))
+    measurements = json.loads(
+        (PROJECT_ROOT / "benchmarks" / "measured.json").read_text(encoding="utf-8")
+    )
     changed += put(experiment_blocks() | benchmark_blocks(measurements))
     print("\n".join(changed) if changed else "no changes")
-    return subprocess.run([sys.executable, HERE / "field" / "table.py"]).returncode
+    return subprocess.run([sys.executable, PROJECT_ROOT / "field" / "table.py"]).returncode
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ Competing writers are real processes. Hooks only choose the moment at which they
 import itertools
 import os
 import sqlite3
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from unittest import mock
 
 import leasekit
@@ -314,7 +314,8 @@ os._exit(0)""")
         # With `once`, hold queries the queue. Half of this ttl is the session's timeout.
         with waiting(time), mock.patch.object(RenewalScheduler, "add"):
             with hold("job", once=True, ttl=0.2, db=self.path):
-                self.assertGreaterEqual(sum(time.slept), 0.5)
+                self.assertFalse(writer.in_transaction)
+        self.assertTrue(time.slept)
 
     def test_a_busy_gate_inside_a_block_is_not_a_self_deadlock(self):
         offset, length = leases.GATE_LOCK

@@ -42,7 +42,7 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from leasekit.cli.options import ExitStatus
+from leasekit.cli.exits import ExitStatus
 from leasekit.files.copies import begun_of
 from leasekit.files.swap import exchange
 
@@ -238,7 +238,7 @@ class Desk:
                 status, told = -SIGKILL, (late.stderr or b"").decode()
                 self.ends["killed"] += 1
         # A copy that is left is cleared away as soon as all of it is in the file.
-        if status not in (0, ExitStatus.LOST, -SIGKILL, ExitStatus.WRONG):
+        if status not in (0, ExitStatus.LOST, -SIGKILL, ExitStatus.USAGE):
             self.wrongs.append(
                 f"leases edit {' '.join(options)} exited with status {status}: {told}"
             )

@@ -4,7 +4,7 @@ import ast
 import re
 
 import leasekit
-from leasekit.cli.options import ExitStatus
+from leasekit.cli.exits import ExitStatus
 from tests.support.commands import ROOT, CommandTest
 
 
