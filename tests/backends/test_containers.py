@@ -1,7 +1,4 @@
-"""What containers share: a database's folder or only its file, and names that may be the same.
-
-python3 -m unittest tests.backends.test_containers
-"""
+"""Containers that share a SQLite database: bind mounts and identical worker IDs."""
 
 from __future__ import annotations
 
@@ -19,12 +16,12 @@ from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.core import DatabaseTest, run_with_mounts
 from tests.support.holds import HoldTest, later, write
 
-ALONE: Final = "mounted as a single file.*; mount its directory instead .*leases.db"
-# The database as two containers see it: one has its file alone, the other its folder.
+FILE_MOUNT_ERROR: Final = "mounted as a single file.*; mount its directory instead .*leases.db"
+# One container mounts only the database file, and another mounts its directory.
 MOUNTS: Final = """
 mkdir file folder link && touch file/leases.db && ln -s ../folder/leases.db link &&
 mount --bind leases.db file/leases.db && mount --bind . folder"""
-CLAIM: Final = """
+CLAIM_PROGRAM: Final = """
 import sqlite3, sys
 from leasekit import status
 from leases import LeaseTable
@@ -43,63 +40,65 @@ for owner in sys.argv[1:]:
 
 
 class MountTest(DatabaseTest):
-    """A file that is mounted alone has a log of its own in each container."""
+    """If only the database file is mounted, each container gets its own WAL, which is unsafe."""
 
-    def test_c44_a_database_is_shared_by_its_folder_alone(self) -> None:
+    def test_file_mount_is_refused_and_directory_mount_is_shared(self) -> None:
         with LeaseTable(self.path) as table:
             table.claim("other", "A", now=0, ttl=1)
-        child = sys.executable, "-c", CLAIM, "file", "link", "folder"
-        ended = run_with_mounts(self, self.folder, MOUNTS, *child)
+        command = sys.executable, "-c", CLAIM_PROGRAM, "file", "link", "folder"
+        process = run_with_mounts(self, self.folder, MOUNTS, *command)
         self.assertRegex(
-            ended.stdout + ended.stderr,
-            f"^the .*{ALONE}.\nfile .*{ALONE}.\nlink True\nfolder False\n$",
+            process.stdout + process.stderr,
+            f"^the .*{FILE_MOUNT_ERROR}.\nfile .*{FILE_MOUNT_ERROR}.\nlink True\nfolder False\n$",
         )
         self.assertEqual(os.listdir(self.folder / "file"), ["leases.db"])
         self.assertEqual(self.stored("SELECT owner FROM lease"), [("link",), ("A",)])
 
-    def open_where(self, *told: str | type[OSError]) -> None:
-        """Open it where the system says this of the file, and of its folder."""
+    def open_with_fdinfo(self, *contents: str | type[OSError]) -> None:
+        """Open the database, given the /proc fdinfo text or error for it and for its directory."""
         LeaseTable(self.path).close()
-        answers = [io.BytesIO(one.encode()) if isinstance(one, str) else one for one in told]
+        files = [io.BytesIO(item.encode()) if isinstance(item, str) else item for item in contents]
         with (
             mock.patch.object(os, "O_PATH", getattr(os, "O_PATH", os.O_RDONLY), create=True),
-            mock.patch.object(leases, "open", create=True, side_effect=answers) as asked,
+            mock.patch.object(leases, "open", create=True, side_effect=files) as open_mock,
         ):
             LeaseTable(self.path).close()
-        self.assertEqual(asked.call_count, 2)
+        self.assertEqual(open_mock.call_count, 2)
 
     @unittest.skipIf(os.name == "nt", "Windows cannot open a directory")
-    def test_a_file_is_alone_on_a_mount_of_another_number(self) -> None:
-        one, other = (f"pos:\t0\nflags:\t0\nmnt_id:\t{number}\nino:\t7\n" for number in (47, 67))
-        self.open_where(one, one)
-        with self.assertRaisesRegex(sqlite3.OperationalError, ALONE):
-            self.open_where(other, one)
-        self.open_where(FileNotFoundError, FileNotFoundError)  # no /proc
-        self.open_where("flags:\t0\n", "flags:\t0\n")  # one that says less
+    def test_file_mount_is_detected_by_its_mount_id(self) -> None:
+        mount, other_mount = (
+            f"pos:\t0\nflags:\t0\nmnt_id:\t{number}\nino:\t7\n" for number in (47, 67)
+        )
+        self.open_with_fdinfo(mount, mount)
+        with self.assertRaisesRegex(sqlite3.OperationalError, FILE_MOUNT_ERROR):
+            self.open_with_fdinfo(other_mount, mount)
+        self.open_with_fdinfo(FileNotFoundError, FileNotFoundError)  # no /proc
+        self.open_with_fdinfo("flags:\t0\n", "flags:\t0\n")  # a kernel that reports no mount ID
 
-    def test_to_ask_for_mounts_leaves_nothing_open(self) -> None:
-        numbers = []
+    def test_mount_check_leaks_no_file_descriptor(self) -> None:
+        descriptors = []
         for _ in "made", "opened":
             LeaseTable(self.path).close()
-            numbers.append(os.dup(1))
-            os.close(numbers[-1])
-        self.assertEqual(*numbers)
+            descriptors.append(os.dup(1))
+            os.close(descriptors[-1])
+        self.assertEqual(*descriptors)
 
 
-class SameNameTest(HoldTest):
-    """Two workers that are both process 1 of a machine called box."""
+class SameWorkerIdTest(HoldTest):
+    """Two workers both have PID 1 and the host name "box"."""
 
     def setUp(self) -> None:
         super().setUp()
-        named = mock.patch("leasekit.lease.keeper.worker_id", lambda: "box:1")
-        named.start()
-        self.addCleanup(named.stop)
+        patch = mock.patch("leasekit.lease.keeper.worker_id", lambda: "box:1")
+        patch.start()
+        self.addCleanup(patch.stop)
 
-    def test_c45_the_second_is_refused_and_the_overtaken_first_is_told(self) -> None:
+    def test_workers_with_the_same_id_still_exclude_and_fence_each_other(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", output=self.file) as first:
             write(first, "old")
             with self.assertRaisesRegex(Taken, "'job' is held by 'box:1'"), hold("job"):
-                self.fail("two hold it")
+                self.fail("acquired a lease that is already held")
             with later(hours=1), hold("job", output=self.file) as second:
                 write(second, "new")
                 self.assertEqual(self.rows("SELECT DISTINCT owner FROM lease"), [("box:1",)])

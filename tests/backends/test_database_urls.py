@@ -39,7 +39,7 @@ CONNECTION_STRINGS = (
 )
 
 
-class LocationTest(CommandTest):
+class LocationTestCase(CommandTest):
     def setUp(self):
         super().setUp()
         self.addCleanup(os.chdir, os.getcwd())
@@ -72,7 +72,7 @@ class LocationTest(CommandTest):
             self.assertEqual(table.get("old").epoch, 7)
 
 
-class ConnectionStringTest(LocationTest):
+class ConnectionStringTest(LocationTestCase):
     def test_connection_strings_are_refused_and_create_no_file(self):
         for value in CONNECTION_STRINGS:
             for call in locate, self.from_environment, LeaseTable:
@@ -94,14 +94,16 @@ class ConnectionStringTest(LocationTest):
 
     def test_subcommands_exit_with_a_usage_error(self):
         for command in "add a", "status", "cancel a", "check", "backup b", "salvage b", "reconcile":
-            verb, *rest = command.split()
-            status, stdout, stderr = self.here(verb, "--db", CONNECTION_STRINGS[0], *rest)
+            subcommand, *arguments = command.split()
+            status, stdout, stderr = self.here(
+                subcommand, "--db", CONNECTION_STRINGS[0], *arguments
+            )
             self.assertEqual((status, stdout), (2, ""), stderr)
             self.assertIn(URL_FORM, stderr)
             self.assertNotIn(SECRET, stderr)
         self.assertEqual(os.listdir(), ["home"])
 
-    def test_relative_value_of_the_variable_is_not_quoted(self):
+    def test_relative_leases_db_is_refused_without_echoing_it(self):
         for value in SECRET, f"sqlite:///{SECRET}", f"me/{SECRET}@db":
             self.assert_refused(self.from_environment, value, "LEASES_DB must be an absolute path")
 
@@ -135,7 +137,7 @@ class ConnectionStringTest(LocationTest):
             self.assert_opens(path, name)
 
 
-class SqliteUrlTest(LocationTest):
+class SqliteUrlTest(LocationTestCase):
     def test_urls_name_the_file_that_sqlalchemy_opens(self):
         for url, path in (
             ("sqlite:///jobs.db", "jobs.db"),
@@ -162,7 +164,7 @@ class SqliteUrlTest(LocationTest):
             self.assert_refused(locate, url, message)
 
 
-class HomeDirectoryTest(LocationTest):
+class HomeDirectoryTest(LocationTestCase):
     def test_tilde_is_expanded(self):
         self.create_database("home/jobs.db")
         for value in "~/jobs.db", Path("~/jobs.db"):
@@ -185,12 +187,12 @@ class HomeDirectoryTest(LocationTest):
         os.symlink("home", "~")
         self.assert_opens("~/jobs.db", "~/jobs.db")
 
-    def test_variable_ignores_a_literal_tilde_directory(self):
+    def test_leases_db_ignores_a_literal_tilde_directory(self):
         self.create_database("~/jobs.db")
         self.assertEqual(self.from_environment("~/jobs.db").address, str(self.home / "jobs.db"))
 
 
-class RedactionTest(LocationTest):
+class RedactionTest(LocationTestCase):
     def test_passwords_are_redacted_and_refused_on_the_command_line(self):
         for template, password in (
             ("postgresql://me:{}@db/jobs", f"a:?#{SECRET}"),

@@ -46,6 +46,7 @@ class RetryTest(HoldTest):
             self.addCleanup(patch.stop)
 
     def seconds_until(self, error, function, *arguments):
+        """Assert that `function` raises `error`, and return the simulated time that it took."""
         start = self.time.now
         with self.assertRaises(type(error)) as raised:
             function(*arguments)

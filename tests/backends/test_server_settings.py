@@ -63,15 +63,15 @@ class StoreTimedeltaTest(DatabaseTest):
 
 class StoreExceptionTest(unittest.TestCase):
     def test_exceptions_share_a_base_and_survive_pickling(self):
-        for kind, bases in (
+        for error_type, bases in (
             (etcd.EtcdError, [OSError]),
             (NoLeaseTables, []),
             (ServerError, []),
             (ServerBusy, [ServerError]),
             (Unfit, [ServerError, ValueError]),
         ):
-            error = pickle.loads(pickle.dumps(kind("message")))
-            self.assertEqual((type(error), str(error)), (kind, "message"))
-            self.assertEqual(is_transient(error), kind is ServerBusy)
+            error = pickle.loads(pickle.dumps(error_type("message")))
+            self.assertEqual((type(error), str(error)), (error_type, "message"))
+            self.assertEqual(is_transient(error), error_type is ServerBusy)
             for base in LeasesError, *bases:
                 self.assertIsInstance(error, base)

@@ -1,7 +1,4 @@
-"""`async with` a hold: what the loop does meanwhile, and how it is given back.
-
-python3 -m unittest tests.lease.test_async_hold
-"""
+"""`async with hold` does not block the event loop, and releases its lease when cancelled."""
 
 from __future__ import annotations
 
@@ -16,45 +13,43 @@ from leasekit.coroutines import HOLD_THREADS, Done, Taken, hold
 from leases import FencedSink, LeaseLost
 from tests.support.holds import LIMIT, HoldTest, write
 
-INTERRUPTED: Final = """
+HOLD_UNTIL_INTERRUPTED: Final = """
 import asyncio, signal
 from leasekit.coroutines import hold
 
 async def work(name):
     async with hold(name):
         print(name, flush=True)
-        while True:  # Python misses a signal that comes as its loop falls asleep
+        while True:  # a signal that arrives just before select() does not wake the event loop
             await asyncio.sleep(0.1)
 
 async def main():
     await asyncio.gather(*map(work, "abcde"))
 
-signal.signal(signal.SIGINT, signal.default_int_handler)  # a job in the background ignores it
+signal.signal(signal.SIGINT, signal.default_int_handler)  # background processes ignore SIGINT
 asyncio.run(main())
 """
 
 
-class BlockTest(HoldTest):
-    """Blocks of coroutines, and their ends."""
-
-    def test_a_run_is_done_once_and_its_file_replaced(self) -> None:
+class AsyncHoldTest(HoldTest):
+    def test_once_publishes_the_output_and_refuses_a_second_run(self) -> None:
         async def main() -> None:
             async with hold("run", output=self.file, once=True) as held:
                 with self.assertRaises(Taken):
                     async with hold("run"):
-                        self.fail("two hold it")
+                        self.fail("acquired a lease that is already held")
                 write(held, "new")
             self.assertEqual(self.file.read_text(), "new")
             with self.assertRaises(Done):
                 async with hold("run"):
-                    self.fail("it was done")
+                    self.fail("a completed run was repeated")
 
         asyncio.run(main())
         self.assertEqual(
             self.rows("SELECT epoch, result FROM lease WHERE result > ''"), [(1, "done")]
         )
 
-    def test_one_object_holds_one_block_at_a_time(self) -> None:
+    def test_holding_is_reusable_but_not_reentrant(self) -> None:
         async def main() -> None:
             holding = hold("job", output=self.file, wait=LIMIT)
             for text in "new", "newer":
@@ -68,7 +63,7 @@ class BlockTest(HoldTest):
         asyncio.run(main())
         self.assert_given_back("job")
 
-    def test_more_than_there_are_threads_wait_for_each_other(self) -> None:
+    def test_more_waiters_than_threads_do_not_deadlock(self) -> None:
         epochs = []
 
         async def work() -> None:
@@ -83,7 +78,7 @@ class BlockTest(HoldTest):
         self.assertEqual(epochs, [*range(1, HOLD_THREADS + 3)])
         self.assert_given_back("job")
 
-    def test_an_exception_publishes_nothing(self) -> None:
+    def test_exception_publishes_nothing(self) -> None:
         async def main() -> None:
             async with hold("job", output=self.file) as held:
                 write(held, "half")
@@ -93,7 +88,7 @@ class BlockTest(HoldTest):
         self.assertFalse(self.file.exists())
         self.assert_given_back("job", self.file_resource)
 
-    def test_a_loss_is_told_as_the_block_ends(self) -> None:
+    def test_lost_lease_raises_on_exit(self) -> None:
         async def main() -> None:
             async with hold("run", once=True):
                 with FencedSink(self.db) as sink:
@@ -101,77 +96,77 @@ class BlockTest(HoldTest):
 
         self.assertRaises(LeaseLost, asyncio.run, main())
 
-    def test_wrong_arguments_are_refused_as_it_is_entered(self) -> None:
+    def test_invalid_argument_raises_on_entry(self) -> None:
         async def main() -> None:
             async with hold("job", ttl=-1):
-                self.fail("it began")
+                self.fail("the block must not run")
 
         self.assertRaises(ValueError, asyncio.run, main())
 
 
-class LoopTest(HoldTest):
-    """A busy database, and whoever is cancelled."""
+class EventLoopTest(HoldTest):
+    """Blocking and task cancellation."""
 
-    def test_the_loop_goes_on_while_the_database_is_busy(self) -> None:
+    def test_locked_database_does_not_block_the_event_loop(self) -> None:
         async def work() -> None:
             async with hold("job"):
                 pass
 
         async def main() -> None:
-            await work()  # the tables are there
-            with closing(sqlite3.connect(self.db, isolation_level=None)) as other:
-                other.execute("BEGIN IMMEDIATE")
-                working = asyncio.create_task(work())
-                await asyncio.wait([working], timeout=0.2)
-                self.assertFalse(working.done())
-                other.execute("COMMIT")  # which only a loop that goes on can do
-            await working
+            await work()  # creates the tables
+            with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
+                blocker.execute("BEGIN IMMEDIATE")
+                task = asyncio.create_task(work())
+                await asyncio.wait([task], timeout=0.2)
+                self.assertFalse(task.done())
+                blocker.execute("COMMIT")  # not reached if the event loop is blocked
+            await task
 
         asyncio.run(main())
         self.assertEqual(self.rows("SELECT epoch, deadline FROM lease"), [(2, 0)])
 
-    def test_who_is_cancelled_gives_back_before_the_next_line(self) -> None:
+    def test_cancelled_task_releases_its_leases_before_it_finishes(self) -> None:
         async def main() -> None:
-            begun = asyncio.Event()
+            started = asyncio.Event()
 
             async def work() -> None:
                 async with hold("job", output=self.file):
-                    begun.set()
+                    started.set()
                     await asyncio.sleep(LIMIT)
 
-            working = asyncio.create_task(work())
-            await begun.wait()
-            working.cancel()
+            task = asyncio.create_task(work())
+            await started.wait()
+            task.cancel()
             with self.assertRaises(asyncio.CancelledError):
-                await working
+                await task
             self.assert_given_back("job", self.file_resource)
 
         asyncio.run(main())
 
-    def test_who_is_cancelled_while_it_is_taken_gives_back(self) -> None:
+    def test_task_cancelled_during_acquisition_releases_the_lease(self) -> None:
         async def work() -> None:
             async with hold("job"):
-                self.fail("it began")
+                self.fail("the block must not run")
 
         async def main() -> None:
-            with closing(sqlite3.connect(self.db, isolation_level=None)) as other:
-                other.execute("CREATE TABLE document (value)")
-                other.execute("BEGIN IMMEDIATE")
-                working = asyncio.create_task(work())
+            with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
+                blocker.execute("CREATE TABLE document (value)")
+                blocker.execute("BEGIN IMMEDIATE")
+                task = asyncio.create_task(work())
                 for _ in range(3):
-                    await asyncio.wait([working], timeout=0.1)
-                    working.cancel()
-                other.execute("COMMIT")
+                    await asyncio.wait([task], timeout=0.1)
+                    task.cancel()
+                blocker.execute("COMMIT")
             with self.assertRaises(asyncio.CancelledError):
-                await working
+                await task
             self.assert_given_back("job")
 
         asyncio.run(main())
 
-    def test_who_is_cancelled_while_others_hold_it_waits_no_longer(self) -> None:
+    def test_cancellation_stops_the_wait_for_a_held_lease(self) -> None:
         async def wait() -> None:
             async with hold("job", wait=10 * LIMIT):
-                self.fail("two hold it")
+                self.fail("acquired a lease that is already held")
 
         async def main() -> None:
             async with hold("job"):
@@ -182,6 +177,8 @@ class LoopTest(HoldTest):
         asyncio.run(main())
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
-    def test_ctrl_c_gives_back_what_is_held(self) -> None:
-        self.assertEqual(sorted(self.interrupted(INTERRUPTED, 5)), [*"abcde"])
+    def test_ctrl_c_releases_all_leases(self) -> None:
+        self.assertEqual(
+            sorted(self.run_and_interrupt(HOLD_UNTIL_INTERRUPTED, after_lines=5)), [*"abcde"]
+        )
         self.assert_given_back(*"abcde")

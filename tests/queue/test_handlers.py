@@ -159,13 +159,13 @@ class AsyncHandlerTest(HandlerTest):
 
 
 class InvalidHandlerTest(QueueTest):
-    def test_it_is_refused_before_the_database_is_opened(self):
+    def test_invalid_handler_is_refused_before_the_database_is_opened(self):
         for handler in None, generator, async_generator:
             self.assertRaises(TypeError, self.work, handler)
         self.assertFalse(self.db.exists())
 
 
-class HoldExitTest(QueueTest):
+class EarlyExitTest(QueueTest):
     def test_abandoned_generator_logs_the_discarded_output(self):
         def steps():
             with hold("a", output=self.file) as held:

@@ -14,12 +14,12 @@ from tests.cli import test_work
 from tests.support.commands import LIMIT
 
 NAMES = ["report/1", "café, 报告", 'a 5" disk']
-CLEAN = "\n".join(NAMES) + "\n"
-CELLS = 'report/1\n"café, 报告"\n"a 5"" disk"\n'
+PLAIN_LIST = "\n".join(NAMES) + "\n"
+CSV_LIST = 'report/1\n"café, 报告"\n"a 5"" disk"\n'
 posix_only = unittest.skipUnless(os.name == "posix", "`leases work` requires POSIX")
 
 
-class SlowPipe(io.BytesIO):
+class OneBytePipe(io.BytesIO):
     def read1(self, size):
         return super().read1(1)
 
@@ -35,7 +35,7 @@ class NameListTest(test_work.QueueTest):
     def names(self):
         return [name for name, *_ in self.jobs()]
 
-    def test_saved_forms_give_the_names_of_a_clean_list(self):
+    def test_encodings_line_endings_and_csv_quoting_give_the_same_names(self):
         endings = (
             "\n",
             "\r\n",
@@ -47,19 +47,23 @@ class NameListTest(test_work.QueueTest):
             ",,\r\n,,\r\n",
             ";\n",
         )
-        texts = [text.replace("\n", ending) for text in (CLEAN, CELLS) for ending in endings]
-        texts += [CLEAN.rstrip(), CLEAN + "\x1a", "sep=,\n" + CELLS + '""\n']
+        texts = [
+            text.replace("\n", ending) for text in (PLAIN_LIST, CSV_LIST) for ending in endings
+        ]
+        texts += [PLAIN_LIST.rstrip(), PLAIN_LIST + "\x1a", "sep=,\n" + CSV_LIST + '""\n']
         encodings = "utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"
         for text in texts:
             for data in text.encode(), *(f"\ufeff{text}".encode(each) for each in encodings):
-                for stream in io.BytesIO, SlowPipe:
+                for stream in io.BytesIO, OneBytePipe:
                     self.assertEqual(read_lines(stream(data), "utf-8"), NAMES, data)
 
     def test_the_command_reads_a_list_from_powershell(self):
-        self.assertEqual(self.add_bytes(CLEAN.replace("\n", " \r\n").encode("utf-16")), (0, ""))
+        self.assertEqual(
+            self.add_bytes(PLAIN_LIST.replace("\n", " \r\n").encode("utf-16")), (0, "")
+        )
         self.assertEqual(self.names(), NAMES)
 
-    def test_list_without_a_mark_uses_the_locale(self):
+    def test_list_without_a_byte_order_mark_uses_the_locale(self):
         self.assertEqual(read_lines(io.BytesIO(b"caf\xe9"), "cp1252"), ["café"])
         self.assertEqual(read_lines(io.BytesIO("café".encode()), "ascii"), ["café"])
 
@@ -148,18 +152,18 @@ class UnstartableJobTest(test_work.QueueTest):
         self.assertEqual(status, 123)
         self.assertLess(len(errors), 1000)
 
-    def test_oversized_name_from_an_earlier_release(self):
+    def test_oversized_name_from_an_earlier_release_fails_only_its_job(self):
         self.here("add", "a", "b")
         with closing(sqlite3.connect(self.db)) as connection, connection:
             connection.execute("UPDATE leases_job SET name = ? WHERE name = 'a'", ["x" * 2_200_000])
         self.assert_first_job_fails_alone("true")
 
-    def test_name_that_is_a_missing_program(self):
+    def test_name_of_a_missing_program_fails_only_its_job(self):
         self.here("add", "./missing", "true")
         self.assert_first_job_fails_alone("{name}")
 
     @unittest.skipUnless(sys.platform == "linux", "other systems may always use UTF-8")
-    def test_name_that_the_locale_cannot_encode(self):
+    def test_name_that_the_locale_cannot_encode_fails_only_its_job(self):
         self.here("add", "报告", "b")
         self.environment |= {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
         self.assert_first_job_fails_alone("true")
@@ -180,6 +184,13 @@ class PlaceholderTest(test_work.QueueTest):
         ):
             self.assertIn(variable, self.here("run", "a", "--", *command)[2])
 
-    def test_substituted_placeholders_and_code_get_none(self):
-        words = "{name}", "if={name}", "${name}.x", "{{name}}", ".[] | {name}", 'print(f"{name}")'
-        self.assertEqual(self.here("run", "a", "true", *words), (0, "", ""))
+    def test_substituted_placeholders_and_code_get_no_warning(self):
+        arguments = (
+            "{name}",
+            "if={name}",
+            "${name}.x",
+            "{{name}}",
+            ".[] | {name}",
+            'print(f"{name}")',
+        )
+        self.assertEqual(self.here("run", "a", "true", *arguments), (0, "", ""))

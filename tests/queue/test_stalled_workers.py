@@ -20,6 +20,8 @@ class StalledWorkerTest(QueueTest):
         self.assertEqual(self.work(mock.Mock(), attempts=1), [name])
 
     def work_on(self, name, during=lambda: None):
+        """Run one job that writes its output and calls `during`. Return the last log message."""
+
         def handler(held):
             write(held, "late")
             during()
@@ -29,14 +31,14 @@ class StalledWorkerTest(QueueTest):
             self.work(handler, attempts=1, ttl=600, output=self.folder / "{name}.md")
         return logs.output[-1]
 
-    def test_stall_in_the_handler_ends_done_and_published(self):
+    def test_stall_in_the_handler_still_completes_and_publishes(self):
         self.assertIn(
             "is now done", self.work_on("report", lambda: self.stall_until_given_up("report"))
         )
         self.assertEqual(self.jobs("state, reason"), [("done", None)])
         self.assertEqual(self.file.read_text(), "late")
 
-    def test_stall_after_publishing_ends_done(self):
+    def test_stall_after_publishing_still_completes(self):
         def publish_and_stall(output, publish=StagedFile.publish):
             publish(output)
             self.stall_until_given_up("report")
@@ -119,9 +121,11 @@ class StalledWorkerTest(QueueTest):
     def test_lost_commit_reply_is_not_logged_as_a_lost_job(self):
         errors = [OutcomeUnknown("the reply was lost")]
 
-        def lose_reply(jobs, ended, *arguments, original=JobStore.complete_and_claim, **options):
-            result = original(jobs, ended, *arguments, **options)
-            if ended and errors:
+        def lose_reply(
+            store, succeeded, *arguments, original=JobStore.complete_and_claim, **options
+        ):
+            result = original(store, succeeded, *arguments, **options)
+            if succeeded and errors:
                 raise errors.pop()
             return result
 

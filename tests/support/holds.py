@@ -1,4 +1,4 @@
-"""What the tests of `hold` share: a folder, a database, and a clock that jumps."""
+"""Fixtures for tests of `hold`: a temporary directory, a database and an adjustable clock."""
 
 from __future__ import annotations
 
@@ -21,24 +21,28 @@ from leasekit import Held
 from leasekit.lease.hold import Holding
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-LIMIT: Final = 30.0  # seconds, for each wait: a test that works never comes near
-SHORT: Final = 0.5  # seconds: a lease that runs out soon
+LIMIT: Final = 30.0  # seconds; a timeout that no passing test comes close to
+SHORT: Final = 0.5  # seconds; a TTL short enough to wait for
 
 
 def write(held: Held, text: str) -> None:
-    """Write the new content of the file."""
+    """Write `text` to the staged output file."""
     held.output.write_text(text, encoding="utf-8")
 
 
 def enter(holding: Holding) -> Held:
-    """Enter and leave a block that does nothing."""
+    """Run an empty block under `holding`, and return its `Held`."""
     with holding as held:
         return held
 
 
 @contextmanager
 def later(*, hours: int, for_all: bool = False) -> Iterator[None]:
-    """Let the clock be ahead: for this thread, to which all leases have run out, or for all."""
+    """Move the lease clock forward for the calling thread, or for all threads if `for_all`.
+
+    By default, the caller sees leases as expired while their renewal threads notice nothing. This
+    lets it take over a lease as if the holder had stalled.
+    """
     home, away = threading.get_ident(), hours * 3600 * 10**9
     with mock.patch("leasekit.backends.base.time") as clock:
         clock.time_ns = lambda: time.time_ns() + away * (for_all or threading.get_ident() == home)
@@ -46,7 +50,7 @@ def later(*, hours: int, for_all: bool = False) -> Iterator[None]:
 
 
 class HoldTest(unittest.TestCase):
-    """A test with a folder and a database of its own."""
+    """Give each test a temporary directory, and point LEASES_DB at a database in it."""
 
     def setUp(self) -> None:
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
@@ -54,24 +58,24 @@ class HoldTest(unittest.TestCase):
         self.folder = Path(folder.name).resolve()
         self.file, self.db = self.folder / "report.md", self.folder / "jobs.db"
         self.file_resource = "file:///" + self.file.as_posix().removeprefix("/")
-        named = mock.patch.dict(os.environ, LEASES_DB=str(self.db))
-        named.start()
-        self.addCleanup(named.stop)
+        environment = mock.patch.dict(os.environ, LEASES_DB=str(self.db))
+        environment.start()
+        self.addCleanup(environment.stop)
 
     def rows(self, sql: str, *values: str) -> list[tuple[str | int | None, ...]]:
-        """Read the tables through a plain connection."""
+        """Run `sql` on a separate connection, and return its rows."""
         with closing(sqlite3.connect(self.db, timeout=LIMIT)) as connection:
             return connection.execute(sql, values).fetchall()
 
     def assert_given_back(self, *names: str) -> None:
-        """Nobody holds these, and nothing stands beside the file."""
+        """Assert that the leases were released uncompleted, and no staging directory remains."""
         for name in names:
-            found = self.rows("SELECT deadline, result FROM lease WHERE resource = ?", name)
-            self.assertEqual(found, [(0, None)])
-        self.assertEqual([one.name for one in self.folder.glob(".*")], [])
+            rows = self.rows("SELECT deadline, result FROM lease WHERE resource = ?", name)
+            self.assertEqual(rows, [(0, None)])
+        self.assertEqual([path.name for path in self.folder.glob(".*")], [])
 
-    def interrupted(self, program: str, lines: int) -> list[str]:
-        """Run a program, press Ctrl-C once it has said so many lines, and return these."""
+    def run_and_interrupt(self, program: str, after_lines: int) -> list[str]:
+        """Run `program`, send SIGINT once it has printed `after_lines` lines, and return them."""
         process = subprocess.Popen(
             [sys.executable, "-c", program],
             cwd=self.folder,
@@ -82,16 +86,16 @@ class HoldTest(unittest.TestCase):
         )
         self.addCleanup(process.kill)
         assert process.stdout
-        said = [process.stdout.readline().strip() for _ in range(lines)]
+        output = [process.stdout.readline().strip() for _ in range(after_lines)]
         process.send_signal(signal.SIGINT)
-        _, told = process.communicate(timeout=LIMIT)
-        self.assertEqual(told.splitlines()[-1], "KeyboardInterrupt")
+        _, stderr = process.communicate(timeout=LIMIT)
+        self.assertEqual(stderr.splitlines()[-1], "KeyboardInterrupt")
         self.assertEqual(process.returncode, -signal.SIGINT)
-        return said
+        return output
 
-    def wait_until(self, true: Callable[[], bool]) -> None:
-        """Look again and again, up to the limit."""
-        give_up = time.monotonic() + LIMIT
-        while not true():
-            self.assertLess(time.monotonic(), give_up)
+    def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Poll until `condition` is true, and fail after LIMIT seconds."""
+        deadline = time.monotonic() + LIMIT
+        while not condition():
+            self.assertLess(time.monotonic(), deadline)
             time.sleep(0.01)

@@ -1,4 +1,4 @@
-"""What the tests of the queue share: its rows, and waits that take no time."""
+"""Fixtures for tests of the job queue."""
 
 from __future__ import annotations
 
@@ -15,27 +15,25 @@ from leases import Leases, Sink
 from tests.support.holds import LIMIT, HoldTest
 
 
-class Skipping:
-    """A clock that jumps over each wait of a worker."""
+class FastForwardClock:
+    """A replacement for the `time` module in which `sleep` advances the clock and returns."""
 
     def __init__(self) -> None:
-        self.away = 0
+        self.away = 0  # nanoseconds ahead of the real time
 
     def time_ns(self) -> int:
-        """Return the time, as if all waits had been waited."""
         return time.time_ns() + self.away
 
     def sleep(self, seconds: float) -> None:
-        """Jump."""
         self.away += int(seconds * 10**9)
 
 
 class QueueTest(HoldTest):
-    """A test with a queue of its own, in which a worker's waits take no time."""
+    """Give each test its own queue, skip the worker's sleeps, and silence its log."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.clock = Skipping()
+        self.clock = FastForwardClock()
         for module in ("backends.base", "queue.worker"):
             patch = mock.patch(f"leasekit.{module}.time", self.clock)
             patch.start()
@@ -46,7 +44,7 @@ class QueueTest(HoldTest):
         self.addCleanup(setattr, logging.getLogger("leasekit"), "propagate", True)
 
     def jobs(self, columns: str = "name, state, attempts") -> list[tuple[str | int | None, ...]]:
-        """Read the queue's table through a plain connection."""
+        """Return `columns` of each job, in the order in which the jobs were added."""
         return self.rows(f"SELECT {columns} FROM leases_job ORDER BY number")
 
     @contextmanager
@@ -55,7 +53,7 @@ class QueueTest(HoldTest):
         with closing(locate().session(LIMIT)) as session:
             yield session.leases, session.sink
 
-    def work(self, function: Callable[[Held], object], **options: object) -> list[str]:
-        """Be a worker."""
+    def work(self, handler: Callable[[Held], object], **options) -> list[str]:
+        """Run a worker, and return the names of the jobs that it gave up."""
         anything: Callable[..., list[str]] = work
-        return anything(function, **options)
+        return anything(handler, **options)
