@@ -1,13 +1,10 @@
 """Containers that share a SQLite database: bind mounts and identical worker IDs."""
 
-from __future__ import annotations
-
 import io
 import os
 import sqlite3
 import sys
 import unittest
-from typing import Final
 from unittest import mock
 
 import leases
@@ -16,12 +13,12 @@ from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.core import DatabaseTest, run_with_mounts
 from tests.support.holds import HoldTest, later, write
 
-FILE_MOUNT_ERROR: Final = "mounted as a single file.*; mount its directory instead .*leases.db"
+FILE_MOUNT_ERROR = "mounted as a single file.*; mount its directory instead .*leases.db"
 # One container mounts only the database file, and another mounts its directory.
-MOUNTS: Final = """
+MOUNTS = """
 mkdir file folder link && touch file/leases.db && ln -s ../folder/leases.db link &&
 mount --bind leases.db file/leases.db && mount --bind . folder"""
-CLAIM_PROGRAM: Final = """
+CLAIM_PROGRAM = """
 import sqlite3, sys
 from leasekit import status
 from leases import LeaseTable
@@ -42,7 +39,7 @@ for owner in sys.argv[1:]:
 class MountTest(DatabaseTest):
     """If only the database file is mounted, each container gets its own WAL, which is unsafe."""
 
-    def test_file_mount_is_refused_and_directory_mount_is_shared(self) -> None:
+    def test_file_mount_is_refused_and_directory_mount_is_shared(self):
         with LeaseTable(self.path) as table:
             table.claim("other", "A", now=0, ttl=1)
         command = sys.executable, "-c", CLAIM_PROGRAM, "file", "link", "folder"
@@ -54,7 +51,7 @@ class MountTest(DatabaseTest):
         self.assertEqual(os.listdir(self.folder / "file"), ["leases.db"])
         self.assertEqual(self.stored("SELECT owner FROM lease"), [("link",), ("A",)])
 
-    def open_with_fdinfo(self, *contents: str | type[OSError]) -> None:
+    def open_with_fdinfo(self, *contents):
         """Open the database, given the /proc fdinfo text or error for it and for its directory."""
         LeaseTable(self.path).close()
         files = [io.BytesIO(item.encode()) if isinstance(item, str) else item for item in contents]
@@ -66,35 +63,38 @@ class MountTest(DatabaseTest):
         self.assertEqual(open_mock.call_count, 2)
 
     @unittest.skipIf(os.name == "nt", "Windows cannot open a directory")
-    def test_file_mount_is_detected_by_its_mount_id(self) -> None:
-        mount, other_mount = (
-            f"pos:\t0\nflags:\t0\nmnt_id:\t{number}\nino:\t7\n" for number in (47, 67)
-        )
+    def test_file_mount_is_detected_by_its_mount_id(self):
+        fdinfo = "pos:\t0\nflags:\t0\nmnt_id:\t{}\nino:\t7\n"
+        mount = fdinfo.format(47)
+        other_mount = fdinfo.format(67)
         self.open_with_fdinfo(mount, mount)
         with self.assertRaisesRegex(sqlite3.OperationalError, FILE_MOUNT_ERROR):
             self.open_with_fdinfo(other_mount, mount)
         self.open_with_fdinfo(FileNotFoundError, FileNotFoundError)  # no /proc
         self.open_with_fdinfo("flags:\t0\n", "flags:\t0\n")  # a kernel that reports no mount ID
 
-    def test_mount_check_leaks_no_file_descriptor(self) -> None:
-        descriptors = []
-        for _ in "made", "opened":
-            LeaseTable(self.path).close()
-            descriptors.append(os.dup(1))
-            os.close(descriptors[-1])
-        self.assertEqual(*descriptors)
+    def test_mount_check_leaks_no_file_descriptor(self):
+        def lowest_free_descriptor():
+            descriptor = os.dup(1)
+            os.close(descriptor)
+            return descriptor
+
+        LeaseTable(self.path).close()  # creates the database
+        before = lowest_free_descriptor()
+        LeaseTable(self.path).close()
+        self.assertEqual(lowest_free_descriptor(), before)
 
 
 class SameWorkerIdTest(HoldTest):
     """Two workers both have PID 1 and the host name "box"."""
 
-    def setUp(self) -> None:
+    def setUp(self):
         super().setUp()
         patch = mock.patch("leasekit.lease.keeper.worker_id", lambda: "box:1")
         patch.start()
         self.addCleanup(patch.stop)
 
-    def test_workers_with_the_same_id_still_exclude_and_fence_each_other(self) -> None:
+    def test_workers_with_the_same_id_still_exclude_and_fence_each_other(self):
         with self.assertRaises(LeaseLost), hold("job", output=self.file) as first:
             write(first, "old")
             with self.assertRaisesRegex(Taken, "'job' is held by 'box:1'"), hold("job"):

@@ -1,7 +1,5 @@
 """Paths, URLs and connection strings in `--db`, LEASES_DB and Python."""
 
-from __future__ import annotations
-
 import os
 import unittest
 from pathlib import Path
@@ -109,20 +107,16 @@ class ConnectionStringTest(LocationTestCase):
 
     def test_real_paths_can_contain_equals_signs(self):
         os.mkdir("host=web")
-        for path in (
-            "a=b",
-            "a=1 b=2",
-            "user=worker_id.db",
-            "host=web/jobs",
-            "./dbname=jobs",
-            "me@web",
-        ):
+        for path in "a=b", "a=1 b=2", "user=me.db", "host=web/jobs", "./dbname=jobs", "me@web":
             check_command_line(path)
             leasekit.add("job", db=path)
             self.assertTrue(os.path.isfile(path), path)
 
     def test_existing_database_with_an_odd_name_is_opened(self):
-        for name in ["host=db dbname=jobs"] + ["sqlite:jobs.db", "a:b@c"] * (os.name == "posix"):
+        names = ["host=db dbname=jobs"]
+        if os.name == "posix":  # Windows allows no colon in a file name
+            names += ["sqlite:jobs.db", "a:b@c"]
+        for name in names:
             self.create_database(name)
             check_command_line(name)
             self.assert_opens(name, name)

@@ -1,7 +1,5 @@
 """Test the store settings and exception types that need no server or driver."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import sqlite3
@@ -45,7 +43,8 @@ class EtcdSettingsTest(unittest.TestCase):
 
 class StoreTimedeltaTest(DatabaseTest):
     def test_busy_timeout_can_be_a_timedelta(self):
-        table, clock = self.table(timeout=timedelta(milliseconds=250)), Time()
+        table = self.table(timeout=timedelta(milliseconds=250))
+        clock = Time()
         self.plain().execute("BEGIN IMMEDIATE")
         with waiting(clock), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
             table.advance("job", 1)
@@ -56,7 +55,8 @@ class StoreTimedeltaTest(DatabaseTest):
 
     def test_tick_length_can_be_a_timedelta(self):
         lease = self.table().claim("job", "A", now=0, ttl=9)
-        clock, tick = iter([0, 9]).__next__, timedelta(milliseconds=1)
+        clock = mock.Mock(side_effect=[0, 9])
+        tick = timedelta(milliseconds=1)
         with heartbeat(self.table, lease, ttl=9, clock=clock, tick=tick) as beat:
             self.assertTrue(beat.lost.wait(30))
 

@@ -1,19 +1,16 @@
 """`async with hold` does not block the event loop, and releases its lease when cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3
 import unittest
 from contextlib import closing
-from typing import Final
 
 from leasekit.coroutines import HOLD_THREADS, Done, Taken, hold
 from leases import FencedSink, LeaseLost
 from tests.support.holds import LIMIT, HoldTest, write
 
-HOLD_UNTIL_INTERRUPTED: Final = """
+HOLD_UNTIL_INTERRUPTED = """
 import asyncio, signal
 from leasekit.coroutines import hold
 
@@ -32,8 +29,8 @@ asyncio.run(main())
 
 
 class AsyncHoldTest(HoldTest):
-    def test_once_publishes_the_output_and_refuses_a_second_run(self) -> None:
-        async def main() -> None:
+    def test_once_publishes_the_output_and_refuses_a_second_run(self):
+        async def main():
             async with hold("run", output=self.file, once=True) as held:
                 with self.assertRaises(Taken):
                     async with hold("run"):
@@ -49,8 +46,8 @@ class AsyncHoldTest(HoldTest):
             self.rows("SELECT epoch, result FROM lease WHERE result > ''"), [(1, "done")]
         )
 
-    def test_holding_is_reusable_but_not_reentrant(self) -> None:
-        async def main() -> None:
+    def test_holding_is_reusable_but_not_reentrant(self):
+        async def main():
             holding = hold("job", output=self.file, wait=LIMIT)
             for text in "new", "newer":
                 async with holding as held:
@@ -63,23 +60,23 @@ class AsyncHoldTest(HoldTest):
         asyncio.run(main())
         self.assert_given_back("job")
 
-    def test_more_waiters_than_threads_do_not_deadlock(self) -> None:
+    def test_more_waiters_than_threads_do_not_deadlock(self):
         epochs = []
 
-        async def work() -> None:
+        async def work():
             async with hold("job", wait=LIMIT) as held:
                 epochs.append(held.epoch)
                 await asyncio.sleep(0)
 
-        async def main() -> None:
+        async def main():
             await asyncio.gather(*(work() for _ in range(HOLD_THREADS + 2)))
 
         asyncio.run(main())
         self.assertEqual(epochs, [*range(1, HOLD_THREADS + 3)])
         self.assert_given_back("job")
 
-    def test_exception_publishes_nothing(self) -> None:
-        async def main() -> None:
+    def test_exception_publishes_nothing(self):
+        async def main():
             async with hold("job", output=self.file) as held:
                 write(held, "half")
                 raise ZeroDivisionError
@@ -88,16 +85,16 @@ class AsyncHoldTest(HoldTest):
         self.assertFalse(self.file.exists())
         self.assert_given_back("job", self.file_resource)
 
-    def test_lost_lease_raises_on_exit(self) -> None:
-        async def main() -> None:
+    def test_lost_lease_raises_on_exit(self):
+        async def main():
             async with hold("run", once=True):
                 with FencedSink(self.db) as sink:
                     sink.seal("run", 9)
 
         self.assertRaises(LeaseLost, asyncio.run, main())
 
-    def test_invalid_argument_raises_on_entry(self) -> None:
-        async def main() -> None:
+    def test_invalid_argument_raises_on_entry(self):
+        async def main():
             async with hold("job", ttl=-1):
                 self.fail("the block must not run")
 
@@ -107,12 +104,12 @@ class AsyncHoldTest(HoldTest):
 class EventLoopTest(HoldTest):
     """Blocking and task cancellation."""
 
-    def test_locked_database_does_not_block_the_event_loop(self) -> None:
-        async def work() -> None:
+    def test_locked_database_does_not_block_the_event_loop(self):
+        async def work():
             async with hold("job"):
                 pass
 
-        async def main() -> None:
+        async def main():
             await work()  # creates the tables
             with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
                 blocker.execute("BEGIN IMMEDIATE")
@@ -125,11 +122,11 @@ class EventLoopTest(HoldTest):
         asyncio.run(main())
         self.assertEqual(self.rows("SELECT epoch, deadline FROM lease"), [(2, 0)])
 
-    def test_cancelled_task_releases_its_leases_before_it_finishes(self) -> None:
-        async def main() -> None:
+    def test_cancelled_task_releases_its_leases_before_it_finishes(self):
+        async def main():
             started = asyncio.Event()
 
-            async def work() -> None:
+            async def work():
                 async with hold("job", output=self.file):
                     started.set()
                     await asyncio.sleep(LIMIT)
@@ -143,12 +140,12 @@ class EventLoopTest(HoldTest):
 
         asyncio.run(main())
 
-    def test_task_cancelled_during_acquisition_releases_the_lease(self) -> None:
-        async def work() -> None:
+    def test_task_cancelled_during_acquisition_releases_the_lease(self):
+        async def work():
             async with hold("job"):
                 self.fail("the block must not run")
 
-        async def main() -> None:
+        async def main():
             with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
                 blocker.execute("CREATE TABLE document (value)")
                 blocker.execute("BEGIN IMMEDIATE")
@@ -163,12 +160,12 @@ class EventLoopTest(HoldTest):
 
         asyncio.run(main())
 
-    def test_cancellation_stops_the_wait_for_a_held_lease(self) -> None:
-        async def wait() -> None:
+    def test_cancellation_stops_the_wait_for_a_held_lease(self):
+        async def wait():
             async with hold("job", wait=10 * LIMIT):
                 self.fail("acquired a lease that is already held")
 
-        async def main() -> None:
+        async def main():
             async with hold("job"):
                 with self.assertRaises(asyncio.TimeoutError):
                     await asyncio.wait_for(wait(), 0.3)
@@ -177,7 +174,7 @@ class EventLoopTest(HoldTest):
         asyncio.run(main())
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
-    def test_ctrl_c_releases_all_leases(self) -> None:
+    def test_ctrl_c_releases_all_leases(self):
         self.assertEqual(
             sorted(self.run_and_interrupt(HOLD_UNTIL_INTERRUPTED, after_lines=5)), [*"abcde"]
         )

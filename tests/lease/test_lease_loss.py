@@ -1,7 +1,5 @@
 """A holder loses its lease to a takeover or its time limit, but not to expiry alone."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess
@@ -10,7 +8,6 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import TimeoutError as FutureTimeoutError
 from contextlib import ExitStack, suppress
-from typing import Final
 from unittest import mock
 
 from leasekit import hold
@@ -18,7 +15,7 @@ from leasekit.lease.cancellation import Cancellation
 from leases import FencedSink, Lease, LeaseLost, LeaseTable
 from tests.support.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
 
-MONDAY_RUN: Final = """
+MONDAY_RUN = """
 import os, sys
 from pathlib import Path
 from leasekit import hold
@@ -51,7 +48,7 @@ except LeaseLost:
 
 class LossTest(HoldTest):
     @mock.patch("leasekit.backends.base.time")
-    def test_expired_lease_is_reacquired_if_no_rival_claimed_it(self, clock: mock.Mock) -> None:
+    def test_expired_lease_is_reacquired_if_no_rival_claimed_it(self, clock):
         clock.time_ns.return_value = 10**18  # frozen, so that the lease expires exactly once
         with hold("run", output=self.file, once=True, ttl=SHORT) as held:
             write(held, "new")
@@ -64,12 +61,10 @@ class LossTest(HoldTest):
         self.assertEqual(self.rows("SELECT epoch, value FROM sink WHERE value > ''"), [(2, "42")])
         self.assertEqual(self.rows("SELECT result FROM lease WHERE resource = 'run'"), [("42",)])
 
-    def test_rival_that_claims_and_releases_during_reacquisition_causes_a_loss(self) -> None:
+    def test_rival_that_claims_and_releases_during_reacquisition_causes_a_loss(self):
         claim = LeaseTable.claim
 
-        def claim_after_rival(
-            table: LeaseTable, name: str, owner: str, *, now: int, ttl: int
-        ) -> Lease | None:
+        def claim_after_rival(table, name, owner, *, now, ttl):
             if lease := claim(table, name, "rival", now=now, ttl=ttl):
                 table.release(lease, now=now)
             return claim(table, name, owner, now=now, ttl=ttl)
@@ -80,19 +75,18 @@ class LossTest(HoldTest):
             self.assertRaises(LeaseLost, holding.__exit__, None, None, None)
         self.assert_given_back("job")
 
-    def test_cancellation_keeps_its_first_reason(self) -> None:
-        first, cancellation = LeaseLost("job", 1, 2), Cancellation()
+    def test_cancellation_keeps_its_first_reason(self):
+        first = LeaseLost("job", 1, 2)
+        cancellation = Cancellation()
         for reason in (first, TimeoutError()):
             cancellation.cancel(reason)
         self.assertIs(cancellation.reason, first)
 
-    def test_concurrent_confirmations_reacquire_only_once(self) -> None:
+    def test_concurrent_confirmations_reacquire_only_once(self):
         with (holding := hold("job")), later(hours=1, for_all=True), ThreadPoolExecutor() as pool:
             claim = LeaseTable.claim
 
-            def claim_during_confirm(
-                table: LeaseTable, name: str, owner: str, *, now: int, ttl: int
-            ) -> Lease | None:
+            def claim_during_confirm(table, name, owner, *, now, ttl):
                 patch.stop()
                 with suppress(FutureTimeoutError):
                     pool.submit(holding.confirm).result(0.1)
@@ -103,7 +97,7 @@ class LossTest(HoldTest):
             holding.confirm()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(2,)])
 
-    def test_confirm_detects_the_loss_of_the_name_or_the_file(self) -> None:
+    def test_confirm_detects_the_loss_of_the_name_or_the_file(self):
         for name, file in (("job", None), ("other", self.file)):
             with self.subTest(name), ExitStack() as stack:
                 stack.enter_context(holding := hold("job", output=self.file))
@@ -114,19 +108,17 @@ class LossTest(HoldTest):
                 self.assertRaises(LeaseLost, holding.confirm)
                 self.assertRaises(LeaseLost, stack.close)
 
-    def test_stale_holder_does_not_reacquire_the_expired_lease_of_its_successor(self) -> None:
+    def test_stale_holder_does_not_reacquire_the_expired_lease_of_its_successor(self):
         stale = ExitStack()
         stale.enter_context(hold("job"))
         with later(hours=1), hold("job"):  # the successor must exit without LeaseLost
             with self.assertRaises(LeaseLost), later(hours=2):  # both leases have expired
                 stale.close()
 
-    def test_renewal_during_reacquisition_keeps_the_lease(self) -> None:
+    def test_renewal_during_reacquisition_keeps_the_lease(self):
         claim = LeaseTable.claim
 
-        def renew_first(
-            table: LeaseTable, name: str, owner: str, *, now: int, ttl: int
-        ) -> Lease | None:
+        def renew_first(table, name, owner, *, now, ttl):
             table.renew(Lease(name, owner, 1, now), now=0, ttl=now + ttl)
             return claim(table, name, owner, now=now, ttl=ttl)
 
@@ -135,12 +127,12 @@ class LossTest(HoldTest):
                 holding.confirm()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(1,)])
 
-    def test_raised_fence_causes_a_loss(self) -> None:
+    def test_raised_fence_causes_a_loss(self):
         with self.assertRaises(LeaseLost), hold("run", once=True), FencedSink(self.db) as sink:
             sink.seal("run", 9)
         self.assert_given_back("run")
 
-    def test_takeover_of_the_name_prevents_publishing(self) -> None:
+    def test_takeover_of_the_name_prevents_publishing(self):
         with self.assertRaises(LeaseLost) as caught, hold("job", output=self.file) as held:
             write(held, "old")
             with later(hours=1):
@@ -148,7 +140,7 @@ class LossTest(HoldTest):
         self.assertEqual((caught.exception.epoch, caught.exception.current), (1, 2))
         self.assertFalse(self.file.exists())
 
-    def test_takeover_of_the_file_prevents_publishing(self) -> None:
+    def test_takeover_of_the_file_prevents_publishing(self):
         with self.assertRaises(LeaseLost), hold("monday", output=self.file, once=True) as held:
             write(held, "old")
             with later(hours=1), hold("tuesday", output=self.file) as rival:
@@ -156,15 +148,15 @@ class LossTest(HoldTest):
         self.assertEqual(self.file.read_text(), "new")
         self.assert_given_back("monday", "tuesday", self.file_resource)
 
-    def test_write_error_after_a_takeover_becomes_lease_lost(self) -> None:
+    def test_write_error_after_a_takeover_becomes_lease_lost(self):
         with self.assertRaises(LeaseLost), hold("monday", output=self.file) as held:
             with later(hours=1), hold("tuesday", output=self.file) as rival:
                 write(rival, "new")
             write(held, "old")  # the rival removed this staging directory
             self.fail("the stale holder could still write")
 
-    def test_takeover_on_entry_raises_lease_lost(self) -> None:
-        def mkdir_then_take_over(path: str, mode: int) -> None:
+    def test_takeover_on_entry_raises_lease_lost(self):
+        def mkdir_then_take_over(path, mode):
             patch.stop()
             os.mkdir(path, mode)
             with later(hours=1), hold("tuesday", output=self.file) as rival:
@@ -176,13 +168,13 @@ class LossTest(HoldTest):
         self.assertEqual(self.file.read_text(), "new")
         self.assert_given_back("monday", self.file_resource)
 
-    def test_takeover_sets_the_lost_event(self) -> None:
+    def test_takeover_sets_the_lost_event(self):
         with self.assertRaises(LeaseLost), hold("job", ttl=SHORT) as held:
             with LeaseTable(self.db) as leases:
                 leases.advance("job", 9)
             self.assertTrue(held.lost.wait(LIMIT))
 
-    def test_exceeding_the_limit_frees_the_lease_and_publishes_nothing(self) -> None:
+    def test_exceeding_the_limit_frees_the_lease_and_publishes_nothing(self):
         with self.assertRaisesRegex(TimeoutError, "'job' has taken longer than 0.1 s"):
             with hold("job", output=self.file, limit=0.1, ttl=SHORT) as held:
                 write(held, "late")
@@ -192,14 +184,14 @@ class LossTest(HoldTest):
         self.assertEqual(self.file.read_text(), "new")
         self.assert_given_back("job")
 
-    def test_rival_with_another_database_still_fences_off_the_file(self) -> None:
+    def test_rival_with_another_database_still_fences_off_the_file(self):
         with self.assertRaises(LeaseLost), hold("job", output=self.file) as held:
             write(held, "old")
             with hold("job", output=self.file, db=self.folder / "other.db") as rival:
                 write(rival, "new")
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_file_stays_fenced_after_the_database_is_replaced(self) -> None:
+    def test_file_stays_fenced_after_the_database_is_replaced(self):
         with self.assertRaises(LeaseLost), hold("monday", output=self.file) as held:
             write(held, "old")
             for path in self.folder.glob("jobs.db*"):
@@ -213,37 +205,28 @@ class LossTest(HoldTest):
 class StalledProcessTest(HoldTest):
     """Monday's process stalls, Tuesday's run replaces the file, and Monday's process resumes."""
 
-    def test_run_that_stalled_during_its_work_publishes_nothing(self) -> None:
+    def test_run_that_stalled_during_its_work_publishes_nothing(self):
         self.assertEqual(self.run_both("work", signal.SIGSTOP), ("lost", "tuesday"))
         runs = "SELECT resource, epoch FROM lease WHERE resource LIKE '%day' ORDER BY resource"
         self.assertEqual(self.rows(runs), [("monday", 1), ("tuesday", 1)])
 
-    def test_run_that_stalled_before_its_rename_publishes_nothing(self) -> None:
+    def test_run_that_stalled_before_its_rename_publishes_nothing(self):
         self.assertEqual(self.run_both("rename", signal.SIGSTOP), ("lost", "tuesday"))
 
-    def test_late_rename_overwrites_the_file_without_fencing(self) -> None:
+    def test_late_rename_overwrites_the_file_without_fencing(self):
         self.assertEqual(self.run_both("rename", signal.SIGSTOP, fenced=False), ("", "monday"))
 
-    def test_next_run_removes_the_staging_directory_of_a_killed_run(self) -> None:
+    def test_next_run_removes_the_staging_directory_of_a_killed_run(self):
         self.assertEqual(self.run_both("work", signal.SIGKILL), ("", "tuesday"))
 
-    def run_both(
-        self, step: str, signal_number: signal.Signals, *, fenced: bool = True
-    ) -> tuple[str, str]:
+    def run_both(self, step, signal_number, *, fenced=True):
         """Signal Monday's process at `step`, complete Tuesday's run, and resume Monday's.
 
         Return the standard output of Monday's process and the final content of the file.
         """
+        mode = "fenced" if fenced else "unfenced"
         monday = subprocess.Popen(
-            [
-                sys.executable,
-                "-c",
-                MONDAY_RUN,
-                self.file,
-                step,
-                str(signal_number.value),
-                "fenced" * fenced,
-            ],
+            [sys.executable, "-c", MONDAY_RUN, self.file, step, str(signal_number.value), mode],
             env={**os.environ, "PYTHONPATH": str(ROOT)},
             stdout=subprocess.PIPE,
             text=True,

@@ -1,7 +1,5 @@
 """`hold` and `leases run` wait for an unavailable database, but not after a permanent error."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3
@@ -12,7 +10,7 @@ from contextlib import closing
 from unittest import mock
 
 from leasekit import Taken, coroutines, hold
-from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
+from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue.api import add, cancel
 from leases import LeaseTable
@@ -25,14 +23,14 @@ LOCKED = sqlite3.OperationalError("database is locked")
 class LockedDatabaseTest(HoldTest):
     """Another connection holds the write lock."""
 
-    def setUp(self) -> None:
+    def setUp(self):
         super().setUp()
         enter(hold("job"))  # creates the tables
         self.blocker = sqlite3.connect(self.db, isolation_level=None)
         self.addCleanup(self.blocker.close)
         self.blocker.execute("BEGIN IMMEDIATE")
 
-    def test_wait_also_covers_a_locked_database(self) -> None:
+    def test_wait_also_covers_a_locked_database(self):
         with ThreadPoolExecutor() as pool:
             waiter = pool.submit(enter, hold("job", ttl=SHORT, wait=LIMIT))
             try:
@@ -41,19 +39,20 @@ class LockedDatabaseTest(HoldTest):
                 self.blocker.execute("ROLLBACK")
             self.assertEqual(waiter.result(LIMIT).epoch, 2)
 
-    def test_timeout_raises_the_database_error_and_names_the_lock_holder(self) -> None:
+    def test_timeout_raises_the_database_error_and_names_the_lock_holder(self):
         start = time.monotonic()
         with ThreadPoolExecutor() as pool:
             waiter = pool.submit(enter, hold("job", ttl=SHORT, wait=2 * SHORT))
             try:
                 message = str(waiter.exception(LIMIT / 3))
-                who = f".*process {os.getpid()} " * os.path.exists("/proc/locks")
-                self.assertRegex(message, f"is locked{who}")
+                self.assertIn("is locked", message)
+                if os.path.exists("/proc/locks"):
+                    self.assertRegex(message, f"is locked.*process {os.getpid()} ")
             finally:
                 self.blocker.execute("ROLLBACK")
         self.assertGreaterEqual(time.monotonic() - start, 2 * SHORT)
 
-    def test_release_is_skipped_after_completion_timed_out(self) -> None:
+    def test_release_is_skipped_after_completion_timed_out(self):
         self.blocker.execute("ROLLBACK")
         with self.assertRaisesRegex(sqlite3.OperationalError, "is locked"):
             with mock.patch.object(LeaseTable, "release") as release:
@@ -61,7 +60,7 @@ class LockedDatabaseTest(HoldTest):
                     self.blocker.execute("BEGIN IMMEDIATE")
         release.assert_not_called()
 
-    def test_interrupt_stops_the_wait_on_exit(self) -> None:
+    def test_interrupt_stops_the_wait_on_exit(self):
         self.blocker.execute("ROLLBACK")
         for method in "get", "complete":
             holding = hold(method, once=True)
@@ -70,12 +69,12 @@ class LockedDatabaseTest(HoldTest):
                 with mock.patch.object(LeaseTable, method, side_effect=LOCKED):
                     holding.finish()
 
-    def test_async_wait_also_covers_a_locked_database(self) -> None:
-        async def wait() -> int:
+    def test_async_wait_also_covers_a_locked_database(self):
+        async def wait():
             async with coroutines.hold("job", ttl=SHORT, wait=LIMIT) as held:
                 return held.epoch
 
-        async def main() -> None:
+        async def main():
             waiter = asyncio.create_task(wait())
             await asyncio.wait([waiter], timeout=3 * SHORT)
             self.blocker.execute("ROLLBACK")
@@ -85,17 +84,17 @@ class LockedDatabaseTest(HoldTest):
 
 
 class PermanentErrorTest(HoldTest):
-    def test_invalid_database_file_is_not_retried(self) -> None:
+    def test_invalid_database_file_is_not_retried(self):
         self.db.write_text("All is well." * 100)
         holding = hold("job", wait=LIMIT)
         holding.sleep = lambda _: self.fail("retried a permanent error")
         self.assertRaises(sqlite3.DatabaseError, enter, holding)
 
-    def test_cancelled_job_is_not_retried(self) -> None:
+    def test_cancelled_job_is_not_retried(self):
         add("job")
         cancel("job")
 
-        async def main() -> None:
+        async def main():
             async with coroutines.hold("job", once=True, wait=LIMIT):
                 self.fail("the block must not run")
 
@@ -104,12 +103,15 @@ class PermanentErrorTest(HoldTest):
 
 
 class OutageReportTest(HoldTest):
-    def test_outage_is_reported_once_on_entry_and_once_on_exit(self) -> None:
-        holding, reported = hold("job", once=True, wait=LIMIT), list[Exception]()
-        holding.tell, holding.sleep = reported.append, lambda _: None
-        session, errors = SQLiteBackend.session, [LOCKED]
+    def test_outage_is_reported_once_on_entry_and_once_on_exit(self):
+        holding = hold("job", once=True, wait=LIMIT)
+        reported = []
+        holding.tell = reported.append
+        holding.sleep = lambda _: None
+        session = SQLiteBackend.session
+        errors = [LOCKED]
 
-        def fail_once(backend: SQLiteBackend, timeout: float) -> SQLiteSession:
+        def fail_once(backend, timeout):
             if errors:
                 raise errors.pop()
             return session(backend, timeout)
@@ -124,7 +126,7 @@ class OutageReportTest(HoldTest):
 
 
 class WaitingCommandTest(CommandTest):
-    def test_success_is_recorded_after_an_outage_longer_than_the_ttl(self) -> None:
+    def test_success_is_recorded_after_an_outage_longer_than_the_ttl(self):
         script = "echo > begun; until [ -e go ]; do sleep 0.02; done"
         process = self.start("run", "a", "--once", "--ttl", "1", "--", "sh", "-c", script)
         self.read("begun")
@@ -138,14 +140,14 @@ class WaitingCommandTest(CommandTest):
         self.assertEqual(process.returncode, 0)
         self.assertEqual(self.stored("SELECT result FROM lease"), [("done",)])
 
-    def test_outage_is_reported_once_with_the_lock_holder(self) -> None:
+    def test_outage_is_reported_once_with_the_lock_holder(self):
         self.here("run", "a", "true")
         with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
             blocker.execute("BEGIN IMMEDIATE")
             arguments = "--ttl", "0.5", "--wait", "20s", "echo", "worked"
             waiter = self.start("run", "a", *arguments)
             assert waiter.stderr
-            holder = f" process {os.getpid()} .*;" * os.path.exists("/proc/locks")
+            holder = f" process {os.getpid()} .*;" if os.path.exists("/proc/locks") else ""
             message = waiter.stderr.readline()
             self.assertRegex(message, f"^leases: database is locked .*;{holder} waiting\n$")
             time.sleep(2 * SHORT)  # long enough for another retry

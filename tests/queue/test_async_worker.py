@@ -1,19 +1,14 @@
 """The asyncio worker: concurrent jobs, database outages and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os
 import sqlite3
 import threading
 import unittest
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final
 from unittest import mock
 
-from leasekit import Held
 from leasekit.coroutines import MAX_CONCURRENT_JOBS, hold, work
 from leasekit.lease.hold import Holding
 from leasekit.queue.api import add, cancel
@@ -21,7 +16,7 @@ from leasekit.queue.worker import Worker
 from tests.support.holds import LIMIT, write
 from tests.support.queues import QueueTest
 
-WORK_UNTIL_INTERRUPTED: Final = """
+WORK_UNTIL_INTERRUPTED = """
 import asyncio, signal
 from leasekit.coroutines import work
 
@@ -35,27 +30,23 @@ asyncio.run(work(handler, output="{name}.md", together=2))
 """
 
 
-async def succeed(held: Held) -> None:
+async def succeed(held):
     """Handle a job by returning at once."""
 
 
 class AsyncWorkerTestCase(QueueTest):
-    def run_worker(self, handler: Callable[[Held], Awaitable[object]], **options: object) -> object:
+    def run_worker(self, handler, **options):
         """Run an asyncio worker with a timeout, and return the names of the jobs it gave up."""
-        anything: Callable[..., Awaitable[object]] = work
-
-        async def main() -> object:
-            return await asyncio.wait_for(anything(handler, **options), LIMIT)
-
-        return asyncio.run(main())
+        return asyncio.run(asyncio.wait_for(work(handler, **options), LIMIT))
 
 
 class TogetherTest(AsyncWorkerTestCase):
-    def test_together_sets_the_number_of_concurrent_jobs(self) -> None:
+    def test_together_sets_the_number_of_concurrent_jobs(self):
         add(*"abcde")
-        running, concurrency = set[str](), list[int]()
+        running = set()
+        concurrency = []
 
-        async def handler(held: Held) -> None:
+        async def handler(held):
             running.add(held.name)
             while len(running) < 2 and len(concurrency) < 4:  # the last job may run alone
                 await asyncio.sleep(0.01)
@@ -69,22 +60,22 @@ class TogetherTest(AsyncWorkerTestCase):
         self.assertEqual(self.jobs(), [(name, "done", 1) for name in "abcde"])
         self.assertEqual([(self.folder / f"{name}.md").read_text() for name in "abcde"], [*"abcde"])
 
-    def test_jobs_start_in_the_order_they_were_added(self) -> None:
+    def test_jobs_start_in_the_order_they_were_added(self):
         add(*"abcdefghij")
-        started = list[str]()
+        started = []
 
-        async def handler(held: Held) -> None:
+        async def handler(held):
             started.append(held.name)
 
         self.run_worker(handler, together=5)
         self.assertEqual("".join(started), "abcdefghij")
         self.assertEqual([*self.folder.glob("*-wal")], [])  # the last connection removes the WAL
 
-    def test_failing_job_is_retried_and_then_given_up(self) -> None:
+    def test_failing_job_is_retried_and_then_given_up(self):
         add("bad", "good")
-        attempted = list[str]()
+        attempted = []
 
-        async def handler(held: Held) -> None:
+        async def handler(held):
             attempted.append(held.name)
             if held.name == "bad":
                 raise ZeroDivisionError("failed")
@@ -94,17 +85,17 @@ class TogetherTest(AsyncWorkerTestCase):
         rows = self.jobs("state, attempts, reason")
         self.assertEqual(rows, [("given up", 2, "ZeroDivisionError: failed"), ("done", 1, None)])
 
-    def test_worker_continues_after_a_job_is_cancelled(self) -> None:
+    def test_worker_continues_after_a_job_is_cancelled(self):
         add("a", "b")
 
-        async def handler(held: Held) -> None:
+        async def handler(held):
             if held.name == "a":
                 await asyncio.to_thread(cancel, "a")
 
         self.assertEqual(self.run_worker(handler, attempts=1), [])
         self.assertEqual(self.jobs(), [("a", "cancelled", 0), ("b", "done", 1)])
 
-    def test_invalid_arguments_claim_no_job(self) -> None:
+    def test_invalid_arguments_claim_no_job(self):
         add("a")
         invalid = [("together", value) for value in (0, MAX_CONCURRENT_JOBS + 1, True, "2")]
         for option, value in [*invalid, ("attempts", 0), ("output", "report.md"), ("ttl", 0)]:
@@ -118,7 +109,7 @@ class TogetherTest(AsyncWorkerTestCase):
 class LockedDatabaseTest(AsyncWorkerTestCase):
     """Another connection holds the write lock for longer than the busy timeout."""
 
-    def setUp(self) -> None:
+    def setUp(self):
         super().setUp()
         patch = mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1)
         patch.start()
@@ -126,10 +117,10 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
         self.blocker = sqlite3.connect(self.db, isolation_level=None)
         self.addCleanup(self.blocker.close)
 
-    def test_worker_waits_without_blocking_the_event_loop(self) -> None:
+    def test_worker_waits_without_blocking_the_event_loop(self):
         add("a", "b")
 
-        async def handler(held: Held) -> None:
+        async def handler(held):
             if held.name == "a":
                 self.blocker.execute("BEGIN IMMEDIATE")
                 # The lock is never released if the worker blocks the event loop.
@@ -138,10 +129,10 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
         self.assertEqual(self.run_worker(handler, attempts=1, ttl=0.4), [])
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
-    def test_cancellation_stops_the_wait_for_the_database(self) -> None:
+    def test_cancellation_stops_the_wait_for_the_database(self):
         add("a")
 
-        async def main() -> None:
+        async def main():
             self.blocker.execute("BEGIN IMMEDIATE")
             worker = asyncio.create_task(work(succeed, ttl=0.4))
             await asyncio.wait([worker], timeout=0.5)
@@ -153,14 +144,14 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
         asyncio.run(main())
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
-    def test_cancellation_logs_no_traceback(self) -> None:
+    def test_cancellation_logs_no_traceback(self):
         add("a")
         self.blocker.execute("BEGIN IMMEDIATE")
         self.assert_cancels_silently(work(succeed, ttl=0.4), Worker, "claim_next")
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
-    def test_cancelling_hold_logs_no_traceback(self) -> None:
-        async def enter() -> None:
+    def test_cancelling_hold_logs_no_traceback(self):
+        async def enter():
             async with hold("a", ttl=0.4):
                 self.fail("acquired a lease in a locked database")
 
@@ -168,17 +159,18 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
         self.blocker.execute("BEGIN IMMEDIATE")
         self.assert_cancels_silently(enter(), Holding, "enter")
 
-    def assert_cancels_silently(self, coroutine: Any, owner: type, method: str) -> None:
+    def assert_cancels_silently(self, coroutine, owner, method):
         """Cancel `coroutine` while its thread is in `owner.method`, which then raises."""
-        entered, cancelled = threading.Event(), threading.Event()
+        entered = threading.Event()
+        cancelled = threading.Event()
         original = getattr(owner, method)
 
-        def paused(*arguments, **options) -> object:
+        def paused(*arguments, **options):
             entered.set()
             cancelled.wait(LIMIT)
             return original(*arguments, **options)
 
-        async def main() -> None:
+        async def main():
             task = asyncio.create_task(coroutine)
             self.assertTrue(await asyncio.to_thread(entered.wait, LIMIT))
             task.cancel()
@@ -195,19 +187,20 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
 class ShutdownTest(AsyncWorkerTestCase):
     """A cancelled or interrupted worker requeues its jobs without counting the attempts."""
 
-    def assert_all_requeued(self) -> None:
+    def assert_all_requeued(self):
         """Assert that no attempt was counted, and no lease or staging directory remains."""
         self.assertEqual({row[0] for row in self.jobs("attempts")}, {0})
         self.assertEqual(self.rows("SELECT count(*) FROM lease WHERE deadline > 0"), [(0,)])
         self.assertEqual([path.name for path in self.folder.glob(".*")], [])
 
-    def test_cancelled_worker_requeues_its_jobs_before_it_finishes(self) -> None:
+    def test_cancelled_worker_requeues_its_jobs_before_it_finishes(self):
         add(*"abc")
 
-        async def main() -> None:
-            started, cleaned = list[str](), list[str]()
+        async def main():
+            started = []
+            cleaned = []
 
-            async def handler(held: Held) -> None:
+            async def handler(held):
                 started.append(held.name)
                 try:
                     await asyncio.sleep(LIMIT)
@@ -228,13 +221,13 @@ class ShutdownTest(AsyncWorkerTestCase):
 
         asyncio.run(main())
 
-    def test_handler_that_suppresses_cancellation_completes_its_job(self) -> None:
+    def test_handler_that_suppresses_cancellation_completes_its_job(self):
         add("a", "b")
 
-        async def main() -> None:
+        async def main():
             started = asyncio.Event()
 
-            async def handler(held: Held) -> None:
+            async def handler(held):
                 started.set()
                 with suppress(asyncio.CancelledError):
                     await asyncio.sleep(LIMIT)
@@ -248,10 +241,10 @@ class ShutdownTest(AsyncWorkerTestCase):
         asyncio.run(main())
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "open", 0)])
 
-    def test_cancellation_stops_the_wait_for_a_held_job(self) -> None:
+    def test_cancellation_stops_the_wait_for_a_held_job(self):
         add("a")
 
-        async def main() -> None:
+        async def main():
             async with hold("a"):
                 worker = asyncio.create_task(work(succeed))
                 await asyncio.wait([worker], timeout=0.5)
@@ -263,11 +256,11 @@ class ShutdownTest(AsyncWorkerTestCase):
         asyncio.run(main())
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
-    def test_handler_that_stops_the_worker_cancels_the_other_handlers(self) -> None:
+    def test_handler_that_stops_the_worker_cancels_the_other_handlers(self):
         add("a", "b")
-        started = list[str]()
+        started = []
 
-        async def handler(held: Held) -> None:
+        async def handler(held):
             started.append(held.name)
             while len(started) < 2:
                 await asyncio.sleep(0.01)
@@ -281,11 +274,7 @@ class ShutdownTest(AsyncWorkerTestCase):
         self.assert_given_back("a", "b")
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
-    def test_ctrl_c_does_not_count_as_an_attempt(self) -> None:
+    def test_ctrl_c_does_not_count_as_an_attempt(self):
         add(*"abc")
         self.assertEqual(self.run_and_interrupt(WORK_UNTIL_INTERRUPTED, after_lines=2), ["a", "b"])
         self.assert_all_requeued()
-
-
-if __name__ == "__main__":
-    unittest.main()

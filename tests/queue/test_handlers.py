@@ -79,8 +79,12 @@ class HandlerTest(QueueTest):
         self.assertEqual(self.jobs("reason"), [("OSError: postgresql://me:***@db/app",)])
 
     def test_sys_exit_fails_the_attempt_and_the_worker_continues(self):
+        def handler(held):
+            if held.name == "a":
+                sys.exit(2)
+
         add("a", "b")
-        failed = self.work(lambda held: held.name == "a" and sys.exit(2), attempts=1)
+        failed = self.work(handler, attempts=1)
         self.assertEqual(failed, ["a"])
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
         self.assertIn("SystemExit(2)", self.jobs("reason")[0][0])
@@ -169,7 +173,8 @@ class EarlyExitTest(QueueTest):
     def test_abandoned_generator_logs_the_discarded_output(self):
         def steps():
             with hold("a", output=self.file) as held:
-                yield write(held, "partial")
+                write(held, "partial")
+                yield
 
         running = steps()
         next(running)

@@ -53,7 +53,8 @@ class NameListTest(test_work.QueueTest):
         texts += [PLAIN_LIST.rstrip(), PLAIN_LIST + "\x1a", "sep=,\n" + CSV_LIST + '""\n']
         encodings = "utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"
         for text in texts:
-            for data in text.encode(), *(f"\ufeff{text}".encode(each) for each in encodings):
+            with_bom = [f"\ufeff{text}".encode(encoding) for encoding in encodings]
+            for data in text.encode(), *with_bom:
                 for stream in io.BytesIO, OneBytePipe:
                     self.assertEqual(read_lines(stream(data), "utf-8"), NAMES, data)
 

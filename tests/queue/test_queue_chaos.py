@@ -1,7 +1,5 @@
 """Run many jobs while three workers are stopped, resumed and killed at random."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal
@@ -11,19 +9,17 @@ import time
 import unittest
 from collections import Counter
 from itertools import cycle
-from pathlib import Path
-from typing import Final
 
 from leasekit import add, status
 from tests.project.test_released import RELEASES, released
 from tests.support.holds import LIMIT, ROOT, HoldTest
 
-JOBS: Final = 100
-EVENTS: Final = 10
-SLOW: Final = 4 * LIMIT  # seconds; a run can take minutes on a busy machine
-TTL_SECONDS: Final = 0.3
-ADD_PROGRAM: Final = "import sys; from leasekit import add; add(*sys.argv[1:])"
-WORKER_PROGRAM: Final = f"""
+JOBS = 100
+EVENTS = 10
+SLOW = 4 * LIMIT  # seconds; a run can take minutes on a busy machine
+TTL_SECONDS = 0.3
+ADD_PROGRAM = "import sys; from leasekit import add; add(*sys.argv[1:])"
+WORKER_PROGRAM = f"""
 import faulthandler, os, signal, time
 from leasekit import work
 # Limit the backoff between attempts to 100 ms.
@@ -56,15 +52,16 @@ work(handler, output="done/{{name}}", attempts=99, ttl={TTL_SECONDS})
 class ChaosTest(HoldTest):
     """Every job completes, and its output file comes from its latest attempt."""
 
-    def test_all_jobs_complete_with_accurate_attempt_counts(self) -> None:
+    def test_all_jobs_complete_with_accurate_attempt_counts(self):
         self.run_scenario([ROOT])
 
-    def test_all_jobs_complete_alongside_workers_of_an_earlier_release(self) -> None:
+    def test_all_jobs_complete_alongside_workers_of_an_earlier_release(self):
         self.run_scenario([ROOT, released(self, RELEASES[1])])
 
-    def run_scenario(self, libraries: list[Path]) -> None:
+    def run_scenario(self, libraries):
         """Run and disrupt workers that import leasekit from each of `libraries` in turn."""
-        rng, killed = random.Random(31), 0
+        rng = random.Random(31)
+        killed = 0
         self.libraries = cycle(libraries)
         names = [f"{number % 7}/{number}" for number in range(JOBS)]
         (self.folder / "done").mkdir()
@@ -89,40 +86,42 @@ class ChaosTest(HoldTest):
                 workers[index].send_signal(signal.SIGCONT)
         for worker in workers:
             self.end(worker)
+        self.assert_all_completed(names, killed)
 
+    def assert_all_completed(self, names, killed):
         self.assertEqual(status().counts["done"], JOBS)
         self.assertEqual(self.rows("SELECT count(*) FROM lease WHERE result = 'done'"), [(JOBS,)])
         logged_attempts = Counter(self.logged_attempts())
         self.assertGreater(len(self.logged_attempts()), JOBS, "no job was retried")
         unlogged = 0  # attempts whose worker was killed between the claim and the handler
         for name, epoch, attempts in self.rows("SELECT name, epoch, attempts FROM leases_job"):
-            self.assertEqual((self.folder / "done" / str(name)).read_text(), f"{name} {epoch}")
-            unlogged += int(attempts or 0) - logged_attempts[str(name)]
-            self.assertGreaterEqual(int(attempts or 0), logged_attempts[str(name)], name)
+            self.assertEqual((self.folder / "done" / name).read_text(), f"{name} {epoch}")
+            unlogged += attempts - logged_attempts[name]
+            self.assertGreaterEqual(attempts, logged_attempts[name], name)
         self.assertLessEqual(unlogged, killed)
         files = {path.relative_to(self.folder / "done") for path in self.folder.glob("done/*/*")}
         self.assertEqual({str(path) for path in files}, {*names})
 
-    def end(self, worker: subprocess.Popen[str]) -> None:
+    def end(self, worker):
         """Wait for `worker` to exit, and assert that it succeeded or was killed."""
         stderr = worker.communicate(timeout=SLOW)[1]
         self.assertIn(worker.returncode, (0, -signal.SIGKILL), stderr)
 
-    def disturb(self, event: int) -> None:
+    def disturb(self, event):
         """Inject a database fault. Subclasses that use a server override this."""
 
-    def wait_for_more_attempts_than(self, count: int) -> None:
+    def wait_for_more_attempts_than(self, count):
         deadline = time.monotonic() + SLOW
         while len(self.logged_attempts()) <= count:
             self.assertLess(time.monotonic(), deadline)
             time.sleep(0.01)
 
-    def logged_attempts(self) -> list[str]:
+    def logged_attempts(self):
         """Return the job name of every attempt that reached the handler."""
         log = self.folder / "attempts.log"
         return log.read_text().split() if log.exists() else []
 
-    def start(self) -> subprocess.Popen[str]:
+    def start(self):
         """Start a worker process that is killed when the test ends."""
         library = str(next(self.libraries))
         worker = subprocess.Popen(

@@ -1,20 +1,16 @@
 """A worker waits for an unavailable database, and outages do not count as attempts."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os
 import signal
 import sqlite3
 import threading
-from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from typing import Any
 from unittest import mock
 
-from leasekit import Held, add, hold
+from leasekit import add, hold
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.backends.urls import locate
@@ -32,13 +28,14 @@ LOCKED = sqlite3.OperationalError("database is locked (database: jobs.db)")
 FULL = sqlite3.OperationalError("database or disk is full (database: jobs.db)")
 
 
-def succeed(held: Held) -> None:
+def succeed(held):
     """Handle a job by returning at once."""
 
 
 class OutagePolicyTest(QueueTest):
-    def test_error_is_raised_after_an_hour_with_one_warning_per_outage(self) -> None:
-        warnings, sleeps = list[str](), list[float]()
+    def test_error_is_raised_after_an_hour_with_one_warning_per_outage(self):
+        warnings = []
+        sleeps = []
         call = OutagePolicy(30, sleeps.append, warnings.append).call
         with (
             mock.patch("time.monotonic", lambda: 60 * len(sleeps)),
@@ -57,17 +54,18 @@ class OutagePolicyTest(QueueTest):
             self.assertEqual(call(mock.Mock(side_effect=[*[LOCKED] * 9, "answer"])), "answer")
             self.assertEqual(len(warnings), 2)
 
-    def test_brief_outage_is_retried_without_a_warning(self) -> None:
+    def test_brief_outage_is_retried_without_a_warning(self):
         call = OutagePolicy(30, lambda _: None, self.fail).call
         self.assertEqual(call(mock.Mock(side_effect=[LOCKED, FULL, "answer"])), "answer")
 
-    def test_permanent_error_is_raised_immediately(self) -> None:
+    def test_permanent_error_is_raised_immediately(self):
         broken = sqlite3.DatabaseError("malformed")
         call = OutagePolicy(30, self.fail, self.fail).call
         self.assertRaises(sqlite3.DatabaseError, call, mock.Mock(side_effect=broken))
 
-    def test_leases_of_other_workers_get_a_grace_period_after_an_outage(self) -> None:
-        policy, now = OutagePolicy(30, lambda _: None, self.fail), mock.Mock(return_value=1)
+    def test_leases_of_other_workers_get_a_grace_period_after_an_outage(self):
+        policy = OutagePolicy(30, lambda _: None, self.fail)
+        now = mock.Mock(return_value=1)
         add("a")
         with closing(JobStore(locate().session(LIMIT))) as store:
             claim = partial(transitions.claim, max_attempts=2, ttl_ms=30_000)
@@ -79,7 +77,7 @@ class OutagePolicyTest(QueueTest):
                 self.assertTrue(store.has_claimable_job(grace_ms=policy.lease_grace_ms()))
                 errors = [LOCKED]
 
-                def poll() -> bool:
+                def poll():
                     if errors:
                         raise errors.pop()
                     now.return_value = 41
@@ -101,11 +99,11 @@ class OutagePolicyTest(QueueTest):
 class LongOutageTest(QueueTest):
     """The database is unavailable for longer than the TTL."""
 
-    def test_outage_cancels_the_handler_and_does_not_count_as_an_attempt(self) -> None:
+    def test_outage_cancels_the_handler_and_does_not_count_as_an_attempt(self):
         add("a")
-        lost = list[bool]()
+        lost = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             if lost:
                 return
             with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
@@ -123,10 +121,11 @@ class LongOutageTest(QueueTest):
 
 class BriefOutageTest(QueueTest):
     @contextmanager
-    def failing_every_other_call(self, cls: type, method: str) -> Iterator[None]:
-        original, fails = getattr(cls, method), itertools.cycle((True, False))
+    def failing_every_other_call(self, cls, method):
+        original = getattr(cls, method)
+        fails = itertools.cycle((True, False))
 
-        def flaky(*arguments: Any, **options: Any) -> Any:
+        def flaky(*arguments, **options):
             if next(fails):
                 raise LOCKED
             return original(*arguments, **options)
@@ -134,8 +133,8 @@ class BriefOutageTest(QueueTest):
         with mock.patch.object(cls, method, flaky):
             yield
 
-    def test_every_database_call_of_the_worker_is_retried(self) -> None:
-        def handler(held: Held) -> None:
+    def test_every_database_call_of_the_worker_is_retried(self):
+        def handler(held):
             if "bad" in held.name:
                 raise ValueError("bad")
             write(held, "")
@@ -157,7 +156,7 @@ class BriefOutageTest(QueueTest):
                     self.jobs()[-2:], [(method, "done", 1), (*given_up, "given up", 1)]
                 )
 
-    def test_worker_waits_at_most_a_second_per_call(self) -> None:
+    def test_worker_waits_at_most_a_second_per_call(self):
         add("a")
         with mock.patch.object(
             SQLiteBackend, "session", autospec=True, side_effect=SQLiteBackend.session
@@ -167,21 +166,20 @@ class BriefOutageTest(QueueTest):
 
 
 class SetupFailureTest(QueueTest):
-    def test_full_disk_stops_the_worker_without_counting_an_attempt(self) -> None:
+    def test_full_disk_stops_the_worker_without_counting_an_attempt(self):
         add("a", "b")
-        full, make = OSError(errno.ENOSPC, "No space left on device"), os.mkdir
+        full = OSError(errno.ENOSPC, "No space left on device")
         with mock.patch("os.mkdir", side_effect=full):
             with self.assertRaises(OSError) as raised:
                 self.work(succeed, output=self.folder / "{name}.md", attempts=1)
         self.assertIs(raised.exception, full)
         self.assertEqual(self.jobs("attempts, owner, state"), [(0, None, "open")] * 2)
         self.assert_given_back("a", "b")
-        self.assertIs(os.mkdir, make)
         self.clock.sleep(1)
         given_up = self.work(lambda held: write(held, ""), output=self.folder / "{name}.md")
         self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1), ("b", "done", 1)]))
 
-    def test_error_mentions_a_full_disk_even_if_sqlite_does_not(self) -> None:
+    def test_error_mentions_a_full_disk_even_if_sqlite_does_not(self):
         with mounted(self, self.folder / "disk", "size=256k") as disk:
             add("a", db=disk / "jobs.db")
             with suppress(OSError), (disk / "fill").open("wb", buffering=0) as file:
@@ -192,17 +190,17 @@ class SetupFailureTest(QueueTest):
             # Explaining the error again must not repeat the hint.
             self.assertEqual(explain_error(raised.exception), str(raised.exception))
 
-    def test_unwritable_directory_does_not_block_other_jobs(self) -> None:
+    def test_unwritable_directory_does_not_block_other_jobs(self):
         names = "closed/a", "closed/b", "bad", "closed/c", "closed/d", "good", "closed/e", "last"
         add(*names)
         makedirs = os.makedirs
 
-        def restricted_makedirs(path: str, **options: bool) -> None:
+        def restricted_makedirs(path, **options):
             if "closed" in path:
                 raise PermissionError(errno.EACCES, "Permission denied", path)
             makedirs(path, **options)
 
-        def handler(held: Held) -> None:
+        def handler(held):
             if held.name != "bad":
                 write(held, "")
 
@@ -215,7 +213,7 @@ class SetupFailureTest(QueueTest):
 
 
 class SignalTest(CommandTest):
-    def test_sigterm_stops_a_worker_that_is_waiting_to_record_completion(self) -> None:
+    def test_sigterm_stops_a_worker_that_is_waiting_to_record_completion(self):
         self.here("add", "a")
         script = "echo > begun; until [ -e go ]; do sleep 0.02; done"
         worker = self.start("work", "--ttl", "1", "--", "sh", "-c", script)

@@ -3,6 +3,7 @@
 import os
 import signal
 import unittest
+from collections import namedtuple
 from unittest import mock
 
 from leasekit import add, cancel, forget, hold, retry
@@ -12,6 +13,8 @@ from leases import OutcomeUnknown
 from tests.cli import test_work
 from tests.support.holds import LIMIT, enter, write
 from tests.support.queues import QueueTest
+
+WorkerExit = namedtuple("WorkerExit", ["status", "errors"])
 
 
 class StalledWorkerTest(QueueTest):
@@ -48,8 +51,17 @@ class StalledWorkerTest(QueueTest):
         self.assertEqual((self.jobs("state"), self.file.read_text()), ([("done",)], "late"))
 
     def test_retry_during_the_stall_keeps_the_finished_work(self):
-        stalls = [lambda: (self.stall_until_given_up("report"), retry())]
-        self.work_on("report", lambda: stalls.pop()())  # a second run would fail
+        runs = 0
+
+        def stall_and_retry():
+            nonlocal runs
+            runs += 1
+            if runs == 1:
+                self.stall_until_given_up("report")
+                retry()
+
+        self.work_on("report", stall_and_retry)
+        self.assertEqual(runs, 1)
         self.assertEqual(self.jobs("state"), [("done",)])
 
     def test_cancel_just_before_the_rename_publishes_nothing(self):
@@ -63,9 +75,11 @@ class StalledWorkerTest(QueueTest):
         self.assertEqual((self.jobs("state"), self.file.exists()), ([("cancelled",)], False))
 
     def test_forgotten_job_publishes_nothing(self):
-        log = self.work_on(
-            "report", lambda: (self.stall_until_given_up("report"), forget("report"))
-        )
+        def stall_and_forget():
+            self.stall_until_given_up("report")
+            forget("report")
+
+        log = self.work_on("report", stall_and_forget)
         self.assertIn("lost", log)
         self.assertEqual((self.jobs(), self.file.exists()), ([], False))
 
@@ -163,18 +177,18 @@ class StoppedProcessTest(test_work.QueueTest):
         first = self.begin("--ttl", "1", *options, command=command)
         self.stop(first)
         (self.folder / "go").write_text("0\n")
-        second = self.leases("work", *options, "true")
+        second_status, _, second_errors = self.leases("work", *options, "true")
         first.send_signal(signal.SIGCONT)
-        errors = first.communicate(timeout=LIMIT)[1]
-        return (first.returncode, errors), second[::2]
+        _, first_errors = first.communicate(timeout=LIMIT)
+        return WorkerExit(first.returncode, first_errors), WorkerExit(second_status, second_errors)
 
     def test_state_and_file_agree_after_the_job_was_given_up(self):
         first, second = self.stall("--attempts", "1", "--output", "{name}.md")
-        self.assertEqual((first[0], second[0]), (0, 123))
+        self.assertEqual((first.status, second.status), (0, 123))
         self.assertEqual((self.jobs(), self.read("a.md")), ([("a", "done", 1)], "first\n"))
 
     def test_both_workers_report_a_takeover(self):
         first, second = self.stall()
-        self.assertIn("lost the lease on 'a'", first[1])
-        self.assertIn("'a' was taken over", second[1])
+        self.assertIn("lost the lease on 'a'", first.errors)
+        self.assertIn("'a' was taken over", second.errors)
         self.assertEqual(self.jobs(), [("a", "done", 2)])

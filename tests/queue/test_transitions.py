@@ -1,7 +1,5 @@
 """The pure state transitions of a job, tested without a database."""
 
-from __future__ import annotations
-
 import unittest
 
 from leasekit.lease.keeper import CANCEL_OWNER, DEFAULT_RESULT
@@ -9,56 +7,65 @@ from leasekit.queue import transitions
 from leasekit.queue.transitions import JobRecord
 from leases import Lease, LeaseRow, SinkRow
 
-NOW, TTL_MS = 10**12, 30_000
+NOW = 10**12
+TTL_MS = 30_000
 NEW_JOB = JobRecord(
-    *("a", "open", 0, 0, 0, None, None, None),
-    lease=LeaseRow("a", "", 0, 0, None),
-    sink=SinkRow("a", 0, 0, 0, None),
+    name="a",
+    state="open",
+    due=0,
+    attempts=0,
+    epoch=0,
+    worker=None,
+    staging_dir=None,
+    reason=None,
+    lease=LeaseRow("a", owner="", epoch=0, deadline=0, result=None),
+    sink=SinkRow("a", fence=0, epoch=0, seq=0, value=None),
 )
 
 
-def claim(job: JobRecord, worker: str = "A", *, now: int = NOW, max_attempts: int = 5) -> JobRecord:
+def claim(job, worker="A", *, now=NOW, max_attempts=5):
     return transitions.claim(job, now, worker=worker, max_attempts=max_attempts, ttl_ms=TTL_MS)
 
 
 class ClaimTest(unittest.TestCase):
-    def test_claim_counts_the_attempt_leases_the_job_and_seals_the_sink(self) -> None:
+    def test_claim_counts_the_attempt_leases_the_job_and_seals_the_sink(self):
         claimed = claim(NEW_JOB)
         self.assertEqual(claimed.lease, ("a", "A", 1, NOW + TTL_MS, None))
         self.assertEqual((claimed.attempts, claimed.epoch, claimed.worker), (1, 1, "A"))
         self.assertEqual((claimed.sink.fence, claimed.sink.value), (1, None))
 
-    def test_new_epoch_exceeds_both_the_lease_epoch_and_the_fence(self) -> None:
+    def test_new_epoch_exceeds_both_the_lease_epoch_and_the_fence(self):
         for epoch, fence in (7, 3), (3, 7):
             job = NEW_JOB._replace(lease=NEW_JOB.lease._replace(epoch=epoch))
             job = job._replace(sink=job.sink._replace(fence=fence))
             self.assertEqual((claim(job).lease.epoch, claim(job).sink.fence), (8, 8))
 
-    def test_job_that_kills_its_workers_gets_an_increasing_backoff(self) -> None:
-        job, delays_ms = NEW_JOB, list[int]()
+    def test_job_that_kills_its_workers_gets_an_increasing_backoff(self):
+        job = NEW_JOB
+        delays_ms = []
         for _ in range(5):
             job = claim(job)
-            delays_ms.append(job.due and job.due - NOW)
+            delays_ms.append(job.due - NOW if job.due else 0)
         self.assertEqual(delays_ms, [0, 0, 0, 64_000, 256_000])  # the lease covers a short backoff
 
-    def test_job_without_remaining_attempts_is_given_up(self) -> None:
+    def test_job_without_remaining_attempts_is_given_up(self):
         job = claim(claim(NEW_JOB, max_attempts=1), "B", max_attempts=1)
         self.assertEqual((job.state, job.attempts), ("given up", 1))
         self.assertEqual((job.reason, job.lease.owner), ("its worker died", "A"))
 
-    def test_attempt_ended_by_reconcile_does_not_count(self) -> None:
+    def test_attempt_ended_by_reconcile_does_not_count(self):
         claimed = claim(NEW_JOB)
         reconciled = claimed._replace(lease=claimed.lease._replace(epoch=1001, deadline=0))
         self.assertEqual(claim(reconciled, "B", max_attempts=1).attempts, 1)
 
-    def test_job_with_a_completed_lease_is_marked_done(self) -> None:
+    def test_job_with_a_completed_lease_is_marked_done(self):
         recorded = NEW_JOB._replace(lease=LeaseRow("a", "A", 1, NOW, "x"))
         done = claim(recorded)
         self.assertEqual((done.state, done.attempts, done.lease), ("done", 0, recorded.lease))
 
 
 class AttemptOutcomeTest(unittest.TestCase):
-    def test_completion_is_recorded_in_the_lease_and_the_sink(self) -> None:
+    def test_completion_is_recorded_in_the_lease_and_the_sink(self):
         done = transitions.complete(claim(NEW_JOB), NOW + 1)
         self.assertEqual(
             (done.state, done.lease.result, done.sink.value),
@@ -66,20 +73,21 @@ class AttemptOutcomeTest(unittest.TestCase):
         )
         self.assertEqual((done.lease.epoch, done.sink.epoch, done.worker), (1, 1, None))
 
-    def test_only_a_value_from_this_attempt_becomes_the_result(self) -> None:
+    def test_only_a_value_from_this_attempt_becomes_the_result(self):
         claimed = claim(NEW_JOB)
         done = transitions.complete(claimed._replace(sink=SinkRow("a", 1, 1, 7, "mine")), NOW)
         self.assertEqual((done.lease.result, done.sink), ("mine", ("a", 1, 1, 7, "mine")))
         with_old_value = claim(NEW_JOB._replace(sink=SinkRow("a", 4, 4, 0, "old")))
         self.assertEqual(transitions.complete(with_old_value, NOW).lease.result, DEFAULT_RESULT)
 
-    def test_completion_reacquires_an_expired_lease(self) -> None:
+    def test_completion_reacquires_an_expired_lease(self):
         done = transitions.complete(claim(NEW_JOB), NOW + TTL_MS)
         self.assertEqual((done.lease.epoch, done.sink.epoch, done.epoch), (2, 2, 1))
         self.assertGreater(done.lease.deadline, NOW + TTL_MS)
 
-    def test_backoff_grows_with_each_failure_up_to_a_maximum(self) -> None:
-        job, delays_ms = NEW_JOB, list[int]()
+    def test_backoff_grows_with_each_failure_up_to_a_maximum(self):
+        job = NEW_JOB
+        delays_ms = []
         for _ in range(4):
             job = transitions.fail(claim(job), NOW, reason="failed", max_attempts=9)
             delays_ms.append(job.due - NOW)
@@ -87,25 +95,27 @@ class AttemptOutcomeTest(unittest.TestCase):
         self.assertEqual(delays_ms, [1000, 4000, 16_000, 64_000])
         self.assertEqual(transitions.backoff_ms(99), transitions.MAX_BACKOFF_MS)
 
-    def test_failure_of_the_last_attempt_gives_up_the_job(self) -> None:
+    def test_failure_of_the_last_attempt_gives_up_the_job(self):
         failed = transitions.fail(claim(NEW_JOB), NOW, reason="failed", max_attempts=1)
         self.assertEqual((failed.state, failed.attempts, failed.reason), ("given up", 1, "failed"))
 
-    def test_reject_gives_up_the_job_without_counting_the_attempt(self) -> None:
+    def test_reject_gives_up_the_job_without_counting_the_attempt(self):
         failed = transitions.reject(claim(NEW_JOB), NOW, reason="invalid file name")
         self.assertEqual((failed.state, failed.attempts), ("given up", 0))
 
-    def test_requeue_does_not_count_the_attempt(self) -> None:
+    def test_requeue_does_not_count_the_attempt(self):
         requeued = transitions.requeue(claim(NEW_JOB), NOW)
         self.assertEqual((requeued.attempts, requeued.due, requeued.worker), (0, 0, None))
         self.assertEqual(transitions.requeue(claim(NEW_JOB), NOW, delay_ms=7).due, NOW + 7)
 
 
 class CancelAndRetryTest(unittest.TestCase):
-    def test_cancel_fences_off_the_worker(self) -> None:
+    def test_cancel_fences_off_the_worker(self):
         claimed = claim(NEW_JOB)._replace(staging_dir="somewhere")
         cancelled = transitions.cancel(claimed, NOW)
-        self.assertFalse(cancelled.is_held_by(Lease(*claimed.lease[:4])))
+        row = claimed.lease
+        lease = Lease(row.resource, row.owner, row.epoch, row.deadline)
+        self.assertFalse(cancelled.is_held_by(lease))
         self.assertEqual(
             (cancelled.state, cancelled.attempts, cancelled.staging_dir),
             ("cancelled", 0, "somewhere"),
@@ -115,10 +125,10 @@ class CancelAndRetryTest(unittest.TestCase):
         )
         self.assertEqual(transitions.cancel(cancelled, NOW).staging_dir, "somewhere")
 
-    def test_cancelling_an_unclaimed_job_creates_no_lease(self) -> None:
+    def test_cancelling_an_unclaimed_job_creates_no_lease(self):
         self.assertEqual(transitions.cancel(NEW_JOB, NOW), NEW_JOB._replace(state="cancelled"))
 
-    def test_cancel_and_retry_leave_a_completed_job_unchanged(self) -> None:
+    def test_cancel_and_retry_leave_a_completed_job_unchanged(self):
         done = transitions.complete(claim(NEW_JOB), NOW)
         self.assertEqual(
             (transitions.cancel(done, NOW), transitions.retry(done, NOW)), (done, done)
@@ -126,18 +136,14 @@ class CancelAndRetryTest(unittest.TestCase):
         without_lease = done._replace(lease=NEW_JOB.lease)
         self.assertEqual(transitions.retry(without_lease, NOW).state, "done")
 
-    def test_retry_resets_the_attempt_count(self) -> None:
+    def test_retry_resets_the_attempt_count(self):
         failed = transitions.fail(claim(NEW_JOB), NOW, reason="failed", max_attempts=1)
         retried = transitions.retry(failed, NOW)
         self.assertEqual(
             (retried.state, retried.attempts, retried.due, retried.reason), ("open", 0, 0, None)
         )
 
-    def test_retry_counts_a_running_attempt_as_the_first(self) -> None:
+    def test_retry_counts_a_running_attempt_as_the_first(self):
         retried = transitions.retry(claim(claim(NEW_JOB)), NOW + 1)
         self.assertEqual((retried.attempts, retried.due, retried.worker), (1, 0, "A"))
         self.assertEqual(transitions.retry(claim(NEW_JOB), NOW + TTL_MS).attempts, 0)
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -4,8 +4,6 @@
 whose own source mentions `self.db`.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import subprocess
@@ -13,13 +11,12 @@ import sys
 import threading
 from contextlib import closing
 from datetime import datetime
-from itertools import count, pairwise
-from typing import Any, Final
+from itertools import pairwise
 from unittest import mock
 
-from leasekit import Done, Held, Taken, hold
+from leasekit import Done, Taken, hold
 from leasekit.backends.sqlite import render_sql
-from leasekit.lease.keeper import LeaseKeeper, acquire
+from leasekit.lease.keeper import acquire
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.sql import LOCK_NEXT_JOB
@@ -28,33 +25,33 @@ from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import LIMIT, ROOT, enter, write
 from tests.support.queues import QueueTest
 
-CRASHING_WORKER: Final = """
+CRASHING_WORKER = """
 import os
 from leasekit.queue.worker import work
 work(lambda held: os._exit(9), attempts=3, ttl=0.1)
 """
 
 
-def nothing(held: Held) -> None:
+def nothing(held):
     """Handle a job by returning at once."""
 
 
-def fail(held: Held) -> None:
+def fail(held):
     """Handle a job by raising an exception."""
     raise ZeroDivisionError("failed")
 
 
 class AddTest(QueueTest):
-    def test_duplicate_names_are_added_once(self) -> None:
+    def test_duplicate_names_are_added_once(self):
         self.assertEqual((add("a", "b", "a"), add("b", "c")), (2, 1))
         self.assertEqual(self.jobs(), [(name, "open", 0) for name in "abc"])
 
-    def test_adding_a_completed_job_does_not_reopen_it(self) -> None:
+    def test_adding_a_completed_job_does_not_reopen_it(self):
         add("a")
         self.work(nothing)
         self.assertEqual((add("a"), self.jobs()), (0, [("a", "done", 1)]))
 
-    def test_one_invalid_name_prevents_adding_any(self) -> None:
+    def test_one_invalid_name_prevents_adding_any(self):
         for invalid in ("", "nul\0", "\udcff", "file:///report.md"):
             self.assertRaises(ValueError, add, "a", invalid)
         self.assertRaises(TypeError, add, ["a"])
@@ -62,19 +59,19 @@ class AddTest(QueueTest):
 
 
 class WorkTest(QueueTest):
-    def test_jobs_run_once_in_the_order_they_were_added(self) -> None:
+    def test_jobs_run_once_in_the_order_they_were_added(self):
         add("b", "a", "c")
-        done = list[str]()
+        done = []
         for _ in range(2):
             self.assertEqual(self.work(lambda held: done.append(held.name)), [])
         self.assertEqual(done, ["b", "a", "c"])
         results = self.rows("SELECT resource, epoch, result FROM lease ORDER BY resource")
         self.assertEqual(results, [(name, 1, "done") for name in "abc"])
 
-    def test_value_written_to_the_sink_becomes_the_result(self) -> None:
+    def test_value_written_to_the_sink_becomes_the_result(self):
         add("a", "b")
 
-        def handler(held: Held) -> None:
+        def handler(held):
             if held.name == "a":
                 with self.tables() as (_, sink):
                     self.assertEqual(sink.write("a", held.epoch, "42"), "written")
@@ -83,19 +80,21 @@ class WorkTest(QueueTest):
         rows = self.rows("SELECT result, value FROM lease JOIN sink USING (resource) ORDER BY 1")
         self.assertEqual(rows, [("42", "42"), ("done", "done")])
 
-    def test_new_job_is_not_delayed_by_clock_skew(self) -> None:
+    def test_new_job_is_not_delayed_by_clock_skew(self):
         self.clock.sleep(3600)
         add("a")
         self.clock.sleep(-3600)
         self.work(nothing)
         self.assertEqual((self.jobs(), self.clock.away), ([("a", "done", 1)], 0))
 
-    def test_claim_cost_does_not_grow_with_completed_jobs(self) -> None:
+    def test_claim_cost_does_not_grow_with_completed_jobs(self):
         add("a")
         self.work(nothing)
         add(*(f"open/{number}" for number in range(30)))
         numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)"
-        rows = []
+        parameters = {"now": 0, "grace_ms": 0, "excluded_name": ""}
+        claim_steps = {}
+        scan_steps = {}
         for completed in (1_000, 10_000):
             with closing(sqlite3.connect(self.db)) as connection, connection:
                 for into in (
@@ -103,31 +102,31 @@ class WorkTest(QueueTest):
                     "leases_job (name, state, due) SELECT 'done/' || i, 'done', 0 FROM n",
                 ):
                     connection.execute(f"{numbers} INSERT OR IGNORE INTO {into}", (completed,))
-            scanned = "SELECT 1 FROM leases_job WHERE reason = ''"
-            rows.append(
-                (
-                    self.count_vm_steps(
-                        render_sql(LOCK_NEXT_JOB), {"now": 0, "grace_ms": 0, "excluded_name": ""}
-                    ),
-                    self.count_vm_steps(scanned),
-                )
+            claim_steps[completed] = self.count_vm_steps(render_sql(LOCK_NEXT_JOB), parameters)
+            scan_steps[completed] = self.count_vm_steps(
+                "SELECT 1 FROM leases_job WHERE reason = ''"
             )
-        (few, scanned_few), (many, scanned_many) = rows
-        self.assertEqual(few, many)
-        self.assertGreater(scanned_many, 5 * scanned_few)  # what would grow is seen to grow
+        self.assertEqual(claim_steps[1_000], claim_steps[10_000])
+        # The table scan is a control: it shows that this measurement can detect growth.
+        self.assertGreater(scan_steps[10_000], 5 * scan_steps[1_000])
 
-    def count_vm_steps(self, sql: str, values: dict[str, int | str] | None = None) -> int:
+    def count_vm_steps(self, sql, values=None):
         """Return the number of steps that SQLite's virtual machine takes to run `sql`."""
-        taken = count()
-        with closing(sqlite3.connect(self.db)) as connection:
-            connection.set_progress_handler(lambda: next(taken) < 0, 1)
-            connection.execute(sql, values or {}).fetchall()
-        return next(taken)
+        steps = 0
 
-    def test_worker_returns_if_no_job_was_ever_added(self) -> None:
+        def count_step():
+            nonlocal steps
+            steps += 1
+
+        with closing(sqlite3.connect(self.db)) as connection:
+            connection.set_progress_handler(count_step, 1)
+            connection.execute(sql, values or {}).fetchall()
+        return steps
+
+    def test_worker_returns_if_no_job_was_ever_added(self):
         self.assertEqual(self.work(fail), [])
 
-    def test_update_ignored_by_a_trigger_raises(self) -> None:
+    def test_update_ignored_by_a_trigger_raises(self):
         add("a")
         with closing(sqlite3.connect(self.db)) as connection, connection:
             definition = "BEFORE UPDATE ON leases_job BEGIN SELECT RAISE(IGNORE); END"
@@ -135,25 +134,26 @@ class WorkTest(QueueTest):
         self.assertRaisesRegex(LeasesError, "check the tables for triggers", self.work, nothing)
         self.assertEqual(self.rows("SELECT * FROM lease"), [])
 
-    def test_lease_outside_the_queue_is_never_claimed(self) -> None:
+    def test_lease_outside_the_queue_is_never_claimed(self):
         enter(hold("a run", output=None))
         add("a")
-        claimed = list[str]()
+        claimed = []
         self.work(lambda held: claimed.append(held.name))
         self.assertEqual(claimed, ["a"])
         self.assertEqual(self.rows("SELECT result FROM lease WHERE resource = 'a run'"), [(None,)])
 
-    def test_job_completed_by_a_hold_is_not_run_again(self) -> None:
+    def test_job_completed_by_a_hold_is_not_run_again(self):
         add("a")
         enter(hold("a", once=True))
         self.work(fail)
         self.assertEqual(self.jobs(), [("a", "done", 0)])
 
-    def test_worker_waits_for_a_job_that_is_held_elsewhere(self) -> None:
+    def test_worker_waits_for_a_job_that_is_held_elsewhere(self):
         add("a")
-        acquired, release = threading.Event(), threading.Event()
+        acquired = threading.Event()
+        release = threading.Event()
 
-        def hold_job() -> None:
+        def hold_job():
             with hold("a"):
                 acquired.set()
                 release.wait(LIMIT)
@@ -161,11 +161,12 @@ class WorkTest(QueueTest):
         thread = threading.Thread(target=hold_job)
         thread.start()
         acquired.wait(LIMIT)
-        waits = list(range(5))
+        sleeps = []
 
-        def sleep(_: float) -> None:
-            waits.pop()
-            if not waits:
+        def sleep(seconds):
+            sleeps.append(seconds)
+            self.assertLessEqual(len(sleeps), 5, "still waiting after the lease was released")
+            if len(sleeps) == 5:
                 release.set()
                 thread.join(LIMIT)
 
@@ -173,9 +174,9 @@ class WorkTest(QueueTest):
             self.work(nothing)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
-    def test_invalid_arguments_claim_no_job(self) -> None:
+    def test_invalid_arguments_claim_no_job(self):
         add("a")
-        invalid: dict[str, list[object]] = {
+        invalid = {
             "attempts": [0, "5", True],
             "ttl": [0, "30"],
             "limit": [-1],
@@ -188,8 +189,8 @@ class WorkTest(QueueTest):
                         self.work(nothing, **{option: value})
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
-    def test_coroutine_function_is_refused(self) -> None:
-        async def never_awaited(held: Held) -> None:
+    def test_coroutine_function_is_refused(self):
+        async def never_awaited(held):
             self.fail("it was awaited")
 
         add("a")
@@ -200,11 +201,11 @@ class WorkTest(QueueTest):
 class AttemptsTest(QueueTest):
     """What counts as an attempt, and when a job is retried."""
 
-    def test_failing_job_is_retried_with_exponential_backoff(self) -> None:
+    def test_failing_job_is_retried_with_exponential_backoff(self):
         add("a")
-        start_times_ns = list[int]()
+        start_times_ns = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             start_times_ns.append(self.clock.time_ns())
             raise ZeroDivisionError("failed")
 
@@ -215,11 +216,11 @@ class AttemptsTest(QueueTest):
         rows = self.jobs("state, attempts, reason, owner")
         self.assertEqual(rows, [("given up", 5, "ZeroDivisionError: failed", None)])
 
-    def test_other_jobs_run_during_a_backoff(self) -> None:
+    def test_other_jobs_run_during_a_backoff(self):
         add("bad", "good")
-        attempted = list[str]()
+        attempted = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             attempted.append(held.name)
             if held.name == "bad":
                 raise ZeroDivisionError
@@ -227,13 +228,13 @@ class AttemptsTest(QueueTest):
         self.work(handler, attempts=2)
         self.assertEqual(attempted, ["bad", "good", "bad"])
 
-    def test_successful_retry_clears_the_failure_reason(self) -> None:
+    def test_successful_retry_clears_the_failure_reason(self):
         add("a")
-        handlers = [fail, nothing]
-        self.assertEqual(self.work(lambda held: handlers.pop(0)(held)), [])
+        handler = mock.Mock(side_effect=[ZeroDivisionError("failed"), None])
+        self.assertEqual(self.work(handler), [])
         self.assertEqual(self.jobs("state, attempts, reason"), [("done", 2, None)])
 
-    def test_worker_crash_counts_as_an_attempt(self) -> None:
+    def test_worker_crash_counts_as_an_attempt(self):
         add("a")
         for attempts in (1, 2):
             self.run_crashing_worker()
@@ -242,17 +243,17 @@ class AttemptsTest(QueueTest):
         self.assertEqual(self.work(nothing), [])
         self.assertEqual(self.jobs(), [("a", "done", 3)])
 
-    def test_interrupt_in_the_handler_does_not_count(self) -> None:
+    def test_interrupt_in_the_handler_does_not_count(self):
         add("a")
         self.assertRaises(KeyboardInterrupt, self.work, mock.Mock(side_effect=KeyboardInterrupt))
         self.assertEqual(self.jobs("attempts, owner"), [(0, None)])
         self.assert_given_back("a")
 
-    def test_database_error_during_setup_stops_the_renewal_thread(self) -> None:
+    def test_database_error_during_setup_stops_the_renewal_thread(self):
         add("a")
         before = set(threading.enumerate())
 
-        def fail_once_renewing(*_: object, **__: object) -> None:
+        def fail_once_renewing(*_, **__):
             self.wait_until(lambda: len(set(threading.enumerate()) - before) == 1)
             raise sqlite3.DatabaseError("malformed")
 
@@ -261,18 +262,19 @@ class AttemptsTest(QueueTest):
                 self.work(nothing, output=self.folder / "{name}.md", ttl=0.3)
         self.wait_until(lambda: set(threading.enumerate()) <= before)
 
-    def test_interrupt_before_the_handler_does_not_count(self) -> None:
+    def test_interrupt_before_the_handler_does_not_count(self):
         add("a")
         with mock.patch.object(Attempt, "start", side_effect=KeyboardInterrupt):
             self.assertRaises(KeyboardInterrupt, self.work, nothing)
         self.assertEqual(self.jobs("attempts, owner"), [(0, None)])
         self.assert_given_back("a")
 
-    def test_claim_with_a_lost_reply_does_not_count(self) -> None:
+    def test_claim_with_a_lost_reply_does_not_count(self):
         add("a")
-        original, errors = JobStore.complete_and_claim, [OutcomeUnknown("the reply was lost")]
+        original = JobStore.complete_and_claim
+        errors = [OutcomeUnknown("the reply was lost")]
 
-        def lose_reply(store: JobStore, *arguments: Any, **options: Any) -> Any:
+        def lose_reply(store, *arguments, **options):
             step = original(store, *arguments, **options)
             if errors:
                 raise errors.pop()
@@ -282,13 +284,13 @@ class AttemptsTest(QueueTest):
             self.assertEqual(self.work(nothing, attempts=1), [])
         self.assertEqual((errors, self.jobs()), ([], [("a", "done", 1)]))
 
-    def test_output_file_held_by_a_rival_does_not_count(self) -> None:
+    def test_output_file_held_by_a_rival_does_not_count(self):
         add("a", "b")
         rival = hold("other", output=self.folder / "a.md")
         write(rival.__enter__(), "theirs")
-        due = list[tuple[object, ...]]()
+        due = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             if held.name == "b":
                 due.extend(self.jobs("due"))
                 rival.__exit__(None, None, None)
@@ -299,11 +301,12 @@ class AttemptsTest(QueueTest):
         self.assertEqual((self.folder / "a.md").read_text(), "a")
         self.assertGreater(due[0], (0,), "the job was requeued without a delay")
 
-    def test_output_file_taken_over_during_setup_does_not_count(self) -> None:
+    def test_output_file_taken_over_during_setup_does_not_count(self):
         add("a")
-        mkdir, taken = os.mkdir, list[str]()
+        mkdir = os.mkdir
+        taken = []
 
-        def mkdir_then_take_over(path: str, mode: int = 0o777) -> None:
+        def mkdir_then_take_over(path, mode=0o777):
             mkdir(path, mode)
             if ".leases-" in path and not taken:
                 taken.append(path)
@@ -318,13 +321,15 @@ class AttemptsTest(QueueTest):
         self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1)]))
         self.assertEqual((self.folder / "a.md").read_text(), "ours")
 
-    def test_stale_worker_creates_no_staging_directory(self) -> None:
+    def test_stale_worker_creates_no_staging_directory(self):
         add("a")
-        taking, output = [acquire], self.folder / "{name}.md"
+        output = self.folder / "{name}.md"
+        stalled = False
 
-        def stall_then_acquire(*arguments: Any, **options: Any) -> LeaseKeeper:
-            if taking:
-                taking.pop()
+        def stall_then_acquire(*arguments, **options):
+            nonlocal stalled
+            if not stalled:
+                stalled = True
                 self.clock.sleep(3600)  # the lease expires
                 self.work(lambda held: write(held, "theirs"), output=output)
             return acquire(*arguments, **options)
@@ -340,11 +345,11 @@ class AttemptsTest(QueueTest):
         rows = self.rows("SELECT deadline, result FROM lease WHERE resource <> 'a'")
         self.assertEqual((rows, self.jobs()), ([(0, None)], [("a", "done", 2)]))
 
-    def test_running_attempt_ended_by_reconcile_does_not_count(self) -> None:
+    def test_running_attempt_ended_by_reconcile_does_not_count(self):
         add("a")
-        epochs = list[int]()
+        epochs = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             epochs.append(held.epoch)
             if len(epochs) == 1:
                 with self.tables() as (leases, sink):
@@ -353,7 +358,7 @@ class AttemptsTest(QueueTest):
         self.assertEqual(self.work(handler, attempts=1), [])
         self.assertEqual((epochs, self.jobs()), ([1, 1002], [("a", "done", 1)]))
 
-    def test_crashed_attempt_ended_by_reconcile_does_not_count(self) -> None:
+    def test_crashed_attempt_ended_by_reconcile_does_not_count(self):
         add("a")
         self.run_crashing_worker()
         with self.tables() as (leases, sink):
@@ -362,7 +367,7 @@ class AttemptsTest(QueueTest):
         self.assertEqual(self.work(nothing, attempts=1), [])
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
-    def test_lease_and_database_errors_from_the_handler_count_as_failures(self) -> None:
+    def test_lease_and_database_errors_from_the_handler_count_as_failures(self):
         taken = Taken("a", "b", datetime.now())
         errors = taken, Done("a", "x"), LeaseLost("a", 1, 2), sqlite3.OperationalError("is locked")
         for error in errors:
@@ -371,7 +376,7 @@ class AttemptsTest(QueueTest):
                 add(name)
                 self.assertEqual(self.work(mock.Mock(side_effect=error), attempts=1), [name])
 
-    def test_unprintable_exception_is_stored_as_the_reason(self) -> None:
+    def test_unprintable_exception_is_stored_as_the_reason(self):
         add("a")
         unprintable = ValueError("\udcff\0\n", mock.Mock(__repr__=mock.Mock(side_effect=OSError)))
         self.assertEqual(self.work(mock.Mock(side_effect=unprintable), attempts=1), ["a"])
@@ -380,14 +385,14 @@ class AttemptsTest(QueueTest):
         self.assertEqual(self.work(mock.Mock(side_effect=ValueError("\udcff")), attempts=1), ["a"])
         self.assertEqual(self.jobs("reason"), [("ValueError: \\udcff",)])
 
-    def test_exceeding_the_limit_fails_the_attempt(self) -> None:
+    def test_exceeding_the_limit_fails_the_attempt(self):
         add("a")
         self.assertEqual(
             self.work(lambda held: held.lost.wait(LIMIT), limit=0.1, attempts=1), ["a"]
         )
         self.assertEqual(self.jobs("reason"), [("'a' has taken longer than 0.1 s",)])
 
-    def run_crashing_worker(self) -> None:
+    def run_crashing_worker(self):
         """Run a worker process that claims the next job and exits without cleaning up."""
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         process = subprocess.run(
@@ -400,10 +405,10 @@ class AttemptsTest(QueueTest):
 
 
 class BusyTimeoutTest(QueueTest):
-    def test_completion_waits_for_a_lock_that_outlasts_the_busy_timeout(self) -> None:
+    def test_completion_waits_for_a_lock_that_outlasts_the_busy_timeout(self):
         add("a", "b")
 
-        def handler(held: Held) -> None:
+        def handler(held):
             connection = sqlite3.connect(self.db, isolation_level=None, check_same_thread=False)
             connection.execute("BEGIN IMMEDIATE")
             threading.Timer(0.5, connection.close).start()
@@ -414,7 +419,7 @@ class BusyTimeoutTest(QueueTest):
 
 
 class OutputTest(QueueTest):
-    def test_slash_in_a_name_creates_a_subdirectory(self) -> None:
+    def test_slash_in_a_name_creates_a_subdirectory(self):
         add("a", "b/c/d")
         self.work(lambda held: write(held, held.name), output=self.folder / "{name}.md")
         files = {
@@ -425,20 +430,21 @@ class OutputTest(QueueTest):
             {"a.md": "a", "b/c/d.md": "b/c/d"},
         )
 
-    def test_name_that_is_not_a_safe_relative_path_is_rejected(self) -> None:
+    def test_name_that_is_not_a_safe_relative_path_is_rejected(self):
         names = "..", "../a", "a/../b", "/etc/a", "a//b", "a/", ".", "x" * 300
         add(*names)
-        (reports := self.folder / "reports").mkdir()
+        reports = self.folder / "reports"
+        reports.mkdir()
         self.assertEqual(self.work(fail, output=reports / "{name}.md"), [*names])
         self.assertEqual([*reports.iterdir()], [])
         self.assertEqual({row[0] for row in self.jobs("attempts")}, {0})
 
-    def test_chdir_in_a_handler_does_not_move_the_output(self) -> None:
+    def test_chdir_in_a_handler_does_not_move_the_output(self):
         add("a", "b")
         self.addCleanup(os.chdir, os.getcwd())
         os.chdir(self.folder)
 
-        def handler(held: Held) -> None:
+        def handler(held):
             write(held, "")
             os.chdir("/")
 
@@ -447,40 +453,38 @@ class OutputTest(QueueTest):
 
 
 class CancelTest(QueueTest):
-    def test_cancelled_job_cannot_be_claimed_until_it_is_retried(self) -> None:
+    def test_cancelled_job_cannot_be_claimed_until_it_is_retried(self):
         add("a")
         cancel("a")
         self.assertEqual(self.work(fail), [])
-        for once in (True, False):
-            if once:
-                with self.assertRaisesRegex(Taken, "was cancelled"):
-                    enter(hold("a", once=True))
+        with self.assertRaisesRegex(Taken, "was cancelled"):
+            enter(hold("a", once=True))
         retry("a")
         self.work(nothing)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
-    def test_cancel_notifies_a_hold_outside_the_queue(self) -> None:
+    def test_cancel_notifies_a_hold_outside_the_queue(self):
         with self.assertRaisesRegex(LeaseLost, "'a' was cancelled"):
             with hold("a", ttl=0.5) as held:
                 cancel("a")
                 self.assertTrue(held.lost.wait(LIMIT))
         self.assertRaisesRegex(ValueError, "is not held", cancel, "b")
 
-    def test_cancel_prevents_reacquiring_an_expired_lease(self) -> None:
+    def test_cancel_prevents_reacquiring_an_expired_lease(self):
         with self.assertRaises(LeaseLost):
             with hold("a", ttl=60):
                 self.clock.sleep(3600)
                 cancel("a")
 
-    def test_cancel_fences_off_the_output_file_and_the_sink(self) -> None:
+    def test_cancel_fences_off_the_output_file_and_the_sink(self):
         add("a")
 
-        observed = list[object]()
+        observed = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             write(held, "late")
             cancel("a")
-            observed.append(held.output and held.output.parent.exists())
+            observed.append(held.output.parent.exists())
             with self.tables() as (_, sink):
                 observed.append(sink.write("a", held.epoch, "late"))
 
@@ -492,11 +496,11 @@ class CancelTest(QueueTest):
         self.work(lambda held: write(held, "new"), output=self.folder / "{name}.md")
         self.assertEqual((self.folder / "a.md").read_text(), "new")
 
-    def test_cancel_just_before_the_rename_publishes_nothing(self) -> None:
+    def test_cancel_just_before_the_rename_publishes_nothing(self):
         add("a")
         rename = os.replace
 
-        def cancel_then_rename(old: str, new: str) -> None:
+        def cancel_then_rename(old, new):
             cancel("a")
             rename(old, new)
 
@@ -505,11 +509,11 @@ class CancelTest(QueueTest):
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
         self.assertFalse((self.folder / "a.md").exists())
 
-    def test_cancel_just_before_staging_publishes_nothing(self) -> None:
+    def test_cancel_just_before_staging_publishes_nothing(self):
         add("a")
         mkdir = os.mkdir
 
-        def cancel_then_mkdir(path: str, mode: int = 0o777) -> None:
+        def cancel_then_mkdir(path, mode=0o777):
             if ".leases-" in path:
                 cancel("a")
             mkdir(path, mode)
@@ -519,13 +523,14 @@ class CancelTest(QueueTest):
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
         self.assertEqual([*self.folder.glob("*.md")], [])
 
-    def test_cancel_removes_the_staging_directory_behind_a_symlink(self) -> None:
+    def test_cancel_removes_the_staging_directory_behind_a_symlink(self):
         add("a")
-        (elsewhere := self.folder / "elsewhere").mkdir()
+        elsewhere = self.folder / "elsewhere"
+        elsewhere.mkdir()
         (self.folder / "a.md").symlink_to(elsewhere / "real.md")
-        observed = list[bool]()
+        observed = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             observed.append(held.output.parent.parent == elsewhere)
             cancel("a")
             observed.append(held.output.parent.exists())
@@ -533,12 +538,12 @@ class CancelTest(QueueTest):
         self.work(handler, output=self.folder / "{name}.md")
         self.assertEqual((observed, [*elsewhere.iterdir()]), ([True, False], []))
 
-    def test_cancel_sets_the_lost_event(self) -> None:
+    def test_cancel_sets_the_lost_event(self):
         add("a")
 
-        lost = list[bool]()
+        lost = []
 
-        def handler(held: Held) -> None:
+        def handler(held):
             cancel("a")
             lost.append(held.lost.wait(LIMIT))
 
@@ -546,14 +551,14 @@ class CancelTest(QueueTest):
         self.assertEqual(lost, [True])
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
 
-    def test_completed_job_cannot_be_cancelled_or_retried(self) -> None:
+    def test_completed_job_cannot_be_cancelled_or_retried(self):
         add("a")
         enter(hold("a", once=True))
         self.assertRaises(Done, cancel, "a")
         self.assertRaises(Done, retry, "a")
         self.assertEqual(self.jobs("state"), [("done",)])
 
-    def test_job_stays_done_after_its_lease_row_is_deleted(self) -> None:
+    def test_job_stays_done_after_its_lease_row_is_deleted(self):
         add("a")
         self.work(nothing)
         with closing(sqlite3.connect(self.db)) as connection, connection:
@@ -562,26 +567,29 @@ class CancelTest(QueueTest):
             self.assertRaises(Done, function, "a")
         self.assertEqual(self.jobs("state"), [("done",)])
 
-    def test_failure_of_a_cancelled_attempt_is_ignored(self) -> None:
+    def test_failure_of_a_cancelled_attempt_is_ignored(self):
         add("a")
+        epochs = []
 
-        def reopened(held: Held) -> None:
-            cancel("a")
-            retry("a")
-            raise ZeroDivisionError
+        def handler(held):
+            epochs.append(held.epoch)
+            if len(epochs) == 1:
+                cancel("a")
+                retry("a")
+                raise ZeroDivisionError
 
-        handlers = [reopened, nothing]
-        self.assertEqual(self.work(lambda held: handlers.pop(0)(held), attempts=1), [])
+        self.assertEqual(self.work(handler, attempts=1), [])
+        self.assertEqual(len(epochs), 2)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
-    def test_worker_skips_the_backoff_of_a_job_completed_elsewhere(self) -> None:
+    def test_worker_skips_the_backoff_of_a_job_completed_elsewhere(self):
         add("a")
         with mock.patch("leasekit.queue.worker.time.sleep", side_effect=InterruptedError):
             self.assertRaises(InterruptedError, self.work, fail)
             enter(hold("a", once=True))
             self.assertEqual(self.work(nothing), [])
 
-    def test_missing_database_or_unknown_name_raises(self) -> None:
+    def test_missing_database_or_unknown_name_raises(self):
         for function in (cancel, retry):
             self.assertRaisesRegex(FileNotFoundError, "no such database", function, "a")
         self.assertFalse(self.db.exists())

@@ -43,9 +43,15 @@ def later(*, hours: int, for_all: bool = False) -> Iterator[None]:
     By default, the caller sees leases as expired while their renewal threads notice nothing. This
     lets it take over a lease as if the holder had stalled.
     """
-    home, away = threading.get_ident(), hours * 3600 * 10**9
-    with mock.patch("leasekit.backends.base.time") as clock:
-        clock.time_ns = lambda: time.time_ns() + away * (for_all or threading.get_ident() == home)
+    calling_thread = threading.get_ident()
+    offset_ns = hours * 3600 * 10**9
+
+    def time_ns() -> int:
+        if for_all or threading.get_ident() == calling_thread:
+            return time.time_ns() + offset_ns
+        return time.time_ns()
+
+    with mock.patch("leasekit.backends.base.time", time_ns=time_ns):
         yield
 
 
@@ -56,7 +62,8 @@ class HoldTest(unittest.TestCase):
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name).resolve()
-        self.file, self.db = self.folder / "report.md", self.folder / "jobs.db"
+        self.file = self.folder / "report.md"
+        self.db = self.folder / "jobs.db"
         self.file_resource = "file:///" + self.file.as_posix().removeprefix("/")
         environment = mock.patch.dict(os.environ, LEASES_DB=str(self.db))
         environment.start()

@@ -38,10 +38,12 @@ class QueueTest(HoldTest):
             patch = mock.patch(f"leasekit.{module}.time", self.clock)
             patch.start()
             self.addCleanup(patch.stop)
-        logging.getLogger("leasekit").addHandler(silent := logging.NullHandler())
-        self.addCleanup(logging.getLogger("leasekit").removeHandler, silent)
-        logging.getLogger("leasekit").propagate = False
-        self.addCleanup(setattr, logging.getLogger("leasekit"), "propagate", True)
+        logger = logging.getLogger("leasekit")
+        null_handler = logging.NullHandler()
+        logger.addHandler(null_handler)
+        self.addCleanup(logger.removeHandler, null_handler)
+        logger.propagate = False
+        self.addCleanup(setattr, logger, "propagate", True)
 
     def jobs(self, columns: str = "name, state, attempts") -> list[tuple[str | int | None, ...]]:
         """Return `columns` of each job, in the order in which the jobs were added."""
@@ -55,5 +57,4 @@ class QueueTest(HoldTest):
 
     def work(self, handler: Callable[[Held], object], **options) -> list[str]:
         """Run a worker, and return the names of the jobs that it gave up."""
-        anything: Callable[..., list[str]] = work
-        return anything(handler, **options)
+        return work(handler, **options)
