@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import add, coroutines, hold
+from leasekit import add, coroutines
 from tests.support.holds import LIMIT, write
 from tests.support.queues import QueueTest
 
@@ -167,37 +167,3 @@ class InvalidHandlerTest(QueueTest):
         for handler in None, generator, async_generator:
             self.assertRaises(TypeError, self.work, handler)
         self.assertFalse(self.db.exists())
-
-
-class EarlyExitTest(QueueTest):
-    def test_abandoned_generator_logs_the_discarded_output(self):
-        def steps():
-            with hold("a", output=self.file) as held:
-                write(held, "partial")
-                yield
-
-        running = steps()
-        next(running)
-        with self.assertLogs("leasekit"):
-            running.close()
-
-    def test_sys_exit_logs_the_discarded_output(self):
-        with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
-            with hold("a", output=self.file) as held:
-                write(held, "finished")
-                sys.exit(0)
-        self.assertIn("report.md", logs.output[0])
-        self.assertFalse(self.file.exists())
-
-    def test_sys_exit_logs_the_missing_completion(self):
-        async def main():
-            async with coroutines.hold("a", once=True):
-                sys.exit(0)
-
-        with self.assertLogs("leasekit"):
-            self.assertRaises(SystemExit, asyncio.run, main())
-        self.assert_given_back("a")
-
-    def test_sys_exit_is_quiet_if_nothing_is_lost(self):
-        with self.assertNoLogs("leasekit"), self.assertRaises(SystemExit), hold("a"):
-            sys.exit(0)

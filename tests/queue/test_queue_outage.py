@@ -1,17 +1,14 @@
 """A worker waits for an unavailable database, and outages do not count as attempts."""
 
-import errno
 import itertools
-import os
 import signal
 import sqlite3
 import threading
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import add, hold
-from leasekit.backends.lock_holder import explain_error
+from leasekit import add
 from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.backends.urls import locate
 from leasekit.files.publish import StagedFile
@@ -20,8 +17,7 @@ from leasekit.queue import transitions
 from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.store import JobStore
 from tests.support.commands import CommandTest
-from tests.support.core import mounted
-from tests.support.holds import LIMIT, enter, write
+from tests.support.holds import LIMIT, write
 from tests.support.queues import QueueTest
 
 LOCKED = sqlite3.OperationalError("database is locked (database: jobs.db)")
@@ -165,51 +161,18 @@ class BriefOutageTest(QueueTest):
         open_session.assert_called_once_with(mock.ANY, 1)  # a longer wait would delay signals
 
 
-class SetupFailureTest(QueueTest):
-    def test_full_disk_stops_the_worker_without_counting_an_attempt(self):
+class BusyTimeoutTest(QueueTest):
+    def test_completion_waits_for_a_lock_that_outlasts_the_busy_timeout(self):
         add("a", "b")
-        full = OSError(errno.ENOSPC, "No space left on device")
-        with mock.patch("os.mkdir", side_effect=full):
-            with self.assertRaises(OSError) as raised:
-                self.work(succeed, output=self.folder / "{name}.md", attempts=1)
-        self.assertIs(raised.exception, full)
-        self.assertEqual(self.jobs("attempts, owner, state"), [(0, None, "open")] * 2)
-        self.assert_given_back("a", "b")
-        self.clock.sleep(1)
-        given_up = self.work(lambda held: write(held, ""), output=self.folder / "{name}.md")
-        self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1), ("b", "done", 1)]))
-
-    def test_error_mentions_a_full_disk_even_if_sqlite_does_not(self):
-        with mounted(self, self.folder / "disk", "size=256k") as disk:
-            add("a", db=disk / "jobs.db")
-            with suppress(OSError), (disk / "fill").open("wb", buffering=0) as file:
-                while file.write(bytes(4096)):
-                    pass
-            with self.assertRaisesRegex(sqlite3.OperationalError, "; the disk is full$") as raised:
-                enter(hold("a", db=disk / "jobs.db"))
-            # Explaining the error again must not repeat the hint.
-            self.assertEqual(explain_error(raised.exception), str(raised.exception))
-
-    def test_unwritable_directory_does_not_block_other_jobs(self):
-        names = "closed/a", "closed/b", "bad", "closed/c", "closed/d", "good", "closed/e", "last"
-        add(*names)
-        makedirs = os.makedirs
-
-        def restricted_makedirs(path, **options):
-            if "closed" in path:
-                raise PermissionError(errno.EACCES, "Permission denied", path)
-            makedirs(path, **options)
 
         def handler(held):
-            if held.name != "bad":
-                write(held, "")
+            connection = sqlite3.connect(self.db, isolation_level=None, check_same_thread=False)
+            connection.execute("BEGIN IMMEDIATE")
+            threading.Timer(0.5, connection.close).start()
 
-        with mock.patch("os.makedirs", restricted_makedirs), self.assertLogs("leasekit") as logs:
-            with self.assertRaisesRegex(PermissionError, "closed"):
-                self.work(handler, output=self.folder / "{name}.md", attempts=1)
-        self.assertIn("cannot set up the output of 'closed/a': PermissionError", logs.output[0])
-        states = {"bad": ("given up", 1), "good": ("done", 1), "last": ("done", 1)}
-        self.assertEqual(self.jobs(), [(name, *states.get(name, ("open", 0))) for name in names])
+        with mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1):
+            self.assertEqual(self.work(handler, attempts=1, ttl=0.4), [])
+        self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
 
 class SignalTest(CommandTest):

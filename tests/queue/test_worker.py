@@ -404,20 +404,6 @@ class AttemptsTest(QueueTest):
         self.assertEqual(process.returncode, 9, process.stderr)
 
 
-class BusyTimeoutTest(QueueTest):
-    def test_completion_waits_for_a_lock_that_outlasts_the_busy_timeout(self):
-        add("a", "b")
-
-        def handler(held):
-            connection = sqlite3.connect(self.db, isolation_level=None, check_same_thread=False)
-            connection.execute("BEGIN IMMEDIATE")
-            threading.Timer(0.5, connection.close).start()
-
-        with mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1):
-            self.assertEqual(self.work(handler, attempts=1, ttl=0.4), [])
-        self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
-
-
 class OutputTest(QueueTest):
     def test_slash_in_a_name_creates_a_subdirectory(self):
         add("a", "b/c/d")

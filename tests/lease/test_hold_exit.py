@@ -1,0 +1,273 @@
+"""Leaving a `hold` block: publishing, recording completion and cleaning up."""
+
+import asyncio
+import errno
+import os
+import sqlite3
+import stat
+import sys
+import threading
+import unittest
+import warnings
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from unittest import mock
+
+from leasekit import Done, Taken, coroutines, hold
+from leases import FencedSink, LeaseTable, reconcile
+from tests.support.holds import LIMIT, SHORT, HoldTest, enter, later, write
+from tests.support.queues import QueueTest
+
+
+def error_in_forked_child(call):
+    """Run `call` in a forked child, and return the name of its exception or an empty string."""
+    read_fd, write_fd = os.pipe()
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)  # this process has threads
+        pid = os.fork()
+    if pid == 0:
+        try:
+            call()
+        except BaseException as error:
+            os.write(write_fd, type(error).__name__.encode())
+        os._exit(0)
+    os.waitpid(pid, 0)
+    os.close(write_fd)
+    with os.fdopen(read_fd) as pipe:
+        return pipe.read()
+
+
+@contextmanager
+def failing_once(cls, method):
+    """Make only the next call of a method fail. Yield an event that is set when it has."""
+    original = getattr(cls, method)
+    failed = threading.Event()
+
+    def fail(*arguments, **options):
+        if failed.is_set():
+            return original(*arguments, **options)
+        failed.set()
+        raise sqlite3.OperationalError("database is locked")
+
+    with mock.patch.object(cls, method, fail):
+        yield failed
+
+
+class CompletionTest(HoldTest):
+    """Publishing the output and recording the result."""
+
+    def test_exception_publishes_nothing(self):
+        self.file.write_text("old")
+        with self.assertRaises(ZeroDivisionError), hold("job", output=self.file, once=True) as held:
+            write(held, "half")
+            raise ZeroDivisionError
+        self.assertEqual(self.file.read_text(), "old")
+        self.assert_given_back("job", self.file_resource)
+
+    def test_missing_output_raises_file_not_found(self):
+        with self.assertRaisesRegex(FileNotFoundError, "nothing was written to.*report.md"):
+            enter(hold("job", output=self.file, once=True))
+        self.assert_given_back("job")
+
+    def test_completed_name_raises_done_with_or_without_once(self):
+        with hold("run", output=self.file, once=True) as held:
+            write(held, "new")
+        for once in (True, False):
+            with self.assertRaises(Done) as caught:
+                enter(hold("run", once=once))
+            self.assertEqual(caught.exception.name, "run")
+
+    def test_completed_run_needs_no_reconciliation(self):
+        with hold("run", output=self.file, once=True) as held:
+            write(held, "new")
+        with LeaseTable(self.db) as leases, FencedSink(self.db) as sink:
+            self.assertEqual(reconcile(leases, sink), [])
+
+    def test_value_written_to_the_sink_becomes_the_result(self):
+        with hold("run", once=True) as held, FencedSink(self.db) as sink:
+            sink.write("run", held.epoch, "42", seq=7)
+        self.assertEqual(self.rows("SELECT result FROM lease"), [("42",)])
+        self.assertEqual(self.rows("SELECT epoch, seq, value FROM sink"), [(1, 7, "42")])
+
+    def test_value_from_an_earlier_run_does_not_become_the_result(self):
+        with hold("run") as held, FencedSink(self.db) as sink:
+            sink.write("run", held.epoch, "half")
+        enter(hold("run", once=True))
+        self.assertEqual(self.rows("SELECT epoch, result FROM lease"), [(2, "done")])
+        self.assertEqual(self.rows("SELECT epoch, value FROM sink"), [(2, "done")])
+
+    def test_lease_that_expires_during_publishing_is_reacquired(self):
+        replace = os.replace
+        with ExitStack() as stack:
+
+            def slow_replace(old, new):
+                replace(old, new)
+                stack.enter_context(later(hours=1, for_all=True))
+
+            with mock.patch("os.replace", slow_replace):
+                with hold("run", output=self.file, once=True) as held:
+                    write(held, "new")
+        self.assertEqual(self.rows("SELECT epoch, value FROM sink WHERE value > ''"), [(2, "done")])
+        self.assertRaises(Done, enter, hold("run"))
+
+    def test_failure_to_record_completion_leaves_the_run_repeatable(self):
+        with mock.patch.object(FencedSink, "write", side_effect=sqlite3.OperationalError):
+            with self.assertRaises(sqlite3.Error):
+                with hold("run", output=self.file, once=True, ttl=SHORT) as held:
+                    write(held, "new")
+        self.assertEqual(self.file.read_text(), "new")
+        self.assert_given_back("run")
+
+    def test_transient_database_error_on_exit_is_retried(self):
+        for cls, method in ((LeaseTable, "get"), (FencedSink, "write"), (LeaseTable, "complete")):
+            with self.subTest(method), ExitStack() as stack:
+                with hold(method, output=self.file, once=True, ttl=SHORT) as held:
+                    write(held, method)
+                    failed = stack.enter_context(failing_once(cls, method))
+                self.assertTrue(failed.is_set())
+                self.assertEqual(self.file.read_text(), method)
+                self.assertRaises(Done, enter, hold(method))
+
+    def test_failed_rename_keeps_the_output_and_records_no_completion(self):
+        with mock.patch("os.replace", side_effect=OSError(errno.EIO, "broken")):
+            with self.assertRaises(OSError), hold("run", output=self.file, once=True) as held:
+                write(held, "new")
+        self.assertFalse(self.file.exists())
+        (kept,) = self.folder.glob(".report.md.kept-*/report.md")
+        self.assertEqual(kept.read_text(), "new")
+        kept.unlink()
+        kept.parent.rmdir()
+        self.assert_given_back("run")
+
+    def test_output_is_synced_before_completion_is_recorded(self):
+        steps = []
+
+        def sync(descriptor):
+            steps.append("folder" if stat.S_ISDIR(os.fstat(descriptor).st_mode) else "file")
+
+        def recording(name, function):
+            def wrapper(*arguments, **options):
+                steps.append(name)
+                return function(*arguments, **options)
+
+            return wrapper
+
+        with (
+            mock.patch("os.fsync", sync),
+            mock.patch("os.replace", recording("replace", os.replace)),
+            mock.patch.object(FencedSink, "write", recording("done", FencedSink.write)),
+            hold("run", output=self.file, once=True) as held,
+        ):
+            write(held, "new")
+        directory_sync = [] if os.name == "nt" else ["folder"]  # Windows cannot sync a directory
+        self.assertEqual(steps, ["file", "replace", *directory_sync, "done"])
+
+    def test_renewal_after_completion_reports_no_loss(self):
+        with (holding := hold("run", output=self.file, once=True, ttl=SHORT)) as held:
+            write(held, "new")
+            holding.finish()
+            self.assertEqual([*self.folder.glob(".*")], [])  # a crash now would leave nothing
+            self.assertFalse(held.lost.wait(SHORT))
+        self.assertRaises(Done, enter, hold("run"))
+
+    def test_confirm_succeeds_after_publishing(self):
+        with (holding := hold("job", output=self.file)) as held:
+            write(held, "new")
+            holding.finish()
+            holding.confirm()
+
+    def test_exit_completes_the_run_after_finish_failed(self):
+        with (holding := hold("run", output=self.file, once=True, ttl=SHORT)) as held:
+            write(held, "new")
+            with mock.patch.object(FencedSink, "write", side_effect=sqlite3.OperationalError):
+                self.assertRaises(sqlite3.Error, holding.finish)
+        self.assertEqual(self.file.read_text(), "new")
+        self.assertRaises(Done, enter, hold("run"))
+
+
+class CleanupTest(HoldTest):
+    def test_lease_expires_if_its_release_fails(self):
+        with mock.patch.object(LeaseTable, "release", side_effect=sqlite3.OperationalError):
+            enter(hold("job", ttl=1800))
+        self.assertRaises(Taken, enter, hold("job"))
+        with later(hours=1):
+            enter(hold("job"))
+
+    def test_exit_leaves_no_thread_or_connection(self):
+        before = set(threading.enumerate())
+        enter(hold("job"))
+        self.assertLessEqual(set(threading.enumerate()), before)
+        with mock.patch("threading.excepthook") as excepthook:
+            holding = hold("job", limit=1e300)  # kept alive, so garbage collection cannot clean up
+            enter(holding)
+            self.wait_until(lambda: set(threading.enumerate()) <= before)
+        excepthook.assert_not_called()
+        self.assertEqual(
+            [*self.folder.glob("jobs.db-*")], []
+        )  # the last connection removes the WAL
+
+    def test_interrupt_on_entry_leaves_no_lease_or_thread(self):
+        def start_then_interrupt(thread):
+            thread.start()
+            raise KeyboardInterrupt
+
+        before = set(threading.enumerate())
+        for module, effect in (
+            ("lease.renewal", KeyboardInterrupt),
+            ("lease.renewal", start_then_interrupt),
+            ("lease.block", start_then_interrupt),
+        ):
+            with (
+                self.subTest(module),
+                mock.patch(f"leasekit.{module}.start_with_signals_blocked", side_effect=effect),
+            ):
+                holding = hold("job", output=self.file, limit=LIMIT)
+                self.assertRaises(KeyboardInterrupt, enter, holding)
+                self.assert_given_back("job")
+                self.wait_until(lambda: set(threading.enumerate()) <= before)
+
+    @unittest.skipUnless(hasattr(os, "fork"), "it requires fork")
+    def test_forked_child_neither_publishes_nor_releases(self):
+        with (holding := hold("job", output=self.file)) as held:
+            write(held, "the parent's")
+            exit_normally = partial(holding.__exit__, None, None, None)
+            exit_with_error = partial(holding.__exit__, OSError, OSError(), None)
+            self.assertEqual(error_in_forked_child(exit_normally), "RuntimeError")
+            self.assertEqual(error_in_forked_child(exit_with_error), "")
+            self.assertTrue(held.output.exists())
+            self.assertRaises(Taken, enter, hold("job"))
+        self.assertEqual(self.file.read_text(), "the parent's")
+
+
+class EarlyExitTest(QueueTest):
+    def test_abandoned_generator_logs_the_discarded_output(self):
+        def steps():
+            with hold("a", output=self.file) as held:
+                write(held, "partial")
+                yield
+
+        running = steps()
+        next(running)
+        with self.assertLogs("leasekit"):
+            running.close()
+
+    def test_sys_exit_logs_the_discarded_output(self):
+        with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
+            with hold("a", output=self.file) as held:
+                write(held, "finished")
+                sys.exit(0)
+        self.assertIn("report.md", logs.output[0])
+        self.assertFalse(self.file.exists())
+
+    def test_sys_exit_logs_the_missing_completion(self):
+        async def main():
+            async with coroutines.hold("a", once=True):
+                sys.exit(0)
+
+        with self.assertLogs("leasekit"):
+            self.assertRaises(SystemExit, asyncio.run, main())
+        self.assert_given_back("a")
+
+    def test_sys_exit_is_quiet_if_nothing_is_lost(self):
+        with self.assertNoLogs("leasekit"), self.assertRaises(SystemExit), hold("a"):
+            sys.exit(0)
