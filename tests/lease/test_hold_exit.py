@@ -202,9 +202,8 @@ class CleanupTest(HoldTest):
             enter(holding)
             self.wait_until(lambda: set(threading.enumerate()) <= before)
         excepthook.assert_not_called()
-        self.assertEqual(
-            [*self.folder.glob("jobs.db-*")], []
-        )  # the last connection removes the WAL
+        # The last connection to close removes the WAL files.
+        self.assertEqual([*self.folder.glob("jobs.db-*")], [])
 
     def test_interrupt_on_entry_leaves_no_lease_or_thread(self):
         def start_then_interrupt(thread):

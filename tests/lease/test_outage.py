@@ -127,9 +127,9 @@ class OutageReportTest(HoldTest):
 
 class WaitingCommandTest(CommandTest):
     def test_success_is_recorded_after_an_outage_longer_than_the_ttl(self):
-        script = "echo > begun; until [ -e go ]; do sleep 0.02; done"
+        script = "echo > started; until [ -e go ]; do sleep 0.02; done"
         process = self.start("run", "a", "--once", "--ttl", "1", "--", "sh", "-c", script)
-        self.read("begun")
+        self.read("started")
         with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
             blocker.execute("BEGIN IMMEDIATE")
             (self.folder / "go").touch()

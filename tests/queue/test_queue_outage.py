@@ -47,12 +47,12 @@ class OutagePolicyTest(QueueTest):
             self.assertRaises(sqlite3.OperationalError, call, mock.Mock(side_effect=LOCKED))
             self.assertEqual(len(sleeps), 60, "the same outage got a second deadline")
             call(lambda: None)  # a successful call ends the outage
-            self.assertEqual(call(mock.Mock(side_effect=[*[LOCKED] * 9, "answer"])), "answer")
+            self.assertEqual(call(mock.Mock(side_effect=[*[LOCKED] * 9, "result"])), "result")
             self.assertEqual(len(warnings), 2)
 
     def test_brief_outage_is_retried_without_a_warning(self):
         call = OutagePolicy(30, lambda _: None, self.fail).call
-        self.assertEqual(call(mock.Mock(side_effect=[LOCKED, FULL, "answer"])), "answer")
+        self.assertEqual(call(mock.Mock(side_effect=[LOCKED, FULL, "result"])), "result")
 
     def test_permanent_error_is_raised_immediately(self):
         broken = sqlite3.DatabaseError("malformed")
@@ -178,9 +178,9 @@ class BusyTimeoutTest(QueueTest):
 class SignalTest(CommandTest):
     def test_sigterm_stops_a_worker_that_is_waiting_to_record_completion(self):
         self.here("add", "a")
-        script = "echo > begun; until [ -e go ]; do sleep 0.02; done"
+        script = "echo > started; until [ -e go ]; do sleep 0.02; done"
         worker = self.start("work", "--ttl", "1", "--", "sh", "-c", script)
-        self.read("begun")
+        self.read("started")
         with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
             blocker.execute("BEGIN IMMEDIATE")
             (self.folder / "go").touch()
