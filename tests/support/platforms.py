@@ -82,7 +82,7 @@ POSIX_ONLY = {
         project.test_guides.GuideCodeTest.test_publish_rejects_the_file_of_a_stale_epoch
     """,
     "Windows cannot rename or delete an open file": """
-        lease.test_lease_loss.LossTest.test_a_replaced_database_does_no_harm
+        lease.test_lease_loss.LossTest.test_file_stays_fenced_after_the_database_is_replaced
         core.test_replaced_file.ReplacedFileTest.test_link_to_the_same_file_is_not_a_replacement
     """,
     "Windows allows no colon in a file name": """
@@ -97,7 +97,7 @@ NEED_SYMLINKS = """
     files.test_publish.NameTest.test_another_file_of_a_like_name_is_left_alone
     files.test_publish.NameTest.test_every_path_to_a_file_leads_to_one_lease
     files.test_publish.RefusedTest.test_work_that_made_no_regular_file_is_refused
-    queue.test_worker.CancelTest.test_nor_does_it_write_behind_a_link
+    queue.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
     cli.test_status.WritesNothingTest.test_one_in_use_is_read_with_its_log_through_a_link_too
     core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink
 """
