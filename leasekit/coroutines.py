@@ -82,9 +82,7 @@ class _BlockingHold(Protocol[_Held]):
 
     wait: float
 
-    def entry_policy(self) -> RetryPolicy: ...
-
-    def enter(self, retry: RetryPolicy, wait_seconds: float) -> _Held: ...
+    def enter(self, wait_seconds: float) -> _Held: ...
 
     def __exit__(
         self,
@@ -97,7 +95,7 @@ class _BlockingHold(Protocol[_Held]):
 class _AsyncHold(Generic[_Held]):
     """Enters and leaves a synchronous hold in a thread.
 
-    It waits on the event loop, where the wait can be cancelled and occupies no shared thread.
+    Between tries it sleeps on the event loop, which can be cancelled and frees the shared thread.
     """
 
     def __init__(self, create: Callable[[], _BlockingHold[_Held]]) -> None:
@@ -108,24 +106,21 @@ class _AsyncHold(Generic[_Held]):
     async def __aenter__(self) -> _Held:
         thread = _hold_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
         holding = await _run_in(thread, self._create)  # validation accesses the file system
-        retry = holding.entry_policy()
-        wait_deadline = time.monotonic() + holding.wait
+        retry = RetryPolicy(holding.wait)
         while True:
             try:
                 return await self._try_enter(thread, holding)
             except Taken as taken:
-                if isinstance(taken, Closed) or time.monotonic() >= wait_deadline:
+                if isinstance(taken, Closed) or time.monotonic() >= retry.deadline:
                     raise
-                delay = poll_delay(wait_deadline)
             except Exception as error:
                 if not retry.should_retry(error):
                     raise
-                delay = poll_delay(retry.deadline)
-            await asyncio.sleep(delay)
+            await asyncio.sleep(poll_delay(retry.deadline))
 
     async def _try_enter(self, thread: ThreadPoolExecutor, holding: _BlockingHold[_Held]) -> _Held:
         def enter() -> _Held:
-            held = holding.enter(RetryPolicy(0), wait_seconds=0)
+            held = holding.enter(wait_seconds=0)
             self._entered = holding
             return held
 
@@ -326,6 +321,7 @@ class _AsyncWorker:
         self._worker.finish(attempt, failure)
         if self._stopping.is_set():
             self._worker.flush()  # now, because other handlers may take long to stop
+            return None
         return self._start_next()
 
     def _start_next(self) -> Attempt | None:

@@ -108,6 +108,12 @@ class Session(Protocol):
         Skip a lease that is no longer held, or whose row another transaction has locked.
         """
 
+    def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
+        """Claim expired leases again, and return the new ones, whose epochs are one higher.
+
+        Skip a lease that is unexpired, completed or superseded, or whose row is locked.
+        """
+
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and the file was not replaced."""
 

@@ -1,15 +1,17 @@
 """Decide which database errors are retried, and for how long.
 
-`RetryPolicy` is the only retry mechanism for the backends, and no policy runs inside another. A
-caller therefore waits at most for its policy's timeout, plus one last call to the database.
+The backends never retry. Each caller waits until the deadline of one `RetryPolicy`:
 
-    Caller                              Timeout                      Module
-    a queue worker                      MAX_OUTAGE_SECONDS           queue.outage
-    `hold`, on entering                 `wait`                       lease.hold
-    `hold`, on leaving                  `ttl`                        lease.hold
-    `leases run`, after the command     MAX_OUTAGE_SECONDS           cli.run
-    renewal                             `ttl` past the expiry        lease.renewal
-    `add`, `status`, cleanup, others    up to BUSY_TIMEOUT_SECONDS   see `retry_briefly`
+    Caller                              Timeout                         Module
+    a queue worker                      MAX_OUTAGE_SECONDS per outage   queue.outage
+    `hold`, on entering                 `wait`                          lease.hold
+    `hold`, on leaving                  `ttl` per step                  lease.hold
+    `leases run`, after the command     MAX_OUTAGE_SECONDS per step     cli.run
+    renewal                             `ttl` past the expiry           lease.renewal
+    `add`, `status`, cleanup, others    0                               see `retry_briefly`
+
+A call that is in progress at the deadline still gets its busy timeout, which is at most
+BUSY_TIMEOUT_SECONDS. It spends that time waiting for a lock, or for a server that is restarting.
 """
 
 from __future__ import annotations
@@ -17,47 +19,27 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable
-from enum import Enum, auto
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.errors import ServerBusy
-from leases import LeasesError, OutcomeUnknown
+from leases import Leases, LeasesError, OutcomeUnknown, Sink
 
 POLL_SECONDS: Final = 0.25  # between retries, and between checks for a free lease or job
 MAX_OUTAGE_SECONDS: Final = 3600.0
 DATABASE_ERRORS: Final = sqlite3.Error, LeasesError
+# Error codes require Python 3.11. A full disk causes either of the last two messages.
+TRANSIENT_SQLITE_MESSAGES: Final = "is locked", "is full", "disk I/O error"
 
 Sleep = Callable[[float], object]  # can raise an exception to end a wait
 _Result = TypeVar("_Result")
 
 
-class ErrorKind(Enum):
-    """What a failed database call says about repeating it."""
-
-    BUSY = auto()  # the database is locked or unreachable, and nothing was changed
-    WRITE_FAILED = auto()  # storage failed or the reply was lost; the change may be committed
-    PERMANENT = auto()  # repeating the call does not help
-
-
-def classify(error: BaseException) -> ErrorKind:
-    """Classify an exception from either backend."""
-    if isinstance(error, ServerBusy):
-        return ErrorKind.BUSY
-    if isinstance(error, OutcomeUnknown):
-        return ErrorKind.WRITE_FAILED
-    if isinstance(error, sqlite3.OperationalError):
-        message = str(error)  # `sqlite_errorcode` requires Python 3.11
-        if "is locked" in message:
-            return ErrorKind.BUSY
-        if "is full" in message or "disk I/O error" in message:  # a full disk causes either
-            return ErrorKind.WRITE_FAILED
-    return ErrorKind.PERMANENT
-
-
 def is_transient(error: BaseException) -> bool:
-    """Return whether the failed call may succeed later."""
-    return classify(error) is not ErrorKind.PERMANENT
+    """Return whether a failed call to either backend may succeed later."""
+    if isinstance(error, sqlite3.OperationalError):
+        return any(message in str(error) for message in TRANSIENT_SQLITE_MESSAGES)
+    return isinstance(error, (ServerBusy, OutcomeUnknown))
 
 
 class RetryPolicy:
@@ -65,7 +47,9 @@ class RetryPolicy:
 
     Args:
         timeout_seconds: Time from now until the deadline.
-        busy_only: Whether to retry only if nothing was changed, for calls that are not idempotent.
+        busy_timeout_seconds: For this long, each call waits for a busy server as SQLite waits for a
+            lock: whatever the deadline, and without `sleep` or `on_retry`. A restart therefore
+            prints nothing, and does not discard the finished work of a process that is stopping.
         sleep: Replaces `time.sleep`.
         on_retry: Called with the error before each wait. It can raise an exception to give up.
     """
@@ -74,27 +58,29 @@ class RetryPolicy:
         self,
         timeout_seconds: float,
         *,
-        busy_only: bool = False,
+        busy_timeout_seconds: float = 0.0,
         sleep: Sleep | None = None,
         on_retry: Callable[[Exception], object] | None = None,
     ) -> None:
         self.deadline = time.monotonic() + timeout_seconds
-        self._busy_only = busy_only
+        self._busy_timeout_seconds = busy_timeout_seconds
         self._sleep = sleep or time.sleep
         self._on_retry = on_retry
 
     def should_retry(self, error: Exception) -> bool:
-        """Return whether to repeat a call that has just raised `error`."""
-        if self._busy_only and classify(error) is not ErrorKind.BUSY:
-            return False
+        """Return whether `error` is transient and the deadline has not passed."""
         return is_transient(error) and time.monotonic() < self.deadline
 
     def call(self, operation: Callable[[], _Result]) -> _Result:
         """Return the result of `operation`. On giving up, raise its last exception."""
+        busy_until = time.monotonic() + self._busy_timeout_seconds
         while True:
             try:
                 return operation()
             except Exception as error:
+                if isinstance(error, ServerBusy) and time.monotonic() < busy_until:
+                    time.sleep(poll_delay(busy_until))
+                    continue
                 if not self.should_retry(error):
                     raise
                 if self._on_retry:
@@ -108,9 +94,36 @@ def poll_delay(deadline: float) -> float:
 
 
 def retry_briefly(operation: Callable[[], _Result], seconds: float | None = None) -> _Result:
-    """Wait for a restarting server as long as for a lock: BUSY_TIMEOUT_SECONDS, or `seconds`.
+    """Wait only for a busy timeout: `seconds`, or BUSY_TIMEOUT_SECONDS by default.
 
-    `operation` need not be idempotent.
+    A transaction is repeated only if it did not commit, so it need not be idempotent.
     """
-    timeout = BUSY_TIMEOUT_SECONDS if seconds is None else seconds
-    return RetryPolicy(timeout, busy_only=True).call(operation)
+    busy_timeout = BUSY_TIMEOUT_SECONDS if seconds is None else seconds
+    return RetryPolicy(0, busy_timeout_seconds=busy_timeout).call(operation)
+
+
+def retrying_tables(session: Session, seconds: float) -> tuple[Leases, Sink]:
+    """Return the session's tables, with `retry_briefly` applied to each of their calls.
+
+    On a server, `take_over` and `reconcile` commit several times, and should continue after a
+    restart rather than start again. A second `take_over` would be refused by the first one's lease.
+    """
+    if not session.backend.is_server:
+        return session.leases, session.sink
+    table = cast(Leases, _RetryingProxy(session.leases, seconds))
+    sink = cast(Sink, _RetryingProxy(session.sink, seconds))
+    return table, sink
+
+
+class _RetryingProxy:
+    def __init__(self, table: Leases | Sink, seconds: float) -> None:
+        self._table = table
+        self._seconds = seconds
+
+    def __getattr__(self, name: str) -> Callable[..., object]:
+        method = getattr(self._table, name)
+
+        def call(*args: object, **kwargs: object) -> object:
+            return retry_briefly(lambda: method(*args, **kwargs), self._seconds)
+
+        return call

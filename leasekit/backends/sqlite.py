@@ -96,7 +96,8 @@ class SQLiteBackend:
 class _SessionLeaseTable(LeaseTable):
     """A lease table that also runs the session's SQL on its connection.
 
-    A separate connection would lose its locks if another thread copied the database.
+    The library protects that connection's POSIX locks. A plain connection loses them as soon as
+    any thread closes a descriptor of the file, for example after copying it.
     """
 
     def query(self, statement: str, parameters: Parameters) -> list[Row]:
@@ -151,6 +152,19 @@ class SQLiteSession:
             if renewed := self.leases.renew(lease, now=clock(), ttl=ttl_ms):
                 yield renewed
 
+    def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
+        """Claim expired leases again, in one transaction and with one sync."""
+        reclaimed = []
+        with self.leases.together():
+            now = clock()
+            for lease in leases:
+                row = self.leases.get(lease.resource)
+                if row is None or (row.owner, row.epoch) != (lease.owner, lease.epoch):
+                    continue
+                if claimed := self.leases.claim(lease.resource, lease.owner, now=now, ttl=ttl_ms):
+                    reclaimed.append(claimed)
+        return reclaimed
+
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and the file was not replaced."""
         is_same_file = _file_id(self.backend.address) == self._file_id
@@ -193,7 +207,7 @@ class SQLiteTransaction:
         if has_new_epoch:
             ttl_ms = max(1, new.deadline - now)
             lease = leases.claim(new.resource, new.owner, now=now, ttl=ttl_ms, above=new.epoch - 1)
-            succeeded = lease is not None
+            succeeded = lease is not None  # which it cannot be if the old lease is still held
             if is_released:
                 leases.release(_as_lease(new), now=now)
         if succeeded and new.result is not None:

@@ -8,7 +8,7 @@ from typing import Final
 
 import leases
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
-from leasekit.backends.retry import retry_briefly
+from leasekit.backends.retry import retry_briefly, retrying_tables
 from leasekit.backends.urls import existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
@@ -66,9 +66,11 @@ def reconcile(argv: Sequence[str]) -> int:
         _refuse_corrupt_file(backend.address)
     session = retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))
     with closing(session), usage_errors():
-        for name, epoch in lost_attempts(backend):  # the library does not read the queue
-            session.leases.advance(name, epoch)
-        findings = leases.reconcile(session.leases, session.sink, margin=options.margin)
+        table, sink = retrying_tables(session, BUSY_TIMEOUT_SECONDS)
+        # The library does not read the queue.
+        for name, epoch in retry_briefly(lambda: lost_attempts(backend)):
+            table.advance(name, epoch)
+        findings = leases.reconcile(table, sink, margin=options.margin)
     messages = UNRESOLVED_MESSAGES if options.quiet else UNRESOLVED_MESSAGES | REPAIRED_MESSAGES
     for name, kind, found, expected in findings:
         if kind in messages:

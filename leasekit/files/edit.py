@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import IO
 
 from leasekit.backends.base import FILE_SCHEME
-from leasekit.backends.retry import RetryPolicy
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
@@ -209,11 +208,11 @@ class Editing(Holding):
     output: StagedEdit
 
     def __enter__(self) -> HeldCopy:
-        return self.enter(self.entry_policy(), self.wait)
+        return self.enter(self.wait)
 
-    def enter(self, retry: RetryPolicy, wait_seconds: float) -> HeldCopy:
+    def enter(self, wait_seconds: float) -> HeldCopy:
         """Acquire the leases, if there is a database, and copy the file."""
-        held = HeldCopy(*super().enter(retry, wait_seconds))
+        held = HeldCopy(*super().enter(wait_seconds))
         held.input = self.output.input
         return held
 

@@ -88,7 +88,7 @@ class StagedFile:
             for step in STAGING_STEPS:
                 step(self)
         except FileNotFoundError:
-            self.raise_if_fenced()
+            retry_briefly(self.raise_if_fenced)
             raise
 
     def create_staging_dir(self) -> None:
@@ -184,10 +184,13 @@ class StagedFile:
         return f"output kept at {str(saved)!r}"
 
     def is_fenced(self) -> bool:
-        """Return whether the staging directory was removed before the file was published."""
+        """Return whether the staging directory was removed before the file was published.
+
+        Raise FileNotFoundError if the target's directory is gone too, which is not a takeover.
+        """
         if self.published or os.path.isdir(self.staging_dir):
             return False
-        check_directory(self._directory)  # a missing parent is an error, not a takeover
+        check_directory(self._directory)
         return True
 
     def raise_if_fenced(self) -> None:

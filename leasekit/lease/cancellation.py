@@ -15,8 +15,9 @@ class Cancellation:
     Attributes:
         lost: The event that the work sees as `held.lost`.
         reason: The first cause: `LeaseLost`, `TimeoutError`, or the error that prevented renewal.
-        is_database_unavailable: Whether the work has already waited for the database without
-            success. Its leases are then left to expire, because releasing them would wait again.
+        is_database_unavailable: Whether the latest try to finish the work, or to recover an expired
+            lease, met a transient error. The leases are then left to expire, because releasing
+            them would wait for the database once more.
     """
 
     def __init__(self) -> None:

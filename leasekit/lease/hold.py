@@ -12,7 +12,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
-from leasekit.backends.base import FILE_SCHEME, Backend, Session
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import POLL_SECONDS, RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
@@ -160,20 +160,10 @@ class Holding:
         self._in_use = threading.Lock()
 
     def __enter__(self) -> Held:
-        return self.enter(self.entry_policy(), self.wait)
+        return self.enter(self.wait)
 
-    def entry_policy(self) -> RetryPolicy:
-        """Return the policy for database errors on entering. Its timeout starts now."""
-        timeout = self.wait
-        if self._backend and self._backend.is_server:
-            # Even without `wait`, a restarting server gets as much time as a lock does.
-            timeout = max(timeout, self._busy_timeout_seconds)
-        if not self.wait:
-            return RetryPolicy(timeout, busy_only=True, sleep=self.sleep)
-        return RetryPolicy(timeout, sleep=self.sleep, on_retry=self._report_wait)
-
-    def enter(self, retry: RetryPolicy, wait_seconds: float) -> Held:
-        """Acquire the leases and start the block, waiting `wait_seconds` for other holders."""
+    def enter(self, wait_seconds: float) -> Held:
+        """Acquire the leases and start the block. Wait that long for a holder or the database."""
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError(
                 f"the context manager for {self._name!r} is already in use; create a new one"
@@ -185,7 +175,7 @@ class Holding:
             self._is_finished = False
             self._has_reported_wait = False
             self._cancellation = self.alarm()
-            self._keeper, file_keeper = self._acquire_leases(retry, wait_seconds)
+            self._keeper, file_keeper = self._acquire_leases(wait_seconds)
             self._block = LeasedBlock(
                 self._name, self._keeper, self._cancellation, self._limit_seconds
             )
@@ -198,39 +188,36 @@ class Holding:
                     error.args = (explain_error(error),)
             raise
 
-    def _acquire_leases(
-        self, retry: RetryPolicy, wait_seconds: float
-    ) -> tuple[LeaseKeeper | None, LeaseKeeper | None]:
+    def _acquire_leases(self, wait_seconds: float) -> tuple[LeaseKeeper | None, LeaseKeeper | None]:
         """Acquire the name and then the output file, and start renewing each."""
         if self._backend is None:
             return None, None
-        deadline = time.monotonic() + wait_seconds
+        retry = self._retry_policy(wait_seconds, self._report_wait)
         session = retry.call(partial(self._backend.session, self._busy_timeout_seconds))
         # The session stays open, because closing SQLite's last connection costs several syncs.
         self._cleanup.callback(session.close)
         scheduler = RenewalScheduler(self._backend, self._ttl_ms)
         self._cleanup.callback(scheduler.close)
 
-        keeper = self._wait_for_lease(session, self._name, retry, deadline)
+        keeper = self._wait_for_lease(session, self._name, retry)
         scheduler.add(keeper)
         if self._once:
-            retry_briefly(partial(_check_job_is_open, session, self._name))
+            # The lease is already being renewed, so a short `ttl` need not limit this wait.
+            RetryPolicy(BUSY_TIMEOUT_SECONDS).call(partial(_check_job_is_open, session, self._name))
         if not self.output:
             return keeper, None
-        file_keeper = self._wait_for_lease(session, self.output.resource, retry, deadline)
+        file_keeper = self._wait_for_lease(session, self.output.resource, retry)
         scheduler.add(file_keeper)
         return keeper, file_keeper
 
-    def _wait_for_lease(
-        self, session: Session, resource: str, retry: RetryPolicy, deadline: float
-    ) -> LeaseKeeper:
-        """Poll until `resource` is free. Raise Taken at the monotonic time `deadline`."""
+    def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseKeeper:
+        """Poll until `resource` is free. Raise Taken at the policy's deadline."""
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
         while True:
             try:
                 keeper = retry.call(try_acquire)
             except Taken as taken:
-                if time.monotonic() >= deadline:
+                if time.monotonic() >= retry.deadline:
                     raise
                 self._report_wait(taken)
             else:
@@ -306,12 +293,22 @@ class Holding:
             return result
 
         def on_retry(error: Exception) -> None:
-            if cancellation.reason and not self.patience:  # only `patience` outlasts renewal
+            # Give up when the renewal thread does, unless the caller set `patience`. The lease can
+            # still be claimed again after a long outage, if no other worker has taken it.
+            if cancellation.reason and not self.patience:
                 raise error
             self._report_wait(error)
 
         timeout = max(self.patience, self._ttl_ms / 1000)
-        return RetryPolicy(timeout, sleep=self.sleep, on_retry=on_retry).call(run_step)
+        return self._retry_policy(timeout, on_retry).call(run_step)
+
+    def _retry_policy(self, seconds: float, on_retry: Callable[[Exception], None]) -> RetryPolicy:
+        return RetryPolicy(
+            seconds,
+            busy_timeout_seconds=self._busy_timeout_seconds,
+            sleep=self.sleep,
+            on_retry=on_retry,
+        )
 
     def _report_wait(self, reason: Exception) -> None:
         if self.tell and not self._has_reported_wait:

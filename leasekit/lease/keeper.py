@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import threading
 import time
-from contextlib import AbstractContextManager, closing, nullcontext, suppress
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from datetime import datetime, timezone
 from typing import Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session, clock
-from leasekit.backends.retry import POLL_SECONDS, retry_briefly
+from leasekit.backends.retry import POLL_SECONDS, retry_briefly, retrying_tables
 from leasekit.errors import Cancelled, Done, Taken
 from leasekit.lease.cancellation import Cancellation
 from leases import Lease, LeaseLost, LeaseRow, Leases, SinkRow, take_over
@@ -55,26 +56,37 @@ class LeaseKeeper:
         with self._reclaim_lock, self._usable_session() as session:
             self._confirm(session.leases)
 
+    @contextmanager
+    def try_lock(self) -> Iterator[bool]:
+        """Yield whether the renewal thread may claim the lease again and replace `self.lease`.
+
+        It may not after the work has ended, or while another thread is confirming the lease.
+        Waiting for that thread would delay the other leases.
+        """
+        if not self._reclaim_lock.acquire(blocking=False):
+            yield False
+            return
+        try:
+            yield self.needs_renewal()
+        finally:
+            self._reclaim_lock.release()
+
     def renew_or_reclaim(self, table: Leases) -> Lease | None:
         """Extend the lease through the renewal thread's `table`. Raise LeaseLost if it is lost.
 
-        Return None if renewal is no longer needed, or if another thread is confirming the lease.
+        Return None if `try_lock` fails, or if the work has completed the lease itself.
         """
-        if not self._reclaim_lock.acquire(blocking=False):  # waiting would delay other leases
-            return None
-        try:
-            if not self.needs_renewal():
+        with self.try_lock() as is_locked:
+            if not is_locked:
                 return None
             if renewed := table.renew(self.lease, now=clock(), ttl=self._ttl_ms):
                 return renewed
             row = table.get(self.lease.resource)
             if row and is_same_grant(row, self.lease) and row.result is not None:
-                self._is_stopped = True  # the work has completed its own lease
+                self._is_stopped = True
                 return None
             self._confirm(table)
             return self.lease
-        finally:
-            self._reclaim_lock.release()
 
     def _confirm(self, table: Leases) -> None:
         lease = self.lease
@@ -145,7 +157,7 @@ def acquire(
     session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
 ) -> LeaseKeeper:
     """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed."""
-    table, sink = session.leases, session.sink
+    table, sink = retrying_tables(session, busy_timeout_seconds(ttl_ms))
     while not (lease := take_over(table, sink, resource, worker_id(), now=clock(), ttl=ttl_ms)):
         if row := table.get(resource):  # unless it was deleted just after the refusal
             if row.result is not None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import threading
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 from leasekit.backends.base import Backend, Session, clock
@@ -25,14 +25,14 @@ from leasekit.lease.keeper import LeaseKeeper
 from leasekit.lease.threads import start_with_signals_blocked
 from leases import Lease, LeaseLost
 
-# Fractions of the TTL.
-RENEWAL_INTERVAL: Final = 1 / 3
-RETRY_INTERVAL: Final = 1 / 20
-MAX_SLEEP: Final = 1 / 12  # the thread polls for new leases, so that a short job never wakes it
-LOCK_TIMEOUT: Final = 1 / 4  # the longest that a blocked lease delays the others
+# Durations, as fractions of the TTL.
+RENEWAL_FRACTION: Final = 1 / 3
+RETRY_FRACTION: Final = 1 / 20
+POLL_FRACTION: Final = 1 / 12  # the thread polls for new leases, so a short job never wakes it
+LOCK_TIMEOUT_FRACTION: Final = 1 / 4  # the longest that a blocked lease delays the others
 
 MAX_LOCK_TIMEOUT_SECONDS: Final = 1.0  # `close` has to wait for a call that is in progress
-RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError  # anything else ends the thread
+RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError, OverflowError  # anything else ends the thread
 
 
 class _Renewal:
@@ -48,20 +48,24 @@ class _Renewal:
         self._retry_after_expiry: RetryPolicy | None = None
         remaining_seconds = (lease.deadline - clock()) / 1000
         age_seconds = max(0.0, self._ttl_seconds - remaining_seconds)  # the clock can jump backward
-        self.due = time.monotonic() + self._ttl_seconds * RENEWAL_INTERVAL - age_seconds
+        self.due = time.monotonic() + self._ttl_seconds * RENEWAL_FRACTION - age_seconds
+
+    def has_expired(self) -> bool:
+        """Return whether the last deadline that the database confirmed has passed."""
+        return self._deadline_ms <= clock()
 
     def record_success(self, lease: Lease) -> None:
         """Schedule the next renewal."""
         self.keeper.cancellation.is_database_unavailable = False
         self._schedule(lease)
         # Do not spin if the call was slow, or only confirmed a lease that is about to expire.
-        self.due = max(self.due, time.monotonic() + self._ttl_seconds * RETRY_INTERVAL)
+        self.due = max(self.due, time.monotonic() + self._ttl_seconds * RETRY_FRACTION)
 
     def record_failure(self, error: Exception) -> None:
         """Schedule a retry, or cancel the work."""
         if isinstance(error, LeaseLost):
             self.give_up(error)
-        elif clock() < self._deadline_ms:
+        elif not self.has_expired():
             self.postpone()
         else:
             # The extra TTL counts from the first failure after the expiry, not from the expiry: a
@@ -76,7 +80,7 @@ class _Renewal:
 
     def postpone(self) -> None:
         """Try again shortly."""
-        self.due = time.monotonic() + self._ttl_seconds * RETRY_INTERVAL
+        self.due = time.monotonic() + self._ttl_seconds * RETRY_FRACTION
 
     def give_up(self, reason: Exception) -> None:
         """Cancel the work, unless it has already ended."""
@@ -149,31 +153,60 @@ class RenewalScheduler:
             now = time.monotonic()
             if due := [renewal for renewal in renewals if renewal.due <= now]:
                 return due
-            self._closed.wait(min(renewals[0].due - now, self._ttl_seconds * MAX_SLEEP))
+            self._closed.wait(min(renewals[0].due - now, self._ttl_seconds * POLL_FRACTION))
         return []
 
-    def _renew(self, due: list[_Renewal]) -> None:
-        """Renew every lease that needs no waiting, and then one of the rest.
+    def _renew(self, pending: list[_Renewal]) -> None:
+        """Extend all leases whose rows are not locked, and then examine one of the rest.
 
-        The rest are locked, expired or lost. They take turns, one per round, so that any number of
-        blocked leases delays the others by only one lock timeout.
+        The rest are locked or lost. They take turns, one per round, so that any number of blocked
+        leases delays the others by only one lock timeout.
         """
-        pending = {(each.keeper.lease.resource, each.keeper.lease.epoch): each for each in due}
-        leases = [renewal.keeper.lease for renewal in due]
         try:
-            for lease in self._open_session().renew_unlocked(leases, self._ttl_ms):
-                # The epoch differs if the working thread has just claimed the lease again.
-                if renewal := pending.pop((lease.resource, lease.epoch), None):
-                    renewal.record_success(lease)
+            self._renew_batch(pending)
+            self._reclaim_batch(pending)
         except RENEWAL_ERRORS as error:
             self._close_session()
             if is_transient(error):  # a permanent error, in contrast, may concern only one row
-                for renewal in pending.values():
+                for renewal in pending:
                     renewal.record_failure(error)
                 return
         if pending:
-            longest_overdue, *_ = pending.values()
-            self._renew_individually(longest_overdue)
+            self._renew_individually(pending[0])
+
+    def _renew_batch(self, pending: list[_Renewal]) -> None:
+        """Renew the leases that are still held, and remove them from `pending`."""
+        leases = [renewal.keeper.lease for renewal in pending]
+        # A name alone is ambiguous, because a worker can take over its own stalled attempt.
+        by_grant = {
+            (lease.resource, lease.epoch): renewal
+            for lease, renewal in zip(leases, pending, strict=True)
+        }
+        for lease in self._open_session().renew_unlocked(leases, self._ttl_ms):
+            renewal = by_grant[lease.resource, lease.epoch]
+            renewal.record_success(lease)
+            pending.remove(renewal)
+
+    def _reclaim_batch(self, pending: list[_Renewal]) -> None:
+        """Claim the expired leases again, and remove them from `pending`.
+
+        After a long outage all leases have expired, and other workers wait only a few seconds
+        before they take over. That is too short to claim them one at a time.
+        """
+        with ExitStack() as locks:
+            expired = {
+                renewal.keeper.lease.resource: renewal
+                for renewal in pending
+                if renewal.has_expired() and locks.enter_context(renewal.keeper.try_lock())
+            }
+            if not expired:
+                return
+            leases = [renewal.keeper.lease for renewal in expired.values()]
+            for lease in self._open_session().reclaim_unlocked(leases, self._ttl_ms):
+                renewal = expired[lease.resource]
+                renewal.keeper.lease = lease
+                renewal.record_success(lease)
+                pending.remove(renewal)
 
     def _renew_individually(self, renewal: _Renewal) -> None:
         try:
@@ -197,7 +230,7 @@ class RenewalScheduler:
 
     def _open_session(self) -> Session:
         if self._session is None:
-            timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT)
+            timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT_FRACTION)
             self._session = self._backend.session(timeout)
         return self._session
 

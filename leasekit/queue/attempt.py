@@ -38,15 +38,15 @@ class WorkerSettings(NamedTuple):
     max_attempts: int
     ttl_ms: int
     limit_seconds: float | None
-    call_timeout_seconds: float
+    busy_timeout_seconds: float
 
 
 class AttemptState(Enum):
-    """What the worker still has to record for an attempt, even if it is interrupted."""
+    """Determines what a worker that is stopping does with the attempt."""
 
-    RUNNING = auto()  # the job must be requeued
-    SUCCEEDED = auto()  # the completion must be recorded
-    ENDED = auto()  # nothing
+    RUNNING = auto()  # it requeues the job
+    SUCCEEDED = auto()  # it records the completion
+    ENDED = auto()  # nothing; if the outcome could not be recorded, the lease expires
 
 
 class Attempt:
@@ -81,18 +81,18 @@ class Attempt:
         """Start renewal and set up the output. Return an outcome if the handler must not run."""
         self._scheduler.add(self._keeper)
         try:
-            if not self._is_directory_of_jobs():
+            must_skip = self._is_directory_of_jobs()
+            if not must_skip:
                 self._set_up_output()
                 self.held = self._block.start(self._cleanup)
-                return None
         except Exception as error:
             self.state = AttemptState.ENDED
             with self._cleanup:
                 return self._record_setup_error(error)
-        self.state = AttemptState.ENDED
-        reason = "it is a directory that contains other jobs"
-        skipped = AttemptOutcome(OutcomeKind.SKIPPED, f"{quoted(self.name)} was skipped: {reason}")
-        return self._record(partial(transitions.skip, reason=reason), skipped)
+        if must_skip:
+            self.state = AttemptState.ENDED
+            return self._record_skip()
+        return None
 
     def finish(self, failure: Failure | None) -> AttemptOutcome:
         """Publish the output if the handler succeeded. Otherwise, record the failure."""
@@ -117,10 +117,10 @@ class Attempt:
                 lease = self._keeper.stop_renewal()
                 requeue = partial(self._store.update_attempt, lease, transitions.requeue)
                 with suppress(*DATABASE_ERRORS):  # the lease expires instead
-                    retry_briefly(requeue, self._settings.call_timeout_seconds)
+                    retry_briefly(requeue, self._settings.busy_timeout_seconds)
 
     def final_claim(self) -> Claim:
-        """Return the claim with its latest lease, whose epoch is higher after a long pause."""
+        """Stop renewal and return the claim with its last lease, whose epoch may have risen."""
         return self._claim._replace(lease=self._keeper.stop_renewal())
 
     def _is_directory_of_jobs(self) -> bool:
@@ -143,7 +143,7 @@ class Attempt:
         if pattern is None or stored_dir is None:
             return
         session = self._store.session
-        _, _, token = stored_dir.rpartition("-")
+        _, _, token = stored_dir.rpartition("-")  # so that the real directory gets the stored name
         output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
 
         file_keeper = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
@@ -174,22 +174,29 @@ class Attempt:
                 raise loss_error(self._keeper.lease, job.lease if job else None)
         self._retry.call(self._block.output.publish)
 
+    def _record_skip(self) -> AttemptOutcome:
+        reason = "it is a directory that contains other jobs"
+        outcome = AttemptOutcome(OutcomeKind.SKIPPED, f"{quoted(self.name)} was skipped: {reason}")
+        return self._record_unless_lost(partial(transitions.skip, reason=reason), outcome)
+
     def _record_setup_error(self, error: Exception) -> AttemptOutcome:
         """Record an attempt whose handler never ran. Raise `error` if it is unexpected."""
         requeue_later = partial(transitions.requeue, delay_ms=REQUEUE_DELAY_MS)
         if isinstance(error, (Taken, LeaseLost)):
-            return self._record(requeue_later, AttemptOutcome(OutcomeKind.REQUEUED))
+            return self._record_unless_lost(requeue_later, AttemptOutcome(OutcomeKind.REQUEUED))
         if is_transient(error):
-            return self._record(transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED))
+            return self._record_unless_lost(
+                transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED)
+            )
         if isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
-            self._end(requeue_later)
+            self._stop_and_update(requeue_later)
             reason = Failure.from_exception(error).storable_reason()
             message = f"cannot set up the output of {quoted(self.name)}: {reason}"
             return AttemptOutcome(OutcomeKind.SETUP_FAILED, message, error)
         if isinstance(error, (OSError, ValueError)):
             reason = Failure(str(error)).storable_reason()
             outcome = given_up_outcome(self.name, reason, error)
-            return self._record(partial(transitions.reject, reason=reason), outcome)
+            return self._record_unless_lost(partial(transitions.reject, reason=reason), outcome)
         raise error
 
     def _record_failure(self, failure: Failure) -> AttemptOutcome:
@@ -197,16 +204,20 @@ class Attempt:
         name = quoted(self.name)
         cause = self._cancellation.reason
         if cause and is_transient(cause):
-            self._end(transitions.requeue)
+            self._stop_and_update(transitions.requeue)
             message = f"{name} was stopped by a database outage and will be retried: {cause}"
             return AttemptOutcome(OutcomeKind.REQUEUED, message)
         if self._block.output and self._block.output.is_fenced():
             message = f"lost the lease on the output file of {name}; job requeued"
-            return self._record(transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED, message))
+            return self._record_unless_lost(
+                transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED, message)
+            )
 
         reason = failure.storable_reason()
         max_attempts = self._settings.max_attempts
-        job = self._end(partial(transitions.fail, reason=reason, max_attempts=max_attempts))
+        job = self._stop_and_update(
+            partial(transitions.fail, reason=reason, max_attempts=max_attempts)
+        )
         if job is None or not job.is_held_by(self._keeper.lease):
             return lost_outcome(self.name, job)
         if job.state != "open":
@@ -217,14 +228,16 @@ class Attempt:
         )
         return AttemptOutcome(OutcomeKind.FAILED, message, failure.error)
 
-    def _record(self, transition: Transition, outcome: AttemptOutcome) -> AttemptOutcome:
+    def _record_unless_lost(
+        self, transition: Transition, outcome: AttemptOutcome
+    ) -> AttemptOutcome:
         """Apply a final transition. Return `outcome`, or LOST if the attempt was superseded."""
-        job = self._end(transition)
+        job = self._stop_and_update(transition)
         if job is None or not job.is_held_by(self._keeper.lease):
             return lost_outcome(self.name, job)
         return outcome
 
-    def _end(self, transition: Transition) -> JobRecord | None:
+    def _stop_and_update(self, transition: Transition) -> JobRecord | None:
         """Stop renewal, which could claim a released lease again, and apply a final transition."""
         self._keeper.stop_renewal()
         return self._update(transition)

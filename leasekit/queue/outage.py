@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeVar
 
 from leasekit.backends.lock_holder import explain_error
@@ -24,8 +24,19 @@ class OutagePolicy(RetryPolicy):
     An outage starts with a transient error and ends with the next successful call.
     """
 
-    def __init__(self, ttl_seconds: float, sleep: Sleep, warn: Callable[[str], None]) -> None:
-        super().__init__(math.inf, sleep=sleep, on_retry=self._warn_once)
+    def __init__(
+        self,
+        ttl_seconds: float,
+        sleep: Sleep,
+        warn: Callable[[str], None],
+        busy_timeout_seconds: float = 0.0,
+    ) -> None:
+        super().__init__(
+            MAX_OUTAGE_SECONDS,
+            busy_timeout_seconds=busy_timeout_seconds,
+            sleep=sleep,
+            on_retry=self._warn_once,
+        )
         self._warn = warn
         self._recovery_seconds = ttl_seconds * RECOVERY_TTL_FRACTION + RECOVERY_MARGIN_SECONDS
         self._outage_start: float | None = None
@@ -33,17 +44,19 @@ class OutagePolicy(RetryPolicy):
         self._last_outage_seconds = 0.0
         self._recovery_end = 0.0
 
-    def should_retry(self, error: Exception) -> bool:
-        """Return whether to repeat the call, and set the deadline if an outage has just started."""
-        if self._outage_start is None and is_transient(error):
-            self._outage_start = time.monotonic()
-            self._has_warned = False
-            self.deadline = self._outage_start + MAX_OUTAGE_SECONDS
-        return super().should_retry(error)
-
     def call(self, operation: Callable[[], _Result]) -> _Result:
-        """Return the result of `operation`, and note the end of an outage."""
-        result = super().call(operation)
+        """Return the result of `operation`, and track the start and end of an outage."""
+        return super().call(partial(self._try, operation))
+
+    def _try(self, operation: Callable[[], _Result]) -> _Result:
+        try:
+            result = operation()
+        except Exception as error:
+            if self._outage_start is None and is_transient(error):
+                self._outage_start = time.monotonic()
+                self._has_warned = False
+                self.deadline = self._outage_start + MAX_OUTAGE_SECONDS
+            raise
         if self._outage_start is not None:
             self._last_outage_seconds = self._outage_seconds()
             self._recovery_end = time.monotonic() + self._recovery_seconds

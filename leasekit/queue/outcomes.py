@@ -35,7 +35,7 @@ class Failure(NamedTuple):
 
 
 class OutcomeKind(Enum):
-    """How an attempt ended. Every kind except SUCCEEDED is already recorded in the database."""
+    """How an attempt ended. Only SUCCEEDED leaves something for the worker to record."""
 
     SUCCEEDED = auto()  # the output is published; the worker has yet to record the completion
     FAILED = auto()  # the job will be retried after a backoff

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from leasekit.backends.base import QUEUE_TABLE, Parameters, Query, Row, Session, Transaction, clock
@@ -76,41 +77,57 @@ class JobStore:
         Both happen in one transaction, so that a job costs one commit. The call can be repeated
         after any error. Leases that expired less than `grace_ms` ago still count as held.
         """
-        if claim := self.pending_claim:
-            job = self.find(claim.job.name)
-            if job and job.is_held_by(claim.lease):  # it was committed, but the reply was lost
-                return QueueStep(self.complete(succeeded) if succeeded else None, claim)
+        if claim := self._recover_pending_claim():
+            return QueueStep(self.complete(succeeded) if succeeded else None, claim)
 
-        started_ms = clock()  # so that a slow call makes the lease seem to end sooner, never later
         name = succeeded.job.name if succeeded else ""
         lock_next: Query = (sql.LOCK_NEXT_JOB, {"excluded_name": name, "grace_ms": grace_ms})
-
-        def apply(transaction: Transaction, finished_job: JobRecord | None) -> QueueStep:
-            self.pending_claim = None
-            completion = _complete(transaction, finished_job, succeeded) if succeeded else None
-            next_rows = transaction.results[0]
-            if not next_rows:
-                return QueueStep(completion)
-            old = _parse_job(next_rows[0])
-            new = _save(transaction, old, claim_job(old, transaction.now))
-            if not new.is_open():
-                return QueueStep(completion, given_up=new if new.state == "given up" else None)
-            local_deadline = started_ms + new.lease.deadline - transaction.now
-            lease = Lease(new.name, new.lease.owner, new.epoch, local_deadline)
-            self.pending_claim = Claim(new, lease, previous_worker=old.worker)
-            return QueueStep(completion, self.pending_claim)
-
-        def reread_and_apply(transaction: Transaction) -> QueueStep:
-            _, *job_results = transaction.results
-            return apply(transaction, _join_job(*job_results))
-
+        claim_next = partial(self._claim_next, claim_job=claim_job, started_ms=clock())
         if succeeded is None:
-            return self._transact([lock_next], lambda transaction: apply(transaction, None))
+            return self._transact([lock_next], claim_next)
+
+        # Usually the job's rows are as the claim left them, so try without reading them again.
         if succeeded.job.is_held_by(succeeded.lease):
-            # Assume that the job's rows are as the claim left them. If not, the update conflicts.
             with suppress(TransactionConflict), self.session.transaction(lock_next) as transaction:
-                return apply(transaction, succeeded.job)
-        return self._transact([lock_next, *job_queries(name)], reread_and_apply)
+                return claim_next(transaction, _complete(transaction, succeeded.job, succeeded))
+
+        def apply(transaction: Transaction) -> QueueStep:
+            _, *job_results = transaction.results
+            job = _join_job(*job_results)
+            return claim_next(transaction, _complete(transaction, job, succeeded))
+
+        return self._transact([lock_next, *job_queries(name)], apply)
+
+    def _recover_pending_claim(self) -> Claim | None:
+        """Return the pending claim if it was committed although its call failed, or discard it."""
+        if claim := self.pending_claim:
+            job = self.find(claim.job.name)
+            if job is None or not job.is_held_by(claim.lease):
+                self.pending_claim = None
+        return self.pending_claim
+
+    def _claim_next(
+        self,
+        transaction: Transaction,
+        completion: Completion | None = None,
+        *,
+        claim_job: Transition,
+        started_ms: int,
+    ) -> QueueStep:
+        """Claim the job that the transaction's first query has locked, if it found one."""
+        self.pending_claim = None  # from a transaction that ended in a conflict
+        rows = transaction.results[0]
+        if not rows:
+            return QueueStep(completion)
+        old = _parse_job(rows[0])
+        new = _save(transaction, old, claim_job(old, transaction.now))
+        if not new.is_open():
+            return QueueStep(completion, given_up=new if new.state == "given up" else None)
+        # Count from before the call, so that a slow one makes the lease seem to end sooner.
+        ttl_ms = new.lease.deadline - transaction.now
+        lease = Lease(new.name, new.lease.owner, new.epoch, started_ms + ttl_ms)
+        self.pending_claim = Claim(new, lease, previous_worker=old.worker)
+        return QueueStep(completion, self.pending_claim)
 
     def complete(self, succeeded: Claim) -> Completion:
         """Record a successful attempt without claiming another job. The call is idempotent."""

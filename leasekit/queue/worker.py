@@ -34,7 +34,7 @@ from leasekit.queue.outcomes import AttemptOutcome, Failure, OutcomeKind
 from leasekit.queue.store import Claim, Completion, JobStore, QueueStep
 from leasekit.queue.transitions import JobRecord
 
-CALL_TIMEOUT_SECONDS: Final = 1.0  # short, so that a blocked worker still reacts to signals
+MAX_BUSY_TIMEOUT_SECONDS: Final = 1.0  # short, so that a blocked worker still reacts to signals
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 
 # Returns None on success. If it raises an exception, the job is requeued and the worker stops.
@@ -140,8 +140,8 @@ class LogReporter:
 class Worker:
     """Claims jobs and records their outcomes. All methods must be called from one thread.
 
-    `work` describes the arguments. `sleep` is used for every wait, and can raise an exception to
-    stop the worker.
+    `work` describes the arguments. `sleep` is called while the worker waits for a job or for the
+    end of an outage, and can raise an exception to stop the worker.
 
     Attributes:
         backend: The queue's database.
@@ -177,11 +177,13 @@ class Worker:
             max_attempts=attempts,
             ttl_ms=ttl_ms,
             limit_seconds=limit_seconds,
-            call_timeout_seconds=min(CALL_TIMEOUT_SECONDS, busy_timeout_seconds(ttl_ms)),
+            busy_timeout_seconds=min(MAX_BUSY_TIMEOUT_SECONDS, busy_timeout_seconds(ttl_ms)),
         )
         self._reporter = reporter
         self._sleep = sleep or time.sleep
-        self.retry = OutagePolicy(ttl_seconds, self._sleep, reporter.warning)
+        self.retry = OutagePolicy(
+            ttl_seconds, self._sleep, reporter.warning, self._settings.busy_timeout_seconds
+        )
         self.given_up: list[str] = []
         self._id = worker_id()
         self._scheduler = RenewalScheduler(self.backend, ttl_ms)
@@ -252,7 +254,7 @@ class Worker:
         This does not wait out an outage. The leases then expire, as they would after a crash.
         """
         store = self._open_store()
-        retry = RetryPolicy(self._settings.call_timeout_seconds, busy_only=True)
+        retry = RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
         with suppress(*DATABASE_ERRORS):
             while attempt := self._find_succeeded():
                 completion = retry.call(partial(store.complete, attempt.final_claim()))
@@ -271,7 +273,7 @@ class Worker:
 
     def _open_store(self) -> JobStore:
         if self._store is None:
-            timeout = self._settings.call_timeout_seconds
+            timeout = self._settings.busy_timeout_seconds
             self._store = self.retry.call(lambda: JobStore(self.backend.session(timeout)))
         return self._store
 

@@ -15,12 +15,14 @@ from leasekit import (
     status,
     work,
 )
-from leasekit.backends.retry import RetryPolicy
+from leasekit.__main__ import main
+from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
-from leases import LeaseTable
+from leases import FencedSink, LeaseTable
 from tests.support.holds import LIMIT, HoldTest, enter
 
 UNAVAILABLE = ServerBusy("the database system is starting up")
+LOCKED = sqlite3.OperationalError("database is locked")
 
 
 class FakeTime:
@@ -34,6 +36,19 @@ class FakeTime:
 
     def sleep(self, seconds):
         self.now += seconds
+
+
+def fail_twice(owner, name):
+    """Patch a method so that the server is unavailable for its first two calls."""
+    method = getattr(owner, name)
+    errors = [UNAVAILABLE, UNAVAILABLE]
+
+    def call(*arguments):
+        if errors:
+            raise errors.pop()
+        return method(*arguments)
+
+    return mock.patch.object(owner, name, call)
 
 
 class RetryTest(HoldTest):
@@ -54,9 +69,9 @@ class RetryTest(HoldTest):
         return self.time.now - start
 
     def test_errors_are_retried_according_to_their_kind(self):
-        for error, seconds, seconds_if_busy_only in (
+        for error, seconds, brief_seconds in (
             (UNAVAILABLE, 2, 2),
-            (sqlite3.OperationalError("database is locked"), 2, 2),
+            (sqlite3.OperationalError("database is locked"), 2, 0),
             (sqlite3.OperationalError("database or disk is full"), 2, 0),
             (sqlite3.OperationalError("disk I/O error"), 2, 0),
             (OutcomeUnknown("the reply was lost"), 2, 0),
@@ -64,11 +79,34 @@ class RetryTest(HoldTest):
             (ServerError("permission denied"), 0, 0),
             (ValueError("the door is locked"), 0, 0),
         ):
-            for busy_only, expected in (False, seconds), (True, seconds_if_busy_only):
-                with self.subTest(repr(error), busy_only=busy_only):
-                    call = RetryPolicy(2, busy_only=busy_only).call
-                    failing = mock.Mock(side_effect=error)
-                    self.assertEqual(self.seconds_until(error, call, failing), expected)
+            with self.subTest(repr(error)):
+                failing = mock.Mock(side_effect=error)
+                self.assertEqual(self.seconds_until(error, RetryPolicy(2).call, failing), seconds)
+                self.assertEqual(
+                    self.seconds_until(error, retry_briefly, failing, 2), brief_seconds
+                )
+
+    def test_short_outage_is_silent_and_keeps_the_work_of_a_stopping_process(self):
+        holding = hold("job", output=self.file)
+        holding.tell = self.fail
+        holding.sleep = mock.Mock(side_effect=InterruptedError)
+        with holding as held:
+            held.output.write_text("finished")
+            with fail_twice(LeaseTable, "get"):
+                holding.finish()
+        self.assertEqual(self.file.read_text(), "finished")
+
+    def test_short_outage_between_claim_and_seal_does_not_orphan_the_lease(self):
+        with mock.patch.object(SQLiteBackend, "is_server", True), fail_twice(FencedSink, "seal"):
+            with hold("job") as held:
+                self.assertEqual(held.epoch, 1)
+        self.assertEqual(self.time.now, 0.5)
+
+    def test_reconcile_continues_after_a_short_outage(self):
+        enter(hold("job"))
+        with mock.patch.object(SQLiteBackend, "is_server", True), fail_twice(FencedSink, "seal"):
+            self.assertEqual(main(["reconcile", "--quiet"]), 0)
+        self.assertEqual(self.rows("SELECT fence FROM sink"), [(1001,)])
 
     def test_calls_share_one_deadline(self):
         policy = RetryPolicy(1.125)
@@ -101,10 +139,10 @@ class RetryTest(HoldTest):
             def fail_once_lost(table, lease, result, now, held=held):
                 table.advance(lease.resource, 9)
                 self.assertTrue(held.lost.wait(LIMIT))
-                raise UNAVAILABLE
+                raise LOCKED
 
             with mock.patch.object(LeaseTable, "complete", fail_once_lost):
-                waited = self.seconds_until(UNAVAILABLE, holding.__exit__, None, None, None)
+                waited = self.seconds_until(LOCKED, holding.__exit__, None, None, None)
             self.assertEqual(waited, patience)
 
     def test_add_is_not_repeated_after_a_lost_reply(self):

@@ -14,7 +14,7 @@ from leasekit.backends.base import clock
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.backends.urls import locate
 from leasekit.lease.cancellation import Cancellation
-from leasekit.lease.keeper import acquire
+from leasekit.lease.keeper import LeaseKeeper, acquire
 from leasekit.lease.renewal import RenewalScheduler
 from leases import LeaseTable
 from tests.support.holds import LIMIT, SHORT, HoldTest, later, write
@@ -104,6 +104,53 @@ class RenewalThreadTest(RenewalTestCase):
         with hold("job", ttl=4.5), opening as open_session:
             self.wait_for_renewal()
         open_session.assert_called_once_with(mock.ANY, 1)  # leaving the block waits for that call
+
+
+class ReclaimTest(RenewalTestCase):
+    def test_only_an_expired_and_current_lease_is_reclaimed(self):
+        with closing(locate().session(LIMIT)) as session:
+            table = session.leases
+            past = clock() - 60_000
+            expired, superseded, completed = (
+                table.claim(name, "A", now=past, ttl=10)
+                for name in ("expired", "superseded", "completed")
+            )
+            table.claim("superseded", "A", now=past + 10, ttl=10)
+            table.complete(completed, "done", now=past)
+            held = table.claim("held", "A", now=clock(), ttl=600_000)
+            stranger = table.claim("other", "B", now=past, ttl=10)._replace(owner="A")
+            leases = [
+                expired,
+                superseded,
+                completed,
+                held,
+                stranger,
+                held._replace(resource="none"),
+            ]
+            (reclaimed,) = session.reclaim_unlocked(leases, 600_000)
+            self.assertIsNotNone(table.renew(reclaimed, now=clock(), ttl=1))
+            self.assertEqual(
+                {row.resource: row.epoch for row in table.rows()},
+                {"expired": 2, "superseded": 2, "completed": 1, "held": 1, "other": 1},
+            )
+
+    def test_expired_leases_are_reclaimed_without_individual_calls(self):
+        # Otherwise, a worker with many jobs would lose them to its peers after an outage.
+        backend = locate()
+        with (
+            mock.patch.object(LeaseKeeper, "renew_or_reclaim") as individual_call,
+            closing(backend.session(LIMIT)) as session,
+            closing(RenewalScheduler(backend, 6000)) as scheduler,
+        ):
+            keepers = []
+            for name in "abcde":
+                lease = session.leases.claim(name, "A", now=clock() - 60_000, ttl=10)
+                keepers.append(LeaseKeeper(session, lease, 6000, Cancellation()))
+                scheduler.add(keepers[-1])
+            self.wait_until(lambda: all(keeper.lease.epoch == 2 for keeper in keepers))
+            for keeper in keepers:
+                keeper.confirm()
+        individual_call.assert_not_called()
 
 
 class LeaseIndependenceTest(RenewalTestCase):
