@@ -53,8 +53,13 @@ from tools.mutations import Mutant, mutants
 
 HERE: Final = Path(__file__).resolve().parent
 PROJECT: Final = HERE.parent
-JUDGES: Final = ("guarantees", "outcomes", "showing")
-FILES: Final = ("leases.py", "run_experiment.py", *(f"experiment/{room}.py" for room in JUDGES))
+FILES: Final = (
+    "leases.py",
+    "run_experiment.py",
+    "experiment/checker/properties.py",
+    "experiment/report/outcomes.py",
+    "experiment/report/terminal.py",
+)
 UNSEEN: Final = HERE / "surviving_mutants.txt"
 RAM: Final = memory()
 # Some tests mount a file system, if they may; of one that is killed, it is gone with its namespace.
