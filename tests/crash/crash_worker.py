@@ -1,6 +1,6 @@
 """The worker process that crashes.py tests, and the expected result of each of its operations.
 
-    python3 tests/crash/crash_worker.py SOCKET PROGRAMME FOLDER JOURNAL SYNCHRONOUS
+    python3 tests/crash/crash_worker.py SOCKET WORKLOAD DIRECTORY JOURNAL SYNCHRONOUS
 
 The worker acknowledges each operation by sending its return value to the parent. After an
 exception, it waits while the parent inspects the files, and then retries the operation.
@@ -13,7 +13,7 @@ import os
 import socket
 import sqlite3
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -21,215 +21,243 @@ from typing import Any, Final, NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 import leases
-from leases import FencedSink, Lease, LeaseTable
-from run_experiment import ExperimentError, save, text
+from leases import FencedSink, Lease, LeaseRow, LeaseTable, SinkRow
+from run_experiment import ExperimentError, save
 
-OWN: Final = "own"  # the setting that leases.py makes itself
-JOURNAL: Final = "PRAGMA journal_mode = "
-LONG: Final = "long " * 4_000  # a few pages
-TURNS: Final = 6
-RENEWAL: Final = "renew"  # the one call that a power cut may undo after its answer
-SHORT: Final = 12  # pages of a log that soon begins anew
-OLD: Final = text({"results": "old", "numbers": list(range(1_000))}) + "\n"
-NEW: Final = text({"results": "new", "numbers": list(range(1_000, 6_000))}) + "\n"
+DEFAULT: Final = "default"  # keep the library's own setting
+SET_JOURNAL_MODE: Final = "PRAGMA journal_mode = "
+LARGE_VALUE: Final = "long " * 4_000  # spans several database pages
+CLAIM_CYCLES: Final = 6
+RENEWAL: Final = "renew"  # the only acknowledged operation that a power failure may undo
+CHECKPOINT_FRAMES: Final = 12  # low enough that the WAL restarts during the workload
+OLD_RESULTS: Final = json.dumps({"results": "old", "numbers": list(range(1_000))}, indent=1) + "\n"
+NEW_RESULTS: Final = (
+    json.dumps({"results": "new", "numbers": list(range(1_000, 6_000))}, indent=1) + "\n"
+)
 
-Rows = dict[str, dict[str, tuple[Any, ...]]]  # by table, by resource
+# The parent's replies to a reported exception.
+RETRY: Final = b"!"
+REOPEN_AND_RETRY: Final = b"O"
+
+Rows = dict[str, dict[str, tuple[Any, ...]]]  # by table, then by resource
 
 
-class Worker:
-    """The objects that the calls use."""
+class WorkRow(NamedTuple):
+    """A row of the application table that the worker writes under `guard`."""
 
-    def __init__(self, folder: str) -> None:
-        self.database = os.path.join(folder, "leases.db")
-        self.results = Path(folder, "results.json")
-        self.own = False  # inside SQL of a block's own, whose errors are the caller's and SQLite's
-        self.table: LeaseTable
-        self.sink: FencedSink
+    resource: str
+    value: str
+
+
+TABLE_NAMES: Final = {LeaseRow: "lease", SinkRow: "sink", WorkRow: "work"}
+
+
+class CrashWorker:
+    """The paths and open tables that the operations use."""
+
+    table: LeaseTable
+    sink: FencedSink
+
+    def __init__(self, directory: str) -> None:
+        self.database = os.path.join(directory, "leases.db")
+        self.results = Path(directory, "results.json")
+        self.in_user_sql = False  # errors from the caller's own SQL need not name the path
 
     def open_table(self) -> None:
-        """Open the lease table."""
         self.table = LeaseTable(self.database)
 
     def open_sink(self) -> None:
-        """Open the sink in the same file."""
         self.sink = FencedSink(self.database)
 
-    def open_anew(self) -> None:
-        """Close what is open, and open it again."""
+    def close_table(self) -> None:
         self.table.close()
+
+    def close_sink(self) -> None:
         self.sink.close()
+
+    def reopen(self) -> None:
+        self.close_table()
+        self.close_sink()
         self.open_table()
         self.open_sink()
 
     def guard(self) -> bool:
-        """Commit own rows and a result together."""
-        lease = Lease("next", "A", 1, 10)
+        """Insert an application row and complete the lease in one transaction."""
+        lease = Lease("next", "A", epoch=1, deadline=10)
         with self.table.guard(lease, now=1) as connection:
-            self.own = True
+            self.in_user_sql = True
             connection.execute("CREATE TABLE IF NOT EXISTS work (resource PRIMARY KEY, value)")
             connection.execute("INSERT INTO work VALUES ('next', 'done')")
-            self.own = False
+            self.in_user_sql = False
             return self.table.complete(lease, "done", now=1)
 
+    def save_results(self) -> None:
+        save(NEW_RESULTS, self.results)
 
-class Step(NamedTuple):
-    """A call, the answer that it owes, and the row that stands there once it has answered."""
+
+class WorkloadStep(NamedTuple):
+    """An operation, its expected return value after a JSON round trip, and the rows it stores."""
 
     name: str
-    call: Callable[[Worker], object]
-    answer: object = None
-    table: str = ""
-    row: tuple[Any, ...] = ()
+    call: Callable[[CrashWorker], object]
+    returns: object = None
+    stores: Sequence[LeaseRow | SinkRow | WorkRow] = ()
 
 
-def turn(epoch: int) -> tuple[Step, Step]:
-    """Claim one resource again and again, each time in a higher epoch, and give it back."""
-    lease = Lease("hot", "A", epoch, 10)
+def claim_and_release(epoch: int) -> tuple[WorkloadStep, WorkloadStep]:
+    """Return the steps that claim the resource "hot" at `epoch` and release it."""
+    lease = Lease("hot", "A", epoch, deadline=10)
     return (
-        Step(
+        WorkloadStep(
             f"claim {epoch}",
             lambda worker: worker.table.claim("hot", "A", now=0, ttl=10),
-            [*lease],
-            "lease",
-            (*lease, None),
+            returns=list(lease),
+            stores=[LeaseRow("hot", "A", epoch, deadline=10, result=None)],
         ),
-        Step(
+        WorkloadStep(
             f"release {epoch}",
             lambda worker: worker.table.release(lease, now=0),
-            True,
-            "lease",
-            ("hot", "A", epoch, 0, None),
+            returns=True,
+            stores=[LeaseRow("hot", "A", epoch, deadline=0, result=None)],
         ),
     )
 
 
-OPENING: Final = (
-    Step("open the table", Worker.open_table),
-    Step("open the sink", Worker.open_sink),
+OPEN_STEPS: Final = (
+    WorkloadStep("open the table", CrashWorker.open_table),
+    WorkloadStep("open the sink", CrashWorker.open_sink),
 )
-CLOSING: Final = (
-    Step("close the table", lambda worker: worker.table.close()),
-    Step("close the sink", lambda worker: worker.sink.close()),
+CLOSE_STEPS: Final = (
+    WorkloadStep("close the table", CrashWorker.close_table),
+    WorkloadStep("close the sink", CrashWorker.close_sink),
 )
-CALLS: Final = (
-    *OPENING,
-    Step(
+DATABASE_STEPS: Final = (
+    *OPEN_STEPS,
+    WorkloadStep(
         "claim",
         lambda worker: worker.table.claim("job", "A", now=0, ttl=10),
-        ["job", "A", 1, 10],
-        "lease",
-        ("job", "A", 1, 10, None),
+        returns=["job", "A", 1, 10],
+        stores=[LeaseRow("job", "A", epoch=1, deadline=10, result=None)],
     ),
-    Step(
+    WorkloadStep(
         "write",
         lambda worker: worker.sink.write("job", 1, "value"),
-        "written",
-        "sink",
-        ("job", 1, 1, 0, "value"),
+        returns="written",
+        stores=[SinkRow("job", fence=1, epoch=1, seq=0, value="value")],
     ),
-    Step(
+    WorkloadStep(
         "complete",
         lambda worker: worker.table.complete(Lease("job", "A", 1, 10), "value", now=1),
-        True,
-        "lease",
-        ("job", "A", 1, 10, "value"),
+        returns=True,
+        stores=[LeaseRow("job", "A", epoch=1, deadline=10, result="value")],
     ),
-    Step(
+    WorkloadStep(
         "claim a second resource",
         lambda worker: worker.table.claim("next", "A", now=0, ttl=10),
-        ["next", "A", 1, 10],
-        "lease",
-        ("next", "A", 1, 10, None),
+        returns=["next", "A", 1, 10],
+        stores=[LeaseRow("next", "A", epoch=1, deadline=10, result=None)],
     ),
-    Step(
+    WorkloadStep(
         RENEWAL,
         lambda worker: worker.table.renew(Lease("next", "A", 1, 10), now=0, ttl=20),
-        ["next", "A", 1, 20],
-        "lease",
-        ("next", "A", 1, 20, None),
+        returns=["next", "A", 1, 20],
+        stores=[LeaseRow("next", "A", epoch=1, deadline=20, result=None)],
     ),
-    Step(
+    WorkloadStep(
         "seal",
         lambda worker: worker.sink.seal("next", 1),
-        "sealed",
-        "sink",
-        ("next", 1, 0, 0, None),
+        returns="sealed",
+        stores=[SinkRow("next", fence=1, epoch=0, seq=0, value=None)],
     ),
-    Step("guard", Worker.guard, True, "guard"),
-    Step(
+    WorkloadStep(
+        "guard",
+        CrashWorker.guard,
+        returns=True,
+        stores=[
+            LeaseRow("next", "A", epoch=1, deadline=20, result="done"),
+            WorkRow("next", "done"),
+        ],
+    ),
+    WorkloadStep(
         "write a large value",
-        lambda worker: worker.sink.write("long", 1, LONG),
-        "written",
-        "sink",
-        ("long", 1, 1, 0, LONG),
+        lambda worker: worker.sink.write("long", 1, LARGE_VALUE),
+        returns="written",
+        stores=[SinkRow("long", fence=1, epoch=1, seq=0, value=LARGE_VALUE)],
     ),
-    *(step for epoch in range(1, TURNS + 1) for step in turn(epoch)),
-    *CLOSING,
-    *OPENING,
-    *turn(TURNS + 1),
-    *CLOSING,
+    *(step for epoch in range(1, CLAIM_CYCLES + 1) for step in claim_and_release(epoch)),
+    *CLOSE_STEPS,
+    *OPEN_STEPS,
+    *claim_and_release(CLAIM_CYCLES + 1),
+    *CLOSE_STEPS,
 )
-SAVING: Final = (Step("save", lambda worker: save(NEW, worker.results)),)
-PROGRAMMES: Final = {"calls": CALLS, "save": SAVING}
+WORKLOADS: Final = {
+    "database": DATABASE_STEPS,
+    "save": (WorkloadStep("save", CrashWorker.save_results),),
+}
 
 
-def owed(answered: int) -> Rows:
-    """Give the rows that the first calls leave, by these rules and not by the library."""
-    rows: Rows = {"lease": {}, "sink": {}, "work": {}}
-    for step in CALLS[:answered]:
-        if step.table == "guard":
-            rows["lease"]["next"] = ("next", "A", 1, 20, "done")
-            rows["work"]["next"] = ("next", "done")
-        elif step.table:
-            rows[step.table][step.row[0]] = step.row
+def expected_rows(step_count: int) -> Rows:
+    """Return the rows after the first `step_count` database steps, without calling the library."""
+    rows: Rows = {table: {} for table in TABLE_NAMES.values()}
+    for step in DATABASE_STEPS[:step_count]:
+        for row in step.stores:
+            rows[TABLE_NAMES[type(row)]][row.resource] = tuple(row)
     return rows
 
 
-def kind(error: BaseException) -> str:
-    """Name the family of an error, or its type if it is of none that is documented."""
-    families = (sqlite3.Error, ExperimentError, OSError)
-    return next((one.__name__ for one in families if isinstance(error, one)), type(error).__name__)
+def exception_name(error: BaseException) -> str:
+    """Return the name of the error's documented base class, or else of its own class."""
+    for base in (sqlite3.Error, ExperimentError, OSError):
+        if isinstance(error, base):
+            return base.__name__
+    return type(error).__name__
 
 
-def main() -> None:
-    """Make the programme's calls and report each."""
-    channel, programme, folder, journal, synchronous = sys.argv[1:]
-    if journal != OWN:
-        leases.WRITE_AHEAD = JOURNAL + journal
-        # Some of these are not the file's but each connection's, so they are set in place of a
-        # pragma that the library runs wherever it opens one, and that matters only on macOS.
-        leases.FULL_FSYNC = JOURNAL + journal
-    if synchronous != OWN:
+def configure_library(journal_mode: str, synchronous: str) -> None:
+    """Override the durability and checkpoint settings of leases.py in this process."""
+    if journal_mode != DEFAULT:
+        leases.WRITE_AHEAD = SET_JOURNAL_MODE + journal_mode
+        # Journal modes other than WAL apply per connection. FULL_FSYNC runs on every connection
+        # and matters only on macOS, so it can be replaced.
+        leases.FULL_FSYNC = SET_JOURNAL_MODE + journal_mode
+    if synchronous != DEFAULT:
         leases.DURABLE = f"PRAGMA synchronous = {synchronous}"
     if synchronous == "OFF":
         os.fsync = lambda _: None  # type: ignore[assignment]
-    leases.CHECKPOINT_FRAMES, leases.COMMITS_PER_WAL_CHECK = SHORT, 1
-    worker = Worker(folder)
-    with socket.socket(fileno=int(channel)) as parent:
+    leases.CHECKPOINT_FRAMES = CHECKPOINT_FRAMES
+    leases.COMMITS_PER_WAL_CHECK = 1
 
-        def tell(*message: object) -> None:
-            parent.send(json.dumps(message).encode())
 
-        tell("begin", os.getpid())
-        for step in PROGRAMMES[programme]:
-            order = b""
+def send(parent: socket.socket, *message: object) -> None:
+    parent.send(json.dumps(message).encode())
+
+
+def main() -> None:
+    """Run the workload, and report the outcome of each operation to the parent."""
+    descriptor, workload, directory, journal_mode, synchronous = sys.argv[1:]
+    configure_library(journal_mode, synchronous)
+    worker = CrashWorker(directory)
+    with socket.socket(fileno=int(descriptor)) as parent:
+        send(parent, "started", os.getpid())
+        for step in WORKLOADS[workload]:
+            reply = b""
             while True:
-                worker.own = False
+                worker.in_user_sql = False
                 try:
-                    if order == b"O":
-                        worker.open_anew()
-                    answer = step.call(worker)
+                    if reply == REOPEN_AND_RETRY:
+                        worker.reopen()
+                    result = step.call(worker)
                 except BaseException as error:
-                    tell("raised", kind(error), str(error), worker.own)
-                    order = parent.recv(1)
-                    if not order:
+                    send(parent, "raised", exception_name(error), str(error), worker.in_user_sql)
+                    reply = parent.recv(1)
+                    if not reply:
                         return
                 else:
-                    tell("answered", answer)
+                    send(parent, "returned", result)
                     break
-        tell("ended")
+        send(parent, "finished")
 
 
 if __name__ == "__main__":
-    with suppress(ConnectionError):  # the parent has heard enough
+    with suppress(ConnectionError):  # the parent closes the socket to stop the worker
         main()

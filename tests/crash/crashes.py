@@ -61,64 +61,434 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 import leases
 from experiment.adapters.stores import memory
-from leases import WRITE_AHEAD, FencedSink, LeaseTable
+from leases import FencedSink, LeaseRow, LeaseTable
 from run_experiment import save
 from tests.crash import power
-from tests.crash.crash_worker import JOURNAL, NEW, OLD, OWN, PROGRAMMES, RENEWAL, Rows, owed
+from tests.crash.crash_worker import (
+    DEFAULT,
+    NEW_RESULTS,
+    OLD_RESULTS,
+    OPEN_STEPS,
+    RENEWAL,
+    REOPEN_AND_RETRY,
+    RETRY,
+    SET_JOURNAL_MODE,
+    TABLE_NAMES,
+    WORKLOADS,
+    Rows,
+    expected_rows,
+)
 
-HERE: Final = Path(__file__).resolve().parent
-LIMIT: Final = 60.0  # seconds, for each wait
-STEADY: Final = ("-qq", "-e", "signal=none")
-CHANGING: Final = (
+# ---- harness: Fault points, failure reporting and strace options shared by the crash harnesses.
+
+TIMEOUT_SECONDS: Final = 60.0
+MAX_FAILURES_SHOWN: Final = 20
+MODIFYING_SYSCALLS: Final = (
     *("write", "pwrite64", "fsync", "fdatasync", "ftruncate", "fallocate"),
     *("rename", "renameat", "renameat2", "unlink", "unlinkat"),
 )
-LOCKING: Final = ("fcntl",)
-OPENING: Final = ("openat",)
-ERRORS: Final = ("ENOSPC", "EIO", "EINTR")
-ROW: Final = 3  # how often in a row, in the second half of the errors
-TRIES: Final = 20
-QUICK_KILLS, QUICK_ERRORS = 30, 4  # points of each plan
-KINDS: Final = {"calls": "Error", "save": "ExperimentError"}  # sqlite3's
-SHM: Final = 32_768
+DIRECTORY_LABEL: Final = "the folder"  # FaultPoint.file for a call on the directory itself
+# A real disk would only add delay: the kernel keeps running, so its cache survives every fault.
+RAM_DISK: Final = memory()
 
 
-class Point(NamedTuple):
-    """The nth call of a name since the process began, and the file that it was made on."""
+class FaultPoint(NamedTuple):
+    """The `occurrence`th traced use of a system call, and the file that it affects."""
 
-    call: str
-    nth: int
+    syscall: str
+    occurrence: int
     file: str
 
+    def __str__(self) -> str:
+        return f"{self.syscall} on {self.file}"
 
-class Plan(NamedTuple):
-    """What is run: a programme, in a journal mode, with a degree of syncing."""
 
-    programme: str
-    journal: str = OWN
-    synchronous: str = OWN
+class CheckFailed(Exception):
+    """A guarantee was violated, or a fault could not be injected."""
+
+
+@contextmanager
+def count_failure(failures: Counter[str], context: str) -> Iterator[None]:
+    """Catch CheckFailed, and count its message in `failures` with `context` as a prefix."""
+    try:
+        yield
+    except CheckFailed as error:
+        failures[f"{context}: {error}"] += 1
+
+
+def print_failures(failures: Counter[str]) -> None:
+    for message, count in failures.most_common(MAX_FAILURES_SHOWN):
+        print(f"  FAILED ({count} times): {message}")
+
+
+def strace_skip_reason() -> str:
+    """Return the reason why strace cannot be used, or "" if it can."""
+    if not sys.platform.startswith("linux"):
+        return "Linux is required"
+    if shutil.which("strace") is None:
+        return "strace is not installed"
+    probe = subprocess.run(
+        ["strace", "-f", "-o", os.devnull, "true"],
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_SECONDS,
+    )
+    return f"strace cannot trace processes: {probe.stderr.strip()}" if probe.returncode else ""
+
+
+def trace_options(*syscalls: str) -> tuple[str, str]:
+    """Return the strace options that trace those `syscalls` which this architecture has."""
+    return "-e", "trace=" + ",".join(f"?{syscall}" for syscall in syscalls)
+
+
+@contextmanager
+def scratch_directory() -> Iterator[Path]:
+    """Create a temporary directory, on a RAM disk if there is one."""
+    with tempfile.TemporaryDirectory(prefix="crashes-", dir=RAM_DISK) as directory:
+        yield Path(directory)
+
+
+# ---- tracing: Run crash_worker.py under strace, and find the points at which to inject faults.
+
+WORKER_SCRIPT: Final = Path(__file__).resolve().with_name("crash_worker.py")
+MAX_MESSAGE_BYTES: Final = 100_000
+
+
+class CrashPlan(NamedTuple):
+    """A workload, and the SQLite settings to run it with."""
+
+    workload: str
+    journal_mode: str = DEFAULT
+    synchronous: str = DEFAULT
 
     def __str__(self) -> str:
-        names = {"save": "results.json", "calls": "WAL" if self.journal == OWN else self.journal}
-        return names[self.programme]
+        if self.workload == "save":
+            return "results.json"
+        return "WAL" if self.journal_mode == DEFAULT else self.journal_mode
 
 
-PLANS: Final = (Plan("calls"), Plan("calls", "DELETE"), Plan("save"))
+class ReportedError(NamedTuple):
+    """An exception that an operation raised in the worker."""
+
+    type_name: str
+    message: str
+    in_user_sql: bool
 
 
-class Complaint(Exception):
-    """Something that was owed and is not there."""
+class TracedWorker:
+    """A crash_worker.py process that runs under strace with the given options."""
+
+    def __init__(self, plan: CrashPlan, directory: Path, *options: str) -> None:
+        self.acknowledged = 0  # the number of operations that have returned
+        self._pid: int | None = None
+        self._steps = WORKLOADS[plan.workload]
+        self._log_path = directory.with_name(f"{directory.name}.log")
+        command = ["strace", "-f", "-qq", "-e", "signal=none", "-o", str(self._log_path), *options]
+        # Filtering in the kernel is several times as fast, but strace 6.1 then injects no SIGKILL.
+        if not any("signal=KILL" in option for option in options):
+            command.append("--seccomp-bpf")
+        self._socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._socket.settimeout(TIMEOUT_SECONDS)
+        with child_socket:
+            descriptor = child_socket.fileno()
+            command += [sys.executable, "-I", "-S", "-B", str(WORKER_SCRIPT), str(descriptor)]
+            command += [plan.workload, str(directory), plan.journal_mode, plan.synchronous]
+            self._strace = subprocess.Popen(
+                command, pass_fds=[descriptor], stdin=subprocess.DEVNULL, stderr=subprocess.PIPE
+            )
+
+    def __enter__(self) -> TracedWorker:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._socket.close()  # makes the worker exit if it is waiting for a reply
+        try:
+            self._strace.wait(TIMEOUT_SECONDS)
+        except subprocess.TimeoutExpired:
+            self.kill()
+            self._strace.kill()
+            self._strace.wait(TIMEOUT_SECONDS)
+        if self._strace.stderr:
+            with self._strace.stderr as stream:
+                sys.stderr.write(stream.read().decode())
+
+    def errors(self) -> Iterator[ReportedError]:
+        """Check the worker's return values until it exits, and yield each exception it reports.
+
+        After an exception, the worker waits for `retry`, `reopen_and_retry` or `kill`.
+        """
+        while packet := self._receive():
+            match json.loads(packet):
+                case ["started", pid]:
+                    self._pid = pid
+                case ["returned", result]:
+                    step = self._steps[self.acknowledged]
+                    if result != step.returns:
+                        raise CheckFailed(f"{step.name} returned {result}, expected {step.returns}")
+                    self.acknowledged += 1
+                case ["raised", type_name, message, in_user_sql]:
+                    yield ReportedError(type_name, message, in_user_sql)
+
+    def wait(self) -> None:
+        """Wait until the worker exits or is killed. No operation may raise."""
+        for error in self.errors():
+            raise CheckFailed(f"unexpected message from the worker: {error}")
+
+    def check_finished(self) -> None:
+        """Check that the worker has acknowledged its whole workload."""
+        if self.acknowledged != len(self._steps):
+            raise CheckFailed(f"the worker exited early, after {self.acknowledged} operations")
+
+    def is_opening(self) -> bool:
+        """Return whether the current operation opens the table or the sink."""
+        return self._steps[self.acknowledged] in OPEN_STEPS
+
+    def retry(self) -> None:
+        self._socket.send(RETRY)
+
+    def reopen_and_retry(self) -> None:
+        self._socket.send(REOPEN_AND_RETRY)
+
+    def kill(self) -> None:
+        """Kill the worker. strace then finishes its log and exits."""
+        if self._pid is not None:
+            with suppress(ProcessLookupError):
+                os.kill(self._pid, signal.SIGKILL)
+
+    def read_log(self) -> str:
+        return self._log_path.read_text(encoding="utf-8", errors="replace")
+
+    def _receive(self) -> bytes:
+        """Return the next message, or b"" if the worker has exited."""
+        try:
+            return self._socket.recv(MAX_MESSAGE_BYTES)
+        except ConnectionError:
+            return b""
+        except TimeoutError:
+            raise CheckFailed(f"the worker sent no message for {TIMEOUT_SECONDS} s") from None
+
+
+@contextmanager
+def workload_directory(plan: CrashPlan) -> Iterator[Path]:
+    """Create a temporary directory with the initial files of a workload."""
+    with scratch_directory() as parent:
+        directory = parent / "files"
+        directory.mkdir()
+        if plan.workload == "save":
+            save(OLD_RESULTS, directory / "results.json")
+        yield directory
+
+
+def trace_without_faults(plan: CrashPlan, directory: Path, *options: str) -> str:
+    """Run a workload, and return its strace log."""
+    with TracedWorker(plan, directory, *options) as worker:
+        worker.wait()
+    return worker.read_log()
+
+
+def find_fault_points(plan: CrashPlan, *syscalls: str) -> list[FaultPoint]:
+    """Return each use of `syscalls` on the workload's directory or its files."""
+    with workload_directory(plan) as directory:
+        log = trace_without_faults(plan, directory, "-y", *trace_options(*syscalls, "sendto"))
+    points = []
+    counts = Counter[str]()
+    started = False
+    for line in log.splitlines():
+        match = re.match(r"\d+ +(\w+)\(", line)
+        if not match:
+            continue
+        syscall = match[1]
+        counts[syscall] += 1
+        if syscall == "sendto":
+            started = True
+        elif started and str(directory) in line:
+            _, _, remainder = line.rpartition(str(directory))
+            name = re.split(r'[">]', remainder.lstrip("/"))[0]
+            name = re.sub(r"\d+", "N", name)  # temporary names differ between runs
+            points.append(FaultPoint(syscall, counts[syscall], name or DIRECTORY_LABEL))
+    return points
+
+
+def record_history(plan: CrashPlan) -> power.DiskHistory:
+    """Run a workload, and return its effects on the disk."""
+    initial_state = {"results.json": OLD_RESULTS.encode()} if plan.workload == "save" else {}
+    with workload_directory(plan) as directory:
+        log = trace_without_faults(
+            plan, directory, *power.STRING_OPTIONS, *trace_options(*power.SYSCALLS)
+        )
+    # Skip interpreter startup, up to and including the line with the first message.
+    _, _, log = log.partition(power.hex_escape("started"))
+    _, _, log = log.partition("\n")
+    effects = power.parse_log(log, str(directory), tuple(initial_state))
+    return power.DiskHistory(effects, initial_state)
+
+
+# ---- checks: Check the files that crash_worker.py leaves behind after a fault.
+
+
+def check_contents(plan: CrashPlan, directory: Path, acknowledged: int) -> None:
+    """Check that exactly the acknowledged operations are stored, without changing any data."""
+    if plan.workload == "save":
+        content = (directory / "results.json").read_text(encoding="utf-8")
+        if content != (NEW_RESULTS if acknowledged else OLD_RESULTS):
+            raise CheckFailed("results.json does not match the last acknowledged save")
+        return
+    actual = read_rows(directory)
+    expected = expected_rows(acknowledged)
+    if actual != expected:
+        difference = describe_difference(actual, expected)
+        raise CheckFailed(f"after {acknowledged} operations, table {difference}")
+
+
+def check_recovery(
+    plan: CrashPlan,
+    directory: Path,
+    acknowledged: int,
+    *,
+    interrupted: bool = False,
+    last_unsynced: bool = False,
+) -> None:
+    """Check that the acknowledged operations are stored, and that a new worker can write.
+
+    If `interrupted`, the next operation may also have taken effect. If `last_unsynced`, the last
+    acknowledged operation may have been lost.
+    """
+    if plan.workload == "save":
+        check_results_file(directory / "results.json", acknowledged, interrupted)
+        return
+    min_steps = acknowledged - 1 if last_unsynced else acknowledged
+    max_steps = acknowledged + 1 if interrupted else acknowledged
+    allowed = [expected_rows(count) for count in range(min_steps, max_steps + 1)]
+    path = directory / "leases.db"
+    journal_pragma = leases.WRITE_AHEAD
+    if plan.journal_mode != DEFAULT:
+        journal_pragma = SET_JOURNAL_MODE + plan.journal_mode
+    with mock.patch.object(leases, "WRITE_AHEAD", journal_pragma):
+        try:
+            with LeaseTable(path, timeout=0) as table, FencedSink(path, timeout=0) as sink:
+                actual = read_rows(directory)
+                if actual not in allowed:
+                    difference = describe_difference(actual, allowed[0])
+                    raise CheckFailed(
+                        f"unexpected rows after {acknowledged} operations, table {difference}"
+                    )
+                check_takeover(table, sink, actual)
+            with closing(sqlite3.connect(path)) as connection:
+                if connection.execute("PRAGMA integrity_check").fetchall() != [("ok",)]:
+                    raise CheckFailed("the database is damaged: integrity_check failed")
+        except CheckFailed:
+            raise
+        except Exception as error:  # the fault is over, so any exception is a failure
+            # Omit the temporary path, so that equal failures are counted together.
+            message = re.sub(r"\(database.*", "", f"{type(error).__name__}: {error}")
+            raise CheckFailed(f"the database is unusable after the fault: {message}") from None
+
+
+def check_results_file(path: Path, acknowledged: int, interrupted: bool) -> None:
+    """Check that the file holds one complete version, and that it can be saved again."""
+    if interrupted:  # a power failure may restore the old version even after the save returned
+        allowed = [OLD_RESULTS, NEW_RESULTS]
+    else:
+        allowed = [NEW_RESULTS if acknowledged else OLD_RESULTS]
+    content = path.read_bytes().decode(errors="replace")
+    if content not in allowed:
+        raise CheckFailed(f"results.json has unexpected content ({len(content)} characters)")
+    save(OLD_RESULTS, path)
+
+
+def check_takeover(table: LeaseTable, sink: FencedSink, rows: Rows) -> None:
+    """Check that unfinished and new resources can be claimed and sealed at the next epoch."""
+    lease_rows = [LeaseRow(*row) for row in rows["lease"].values()]
+    lease_rows.append(LeaseRow("new", owner="", epoch=0, deadline=0, result=None))
+    for row in lease_rows:
+        lease = table.claim(row.resource, "B", now=100, ttl=10)  # after every deadline
+        actual_epoch = lease.epoch if lease else None
+        expected_epoch = row.epoch + 1 if row.result is None else None
+        if actual_epoch != expected_epoch:
+            raise CheckFailed(
+                f"claim of {row.resource!r} after epoch {row.epoch} wrongly returned {lease}"
+            )
+        if lease and sink.seal(row.resource, lease.epoch) != "sealed":
+            raise CheckFailed(f"{row.resource!r} can't be sealed")
+
+
+def read_rows(directory: Path) -> Rows:
+    """Read all rows without using the library. A missing table counts as empty."""
+    rows: Rows = {table: {} for table in TABLE_NAMES.values()}
+    path = directory / "leases.db"
+    if not path.exists():
+        return rows
+    try:
+        with closing(sqlite3.connect(path, timeout=0)) as connection:
+            tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
+            for table in rows.keys() & tables:
+                for resource, *columns in connection.execute(f"SELECT * FROM {table}"):
+                    rows[table][resource] = (resource, *columns)
+    except sqlite3.Error as error:
+        raise CheckFailed(f"cannot read the database: {error}") from None
+    return rows
+
+
+def describe_difference(actual: Rows, expected: Rows) -> str:
+    differences = []
+    for table in actual:
+        for resource in sorted(actual[table].keys() | expected[table].keys(), key=str):
+            actual_row = actual[table].get(resource)
+            expected_row = expected[table].get(resource)
+            if actual_row != expected_row:
+                differences.append(f"{table}: {actual_row!s:.60}, not {expected_row!s:.60}")
+    return "; ".join(differences)
+
+
+# ---- main: Fault injection.
+
+WAL_PLAN: Final = CrashPlan("database")
+ROLLBACK_PLAN: Final = CrashPlan("database", journal_mode="DELETE")
+SAVE_PLAN: Final = CrashPlan("save")
+
+DOCUMENTED_EXCEPTIONS: Final = {"database": sqlite3.Error.__name__, "save": "ExperimentError"}
+MAX_RETRIES: Final = 20
+SHM_BYTES: Final = 32_768
+
+# Sample sizes, per plan.
+QUICK_KILL_POINTS: Final = 30
+QUICK_ERROR_POINTS: Final = 4
+CONTROL_POINT_STRIDE: Final = 4
+SAMPLED_CUT_FRACTION: Final = 0.2  # for --quick and for the negative control
+
+
+class InjectedError(NamedTuple):
+    """An error that a system call returns `times` in a row."""
+
+    errno: str
+    times: int = 1
+    then_kill: bool = False  # kill the worker if it raises, instead of letting it retry
+
+    def describe(self, point: FaultPoint) -> str:
+        description = f"{self.errno} at {point}"
+        if self.times > 1:
+            description += f", {self.times} times"
+        if self.then_kill:
+            description += ", then killed"
+        return description
+
+
+class PartResult(NamedTuple):
+    """A summary of what was tested, and the number of times each failure occurred."""
+
+    summary: str
+    failures: Counter[str]
 
 
 def main() -> int:
-    """Run what was asked for, and tell what was wrong."""
+    """Run the selected parts, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -130,470 +500,250 @@ def main() -> int:
     )
     parser.add_argument("--seed", type=int, default=1, help="random seed (default: 1)")
     options = parser.parse_args()
-    parts = {"kills": kills, "errors": errors, "cuts": cuts}
-    if wrong := {*options.parts} - {*parts}:
-        parser.error(f"unknown part: {', '.join(sorted(wrong))} (choose from {', '.join(parts)})")
-    chosen = options.parts or [*parts]
-    if missing := untraceable():
-        print(f"skipped {', '.join(chosen)}: {missing}")
+    parts = {"kills": run_kills, "errors": run_errors, "cuts": run_power_cuts}
+    if unknown := set(options.parts) - set(parts):
+        parser.error(f"unknown part: {', '.join(sorted(unknown))} (choose from {', '.join(parts)})")
+    selected = options.parts or list(parts)
+    if reason := strace_skip_reason():
+        print(f"skipped {', '.join(selected)}: {reason}")
         return 0
-    wrongs = 0
-    for name in chosen:
-        dice = random.Random(options.seed)
-        for plan in PLANS:
+    failure_count = 0
+    for part in selected:
+        rng = random.Random(options.seed)
+        for plan in (WAL_PLAN, ROLLBACK_PLAN, SAVE_PLAN):
             started = time.monotonic()
-            told, complaints = "not run", Counter[str]()
-            with blaming(complaints, "baseline run without faults"):
-                told, complaints = parts[name](plan, dice, options.quick)
-            print(f"{name:6}  {plan!s:12}  {told}, {time.monotonic() - started:.0f} s", flush=True)
-            for complaint, often in complaints.most_common(20):
-                print(f"  FAILED ({often} times): {complaint}")
-            wrongs += complaints.total()
-    print("no acknowledged change was lost" if not wrongs else f"{wrongs} checks failed")
-    return 1 if wrongs else 0
+            try:
+                summary, failures = parts[part](plan, rng, options.quick)
+            except CheckFailed as error:
+                summary = "not run"
+                failures = Counter([f"baseline run without faults: {error}"])
+            print(
+                f"{part:6}  {plan!s:12}  {summary}, {time.monotonic() - started:.0f} s", flush=True
+            )
+            print_failures(failures)
+            failure_count += failures.total()
+    print(f"{failure_count} checks failed" if failure_count else "no acknowledged change was lost")
+    return 1 if failure_count else 0
 
 
-def untraceable() -> str:
-    """Say why nothing can be traced here, if so."""
-    if not sys.platform.startswith("linux"):
-        return "Linux is required"
-    if shutil.which("strace") is None:
-        return "strace is not installed"
-    tried = subprocess.run(
-        ["strace", "-f", "-o", os.devnull, "true"], capture_output=True, text=True, timeout=LIMIT
-    )
-    return f"strace cannot trace processes: {tried.stderr.strip()}" if tried.returncode else ""
+def sample_points(points: list[FaultPoint], rng: random.Random, count: int) -> list[FaultPoint]:
+    return sorted(rng.sample(points, count)) if count < len(points) else points
 
 
-# ---- Kills
+def injection_options(point: FaultPoint, action: str, times: int = 1) -> list[str]:
+    """Return the strace options that perform `action` in `times` calls, starting at `point`."""
+    when = str(point.occurrence)
+    if times > 1:
+        when += f"..{point.occurrence + times - 1}"
+    injection = f"inject={point.syscall}:{action}:when={when}"
+    return ["-y", "-e", f"trace={point.syscall}", "-e", injection]
 
 
-def kills(plan: Plan, dice: random.Random, quick: bool) -> tuple[str, Counter[str]]:
-    """Kill the worker at each point; as a control, also where a journal is kept in memory only."""
-    points = chosen_points(plan, (*CHANGING, *OPENING, *LOCKING), dice, QUICK_KILLS * quick)
-    complaints = killed(plan, points)
-    told = f"killed at {len(points)} points"
-    if plan.journal == "DELETE":
-        less = plan._replace(journal="MEMORY")
-        points = chosen_points(less, ("pwrite64",), dice, 0)[::4]
-        lost = killed(less, points)
-        told += f"; negative control lost data at {lost.total()} of {len(points)} points"
-        if not lost:
-            complaints["the negative control (no journal on disk) lost no data"] += 1
-    return told, complaints
+# Kills
 
 
-def killed(plan: Plan, points: list[Point]) -> Counter[str]:
-    """Kill one worker at each of these points, and judge what it leaves."""
-    complaints = Counter[str]()
+def run_kills(plan: CrashPlan, rng: random.Random, quick: bool) -> PartResult:
+    """Kill a worker at each fault point. The negative control keeps its journal in memory."""
+    points = find_fault_points(plan, *MODIFYING_SYSCALLS, "openat", "fcntl")
+    if quick:
+        points = sample_points(points, rng, QUICK_KILL_POINTS)
+    failures = check_kills(plan, points)
+    summary = f"killed at {len(points)} points"
+    if plan == ROLLBACK_PLAN:
+        control = plan._replace(journal_mode="MEMORY")
+        points = find_fault_points(control, "pwrite64")[::CONTROL_POINT_STRIDE]
+        losses = check_kills(control, points)
+        summary += f"; negative control lost data at {losses.total()} of {len(points)} points"
+        if not losses:
+            failures["the negative control (no journal on disk) lost no data"] += 1
+    return PartResult(summary, failures)
+
+
+def check_kills(plan: CrashPlan, points: list[FaultPoint]) -> Counter[str]:
+    """Kill a new worker at each point, check recovery, and return the failures."""
+    failures = Counter[str]()
     for point in points:
-        with blaming(complaints, f"killed at {point.call} on {point.file}"), fresh(plan) as folder:
-            judge(plan, folder, kill(plan, folder, point), begun=True)
-    return complaints
+        with count_failure(failures, f"killed at {point}"), workload_directory(plan) as directory:
+            acknowledged = inject_kill(plan, directory, point)
+            check_recovery(plan, directory, acknowledged, interrupted=True)
+    return failures
 
 
-def kill(plan: Plan, folder: Path, point: Point) -> int:
-    """Kill a worker as it enters a call, and say how many calls it had answered."""
-    inject = f"inject={point.call}:signal=KILL:when={point.nth}"
-    with Run(plan, folder, "-y", "-e", f"trace={point.call}", "-e", inject) as run:
-        run.answer_all()
-    # The last line has no result: the call was entered, and never made.
-    last = (run.log().splitlines() or [""])[-1]
-    if not last.endswith("= ?"):
-        raise Complaint(f"SIGKILL was not injected; last traced call: {last}")
-    if str(folder) not in last:
-        raise Complaint(f"SIGKILL was injected at a call outside the test directory: {last}")
-    return run.answered
+def inject_kill(plan: CrashPlan, directory: Path, point: FaultPoint) -> int:
+    """Kill a worker on entry to a system call, and return how many operations it acknowledged."""
+    with TracedWorker(plan, directory, *injection_options(point, "signal=KILL")) as worker:
+        worker.wait()
+    lines = worker.read_log().splitlines()
+    last_line = lines[-1] if lines else ""
+    if not last_line.endswith("= ?"):  # how strace shows a call that never returned
+        raise CheckFailed(f"SIGKILL was not injected; last traced call: {last_line}")
+    if str(directory) not in last_line:
+        raise CheckFailed(f"SIGKILL was injected at a call outside the test directory: {last_line}")
+    return worker.acknowledged
 
 
-# ---- Errors
+# I/O errors
 
 
-def errors(plan: Plan, dice: random.Random, quick: bool) -> tuple[str, Counter[str]]:
-    """Let each point fail; as a control, also where nothing can be rolled back."""
-    points = chosen_points(plan, (*CHANGING, *OPENING), dice, QUICK_ERRORS * quick)
-    ways = [(error, *way) for error in ERRORS for way in ((1, False), (ROW, False), (1, True))]
-    told, complaints = failed(plan, points, ways)
-    told = f"injected errors at {len(points)} points: {told}"
-    if plan.journal == "DELETE":
-        less = plan._replace(journal="OFF")
-        points = chosen_points(less, ("pwrite64",), dice, 0)[::4]
-        _, lost = failed(less, points, [("EIO", 1, False)])
-        told += f"; negative control lost data at {lost.total()} of {len(points)} points"
-        if not lost:
-            complaints["the negative control (no journal on disk) lost no data"] += 1
-    return told, complaints
+def run_errors(plan: CrashPlan, rng: random.Random, quick: bool) -> PartResult:
+    """Inject errors at each fault point. The negative control has no journal to roll back."""
+    points = find_fault_points(plan, *MODIFYING_SYSCALLS, "openat")
+    if quick:
+        points = sample_points(points, rng, QUICK_ERROR_POINTS)
+    faults = []
+    for errno in ("ENOSPC", "EIO", "EINTR"):
+        faults += [
+            InjectedError(errno),
+            InjectedError(errno, times=3),
+            InjectedError(errno, then_kill=True),
+        ]
+    outcomes, failures = check_errors(plan, points, faults)
+    summary = f"injected errors at {len(points)} points: {outcomes}"
+    if plan == ROLLBACK_PLAN:
+        control = plan._replace(journal_mode="OFF")
+        points = find_fault_points(control, "pwrite64")[::CONTROL_POINT_STRIDE]
+        losses = check_errors(control, points, [InjectedError("EIO")]).failures
+        summary += f"; negative control lost data at {losses.total()} of {len(points)} points"
+        if not losses:
+            failures["the negative control (no journal on disk) lost no data"] += 1
+    return PartResult(summary, failures)
 
 
-def failed(
-    plan: Plan, points: list[Point], ways: list[tuple[str, int, bool]]
-) -> tuple[str, Counter[str]]:
-    """Let these points fail in these ways, and count what came of it."""
-    complaints, counts = Counter[str](), Counter[str]()
+def check_errors(
+    plan: CrashPlan, points: list[FaultPoint], faults: list[InjectedError]
+) -> PartResult:
+    """Inject each fault at each point, and count the outcomes."""
+    failures = Counter[str]()
+    outcomes = Counter[str]()
     for point in points:
-        for error, often, ends in ways:
-            name = f"{error} at {point.call} on {point.file}"
-            name += f", {often} times" * (often > 1) + ", then killed" * ends
-            with blaming(complaints, name), fresh(plan) as folder:
-                counts[fail(plan, folder, point, error, often, ends)] += 1
-    return ", ".join(f"{number} {what}" for what, number in counts.items()), complaints
+        for fault in faults:
+            with (
+                count_failure(failures, fault.describe(point)),
+                workload_directory(plan) as directory,
+            ):
+                outcome = inject_error(plan, directory, point, fault)
+                outcomes[outcome] += 1
+    summary = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.items())
+    return PartResult(summary, failures)
 
 
-def fail(plan: Plan, folder: Path, point: Point, error: str, often: int, ends: bool) -> str:
-    """Let one point fail; say what came of it."""
-    when = f"{point.nth}..{point.nth + often - 1}" if often > 1 else f"{point.nth}"
-    raised, anew = 0, False
-    late = synced_late(plan, point)
-    done = late == "directory"
-    ends = ends or done
-    inject = f"inject={point.call}:error={error}:when={when}"
-    with Run(plan, folder, "-y", "-e", f"trace={point.call}", "-e", inject) as run:
-        for message in run.messages():
-            if message[0] == "raised":
-                raised += 1
-                _, kind, text, own = message
-                if kind != KINDS[plan.programme] or not (own or str(folder) in text):
-                    raise Complaint(
-                        f"exception has an undocumented type or omits the path: {message}"
-                    )
-                if not done:
-                    look(plan, folder, run.answered)
-                if raised > TRIES:
-                    raise Complaint(f"the object still raises after {TRIES} retries")
-                if ends:
-                    run.kill()
-                elif point.call == "openat" and "readonly" in text and not run.opening():
-                    # SQLite has tried to open for reading alone, and the object stays so.
-                    run.open_anew()
-                    anew = True
-                else:
-                    run.go_on()
-    if "(INJECTED)" not in run.log():
-        raise Complaint("the error was not injected")
-    if not (ends and raised):
-        if run.answered != len(PROGRAMMES[plan.programme]):
-            raise Complaint(f"the worker exited early, after {run.answered} operations")
-        judge(plan, folder, run.answered)
-        if anew:
-            return "succeeded after reopening"
-        return "succeeded on retry" if raised else "succeeded without raising"
-    try:
-        judge(plan, folder, run.answered)
-    except Complaint:
-        if not late:
-            raise
-        judge(plan, folder, run.answered + 1)
-        return f"committed despite a failed {late} sync"
-    return "raised and left no change after a kill"
+def inject_error(plan: CrashPlan, directory: Path, point: FaultPoint, fault: InjectedError) -> str:
+    """Run a worker with one fault, check its files, and return a description of the outcome."""
+    failed_sync = post_commit_sync(plan, point)
+    # Other connections can already see such a commit, so a retry would repeat the operation.
+    may_be_visible = failed_sync == "directory"
+    kill_on_error = fault.then_kill or may_be_visible
+    error_count = 0
+    reopened = False
+    options = injection_options(point, f"error={fault.errno}", fault.times)
+    with TracedWorker(plan, directory, *options) as worker:
+        for error in worker.errors():
+            error_count += 1
+            check_exception(plan, directory, error)
+            if not may_be_visible:
+                check_contents(plan, directory, worker.acknowledged)
+            if error_count > MAX_RETRIES:
+                raise CheckFailed(f"the object still raises after {MAX_RETRIES} retries")
+            if kill_on_error:
+                worker.kill()
+            elif (
+                point.syscall == "openat"
+                and "readonly" in error.message
+                and not worker.is_opening()
+            ):
+                # SQLite fell back to read-only access, which lasts until the file is reopened.
+                worker.reopen_and_retry()
+                reopened = True
+            else:
+                worker.retry()
+    if "(INJECTED)" not in worker.read_log():
+        raise CheckFailed("the error was not injected")
+
+    if error_count and kill_on_error:
+        try:
+            check_recovery(plan, directory, worker.acknowledged)
+        except CheckFailed:
+            if not failed_sync:
+                raise
+            check_recovery(plan, directory, worker.acknowledged + 1)
+            return f"committed despite a failed {failed_sync} sync"
+        return "raised and left no change after a kill"
+
+    worker.check_finished()
+    check_recovery(plan, directory, worker.acknowledged)
+    if reopened:
+        return "succeeded after reopening"
+    return "succeeded on retry" if error_count else "succeeded without raising"
 
 
-def synced_late(plan: Plan, point: Point) -> str:
-    """Name what a point syncs when a commit is whole already, though not on disk; mostly nothing.
+def check_exception(plan: CrashPlan, directory: Path, error: ReportedError) -> None:
+    """Check that an exception has the documented type and names the path."""
+    omits_path = not error.in_user_sql and str(directory) not in error.message
+    if error.type_name != DOCUMENTED_EXCEPTIONS[plan.workload] or omits_path:
+        raise CheckFailed(f"exception has an undocumented type or omits the path: {error}")
 
-    If that fails, the call raises, and its change may be found done.
+
+def post_commit_sync(plan: CrashPlan, point: FaultPoint) -> str:
+    """Return "WAL" or "directory" if `point` may sync a fully written commit, and otherwise "".
+
+    If such a sync fails, the operation raises but may still take effect.
     """
-    if "sync" in point.call:
-        # Whoever reads the log next can't know that it was not synced.
+    if "sync" in point.syscall:
+        # WAL recovery cannot tell that a complete transaction was never synced.
         # https://sqlite.org/walformat.html, section 4.3
         if point.file.endswith("-wal"):
             return "WAL"
-        # The end of a rollback journal is the commit, and only then its folder is synced.
+        # Deleting the rollback journal commits the transaction. The directory is synced later.
         # https://sqlite.org/pragma.html#pragma_synchronous, EXTRA
-        if plan.journal == "DELETE" and point.file == "the folder":
+        if plan.journal_mode == "DELETE" and point.file == DIRECTORY_LABEL:
             return "directory"
     return ""
 
 
-# ---- Power cuts
+# Power failures
 
 
-def cuts(plan: Plan, dice: random.Random, quick: bool) -> tuple[str, Counter[str]]:
-    """Cut the power after each call, with the library's syncing and with less."""
-    rounds = 3 if quick else 40
-    complaints = Counter[str]()
-    told, lost = cut(plan, dice, rounds, 0.2 if quick else 1.0)
-    complaints.update(lost)
-    less = plan._replace(synchronous="OFF" if plan.programme == "save" else "NORMAL")
-    control, lost = cut(less, dice, rounds, 0.2)
-    if not lost:
-        complaints["the negative control (fewer syncs) lost no data"] += 1
-    return f"{told}; negative control {control}, {lost.total()} with data loss", complaints
+def run_power_cuts(plan: CrashPlan, rng: random.Random, quick: bool) -> PartResult:
+    """Simulate a power failure after each file change. The negative control syncs less."""
+    random_patterns = 3 if quick else 40
+    fraction = SAMPLED_CUT_FRACTION if quick else 1.0
+    summary, failures = check_power_cuts(plan, rng, random_patterns, fraction)
+    control = plan._replace(synchronous="OFF" if plan.workload == "save" else "NORMAL")
+    control_summary, losses = check_power_cuts(control, rng, random_patterns, SAMPLED_CUT_FRACTION)
+    if not losses:
+        failures["the negative control (fewer syncs) lost no data"] += 1
+    summary += f"; negative control {control_summary}, {losses.total()} with data loss"
+    return PartResult(summary, failures)
 
 
-def cut(plan: Plan, dice: random.Random, rounds: int, share: float) -> tuple[str, Counter[str]]:
-    """Record one run, build what each cut can have left of it, and judge that."""
-    before = {}
-    if plan.programme == "save":
-        before["results.json"] = OLD.encode()
-    recording = power.Recording(record(plan, tuple(before)), before)
-    complaints, states = Counter[str](), 0
-    moments = range(len(recording.effects) + 1)
-    for moment in moments:
-        if moment != moments[-1] and dice.random() >= share:
+def check_power_cuts(
+    plan: CrashPlan, rng: random.Random, random_patterns: int, fraction: float
+) -> PartResult:
+    """Record one run, and check recovery after a `fraction` of its effects and after the last."""
+    history = record_history(plan)
+    steps = WORKLOADS[plan.workload]
+    failures = Counter[str]()
+    state_count = 0
+    for cut in range(len(history.effects) + 1):
+        if cut < len(history.effects) and rng.random() >= fraction:
             continue
-        answers = [json.loads(told) for told in recording.answers(moment)]
-        answered = sum(answer[0] == "answered" for answer in answers)
-        after = recording.effects[moment - 1] if moment else None
-        for state in recording.states(moment, dice, rounds):
-            states += 1
-            name = f"power failure after {type(after).__name__}, {answered} operations acknowledged"
-            with blaming(complaints, name), ram() as folder:
-                for file, content in state.items():
-                    Path(folder, file).write_bytes(content)
-                if plan.programme == "calls" and dice.random() < 0.5:
-                    Path(folder, "leases.db-shm").write_bytes(dice.randbytes(SHM))
-                newest = PROGRAMMES[plan.programme][max(answered, 1) - 1].name
-                judge(plan, folder, answered, begun=True, undone=newest == RENEWAL)
-    return f"checked {states} disk states", complaints
+        message_types = [kind for kind, *_ in map(json.loads, history.messages(cut))]
+        acknowledged = message_types.count("returned")
+        last_unsynced = acknowledged > 0 and steps[acknowledged - 1].name == RENEWAL
+        last_effect = type(history.effects[cut - 1]).__name__ if cut else "startup"
+        context = f"power failure after {last_effect}, {acknowledged} operations acknowledged"
+        for state in history.states(cut, rng, random_patterns):
+            state_count += 1
+            with count_failure(failures, context), scratch_directory() as directory:
+                for name, content in state.items():
+                    (directory / name).write_bytes(content)
+                if plan.workload == "database" and rng.random() < 0.5:
+                    (directory / "leases.db-shm").write_bytes(rng.randbytes(SHM_BYTES))
+                check_recovery(
+                    plan, directory, acknowledged, interrupted=True, last_unsynced=last_unsynced
+                )
+    return PartResult(f"checked {state_count} disk states", failures)
 
-
-def record(plan: Plan, before: tuple[str, ...]) -> list[power.Effect]:
-    """Let strace write down what a run does to its files."""
-    with fresh(plan) as folder:
-        options = ("-xx", "-s", "1000000", "-e", f"trace=?{',?'.join(power.CALLS)}")
-        with Run(plan, folder, *options) as run:
-            run.answer_all()
-        _, _, log = run.log().partition(power.told("begin"))
-        return power.read_log(log.partition("\n")[2], str(folder), before)
-
-
-# ---- Judging
-
-
-def look(plan: Plan, folder: Path, answered: int) -> None:
-    """Compare what stands there with what the answered calls owe; change nothing."""
-    if plan.programme == "save":
-        held = Path(folder, "results.json").read_text(encoding="utf-8")
-        if held != (NEW if answered else OLD):
-            raise Complaint("results.json does not match the last acknowledged save")
-        return
-    if (found := held_rows(folder)) != owed(answered):
-        raise Complaint(f"after {answered} operations, table {difference(found, owed(answered))}")
-
-
-def judge(
-    plan: Plan, folder: Path, answered: int, *, begun: bool = False, undone: bool = False
-) -> None:
-    """Open what is left and compare it.
-
-    With `begun`, the next call may have been done too; with `undone`, the last may not be there.
-    """
-    if plan.programme == "save":
-        judge_results(folder, answered, begun)
-        return
-    path = folder / "leases.db"
-    own = plan.journal == OWN
-    with mock.patch.object(leases, "WRITE_AHEAD", WRITE_AHEAD if own else JOURNAL + plan.journal):
-        try:
-            with LeaseTable(path, timeout=0) as table, FencedSink(path, timeout=0) as sink:
-                found = held_rows(folder)
-                wanted = [owed(answered + more) for more in range(-undone, 1 + begun)]
-                if found not in wanted:
-                    told = f"after {answered} operations, table {difference(found, wanted[0])}"
-                    raise Complaint(f"unexpected rows {told}")
-                go_on(table, sink, found)
-            with closing(sqlite3.connect(path)) as plain:
-                if plain.execute("PRAGMA integrity_check").fetchall() != [("ok",)]:
-                    raise Complaint("the database is damaged: integrity_check failed")
-        except Complaint:
-            raise
-        except Exception as error:  # whatever it is, nothing may be raised any more
-            told = re.sub(r"\(database.*", "", f"{type(error).__name__}: {error}")
-            raise Complaint(f"the database is unusable after the fault: {told}") from None
-
-
-def judge_results(folder: Path, answered: int, begun: bool) -> None:
-    """Old or new, whole; and the next save works. A cut may bring back the old one."""
-    held = Path(folder, "results.json").read_bytes().decode(errors="replace")
-    if held not in ((OLD, NEW) if begun else (NEW if answered else OLD,)):
-        raise Complaint(f"results.json has unexpected content ({len(held)} characters)")
-    save(OLD, Path(folder, "results.json"))
-
-
-def go_on(table: LeaseTable, sink: FencedSink, found: Rows) -> None:
-    """Claim at once, in a higher epoch, what is left, and a resource that is new."""
-    for resource, row in {**found["lease"], "new": ("new", "", 0, 0, None)}.items():
-        _, _, epoch, _, result = row
-        claimed = table.claim(resource, "B", now=100, ttl=10)
-        if (claimed.epoch if claimed else None) != (None if result is not None else epoch + 1):
-            raise Complaint(f"claim of {resource!r} after epoch {epoch} wrongly returned {claimed}")
-        if claimed and sink.seal(resource, claimed.epoch) != "sealed":
-            raise Complaint(f"{resource!r} can't be sealed")
-
-
-def held_rows(folder: Path) -> Rows:
-    """Read all rows through a plain connection; a table that is not there has none."""
-    rows: Rows = {"lease": {}, "sink": {}, "work": {}}
-    path = folder / "leases.db"
-    if not path.exists():
-        return rows
-    try:
-        with closing(sqlite3.connect(path, timeout=0)) as plain:
-            tables = {name for (name,) in plain.execute("SELECT name FROM sqlite_master")}
-            for table in rows.keys() & tables:
-                rows[table] = {row[0]: row for row in plain.execute(f"SELECT * FROM {table}")}
-    except sqlite3.Error as error:
-        raise Complaint(f"cannot read the database: {error}") from None
-    return rows
-
-
-def difference(found: Rows, wanted: Rows) -> str:
-    """Say where two sets of rows differ, in short."""
-    return "; ".join(
-        f"{table}: {str(found[table].get(name))[:60]}, not {str(wanted[table].get(name))[:60]}"
-        for table in found
-        for name in sorted({*found[table], *wanted[table]}, key=str)
-        if found[table].get(name) != wanted[table].get(name)
-    )
-
-
-@contextmanager
-def blaming(complaints: Counter[str], name: str) -> Iterator[None]:
-    """Count a complaint with what it was about, and go on."""
-    try:
-        yield
-    except Complaint as complaint:
-        complaints[f"{name}: {complaint}"] += 1
-
-
-# ---- Running
-
-
-class Run:
-    """A worker under strace."""
-
-    def __init__(self, plan: Plan, folder: Path, *options: str) -> None:
-        self.answered, self.pid, self.folder = 0, 0, folder
-        self._programme = PROGRAMMES[plan.programme]
-        self._log = folder.parent / f"{folder.name}.log"
-        # A filter in the kernel is several times as fast, but strace 6.1 kills nobody under it.
-        faster = () if "signal=KILL" in options[-1] else ("--seccomp-bpf",)
-        self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._socket.settimeout(LIMIT)
-        with theirs:
-            theirs.set_inheritable(True)
-            worker = (
-                *(sys.executable, "-I", "-S", "-B", str(HERE / "crash_worker.py")),
-                *(str(theirs.fileno()), plan.programme, str(folder), *plan[1:]),
-            )
-            self.process = subprocess.Popen(
-                ["strace", "-f", *faster, *STEADY, *options, "-o", str(self._log), *worker],
-                pass_fds=[theirs.fileno()],
-                stdin=subprocess.DEVNULL,
-                stderr=subprocess.PIPE,
-            )
-
-    def __enter__(self) -> Run:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._socket.close()  # a worker that waits then ends
-        with suppress(subprocess.TimeoutExpired):
-            self.process.wait(LIMIT)
-        if self.process.poll() is None:
-            self.kill()
-            self.process.kill()
-            self.process.wait(LIMIT)
-        if self.process.stderr:
-            with self.process.stderr as stream:
-                sys.stderr.write(stream.read().decode())
-
-    def messages(self) -> Iterator[Any]:
-        """Give what the worker tells of its calls; hold each answer against what is owed."""
-        while told := self._hear():
-            message = json.loads(told)
-            if message[0] == "begin":
-                self.pid = message[1]
-                continue
-            if message[0] == "ended":
-                continue
-            if message[0] == "answered":
-                step = self._programme[self.answered]
-                if message[1] != step.answer:
-                    raise Complaint(f"{step.name} returned {message[1]}, expected {step.answer}")
-                self.answered += 1
-            yield message
-
-    def answer_all(self) -> None:
-        """Hear the worker to its end, which is to come without an error."""
-        for message in self.messages():
-            if message[0] != "answered":
-                raise Complaint(f"unexpected message from the worker: {message}")
-
-    def _hear(self) -> bytes:
-        try:
-            return self._socket.recv(100_000)
-        except ConnectionError:
-            return b""
-        except TimeoutError:
-            raise Complaint(f"the worker sent no message for {LIMIT} s") from None
-
-    def go_on(self) -> None:
-        """Let the worker try again after an error."""
-        self._socket.send(b"!")
-
-    def opening(self) -> bool:
-        """Tell whether the call that is not answered yet is an opening."""
-        return self._programme[self.answered].name.startswith("open")
-
-    def open_anew(self) -> None:
-        """Let the worker open its objects anew, and try again."""
-        self._socket.send(b"O")
-
-    def kill(self) -> None:
-        """Kill the worker, not strace, which ends by itself then."""
-        with suppress(ProcessLookupError):
-            if self.pid:
-                os.kill(self.pid, signal.SIGKILL)
-
-    def log(self) -> str:
-        """Give what strace has written down."""
-        return self._log.read_text(encoding="utf-8", errors="replace")
-
-
-def chosen_points(
-    plan: Plan, calls: tuple[str, ...], dice: random.Random, most: int
-) -> list[Point]:
-    """Find each call that is made on the folder's files, or a sample of them."""
-    points, counts = [], Counter[str]()
-    with fresh(plan) as folder:
-        with Run(plan, folder, "-y", "-e", f"trace=?{',?'.join(calls)},sendto") as run:
-            run.answer_all()
-        begun = False
-        for line in run.log().splitlines():
-            found = re.match(r"\d+ +(\w+)\(", line)
-            if not found:
-                continue
-            call = found[1]
-            counts[call] += 1
-            begun = begun or call == "sendto"
-            if begun and call != "sendto" and str(folder) in line:
-                name = line.rpartition(str(folder))[2]
-                file = re.sub(r"\d+", "N", re.split(r"[\">]", name.lstrip("/"))[0]) or "the folder"
-                points.append(Point(call, counts[call], file))
-    return sorted(dice.sample(points, most)) if 0 < most < len(points) else points
-
-
-@contextmanager
-def fresh(plan: Plan) -> Iterator[Path]:
-    """Give a folder for one run, with the old results where they are to be replaced."""
-    with tempfile.TemporaryDirectory(prefix="crashes-", dir=RAM) as parent:
-        folder = Path(parent, "files")
-        folder.mkdir()
-        if plan.programme == "save":
-            save(OLD, folder / "results.json")
-        yield folder
-
-
-@contextmanager
-def ram() -> Iterator[Path]:
-    """Give a folder for one state."""
-    with tempfile.TemporaryDirectory(prefix="crashes-", dir=RAM) as folder:
-        yield Path(folder)
-
-
-# A real sync would tell nothing here: the kernel survives, and so does what it was given.
-RAM: Final = memory()
 
 if __name__ == "__main__":
     sys.exit(main())

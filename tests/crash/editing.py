@@ -27,6 +27,7 @@ import argparse
 import os
 import random
 import re
+import string
 import subprocess
 import sys
 import tempfile
@@ -34,7 +35,6 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from pathlib import Path
 from signal import SIGKILL
 from threading import Lock
@@ -46,37 +46,59 @@ from leasekit.cli.exits import ExitStatus
 from leasekit.files.copies import begun_of
 from leasekit.files.swap import exchange
 
-BROKEN: Final = {
-    "": "",
-    "swap": "swap.SWAP = 99",
-    "look": "real = swap.exchange; swap.exchange = lambda *both: real(*both) and False",
-}
+PROJECT: Final = Path(__file__).resolve().parents[2]
+
 # Every run pauses between the last comparison and the exchange. Otherwise other writers hit that
 # window so rarely that a broken variant can finish without a loss.
-PROGRAM: Final = """
-import sys, time; from leasekit import __main__; from leasekit.files import swap
-undelayed, pauses = swap.exchange, iter([0.03])
-def delayed(*both):
-    time.sleep(next(pauses, 0))
-    return undelayed(*both)
-swap.exchange = delayed
-{}
-sys.exit(__main__.main())"""
-COMMANDS: Final = (  # each prints the word once it is written
+EDIT_PROGRAM: Final = """
+import sys
+import time
+
+from leasekit.__main__ import main
+from leasekit.files import swap
+
+broken = sys.argv.pop(1)
+real_exchange = swap.exchange
+delay_seconds = 0.03
+
+def delayed_exchange(*paths):
+    global delay_seconds
+    time.sleep(delay_seconds)
+    delay_seconds = 0  # do not delay the second exchange, which undoes the first
+    exchanged = real_exchange(*paths)
+    if broken == "look":
+        return False  # the caller then assumes that there is no old file to check
+    return exchanged
+
+swap.exchange = delayed_exchange
+if broken == "swap":
+    swap.SWAP = 99  # an invalid flag, which forces the fallback to a plain rename
+sys.exit(main())
+"""
+# Each command adds the word $0 and prints it once it is written. $1 is a line number.
+SHELL_COMMANDS: Final = (
     'echo "$0" >> "$LEASE_OUTPUT" && echo "$0"',
     '{ sleep 0.1; echo "$0"; } >> "$LEASE_OUTPUT" && echo "$0"',
-    # A copy of what `person` has half saved may lack the line.
+    # The line may be missing if the file was copied while `person` was saving it.
     'sed -i "$1s/$/ $0/" "$LEASE_OUTPUT" && grep -o "$0" "$LEASE_OUTPUT" || true',
 )
-KINDS: Final = "published", "merged", "refused", "in conflict", "killed"
-LINES: Final = 20  # at the beginning
-LIMIT: Final = 60.0  # seconds that an edit may take
-WORD: Final = re.compile(r"(?:old|command|copy|person|log)\d{7}")
-BOTH: Final = re.compile(r"^<<<<<<< others\n(.*?)^=======\n(.*?)^>>>>>>> yours\n", re.M | re.S)
+REQUIRED_OUTCOMES: Final = ("published", "merged", "refused", "in conflict", "killed")
+# `--end` can report a usage error, because a leftover copy is removed as soon as the file contains
+# all of its changes.
+EXPECTED_STATUSES: Final = (0, Status.LOST, Status.WRONG, -SIGKILL)
+INITIAL_LINES: Final = 20
+EDIT_TIMEOUT_SECONDS: Final = 60.0
+KILL_PROBABILITY: Final = 0.1
+DATABASE_PROBABILITY: Final = 0.2
+WORD: Final = re.compile(r"(?:old|command|copy|person|log)\d{7}")  # the writer, and the time in ms
+QUOTED_PATH: Final = re.compile(r"'(/[^']*)'")
+CONFLICT: Final = re.compile(
+    r"^<<<<<<< others\n(.*?)^=======\n(.*?)^>>>>>>> yours\n", re.MULTILINE | re.DOTALL
+)
 
 
 def main() -> int:
-    """Let them write for a while, and tell what has become of it."""
+    """Run the writers, print the outcomes, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -84,186 +106,222 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="random seed (default: 1)")
     parser.add_argument(
         "--broken",
-        choices=[*BROKEN][1:],
+        choices=["swap", "look"],
         default="",
         help="disable a safeguard, as a negative control",
     )
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="editing-") as folder:
-        desk = Desk(Path(folder).resolve(), options.seed, BROKEN[options.broken])
-        desk.work(options.seconds)
-        lost = desk.lost()
-    for kind in KINDS:
-        print(f"{kind:11} {desk.ends[kind]:6,}")
-    print(f"looked for {len(desk.written):,} words: {len(lost):,} lost,", end=" ")
-    print(f"{len(desk.destroyed):,} overwritten by the `person` writer (allowed)")
+    with tempfile.TemporaryDirectory(prefix="editing-") as directory:
+        writers = ConcurrentWriters(Path(directory).resolve(), options.seed, options.broken)
+        writers.run(options.seconds)
+        lost = writers.lost_words()
+    for outcome in REQUIRED_OUTCOMES:
+        print(f"{outcome:11} {writers.outcomes[outcome]:6,}")
+    print(
+        f"looked for {len(writers.written):,} words: {len(lost):,} lost, "
+        f"{len(writers.overwritten):,} overwritten by the `person` writer (allowed)"
+    )
     for word in lost:
-        print(f"LOST: the word that `{word[:-7]}` wrote at {int(word[-7:]) / 1000:.3f} s")
-    for wrong in desk.wrongs:
-        print(f"FAILED: {wrong}")
+        writer = word.rstrip(string.digits)
+        elapsed_ms = int(word.removeprefix(writer))
+        print(f"LOST: the word that `{writer}` wrote at {elapsed_ms / 1000:.3f} s")
+    for failure in writers.failures:
+        print(f"FAILED: {failure}")
     if options.broken:
         return 0 if lost else 1
-    return 1 if lost or desk.wrongs or not all(desk.ends[kind] for kind in KINDS) else 0
+    saw_all_outcomes = all(writers.outcomes[outcome] for outcome in REQUIRED_OUTCOMES)
+    return 1 if lost or writers.failures or not saw_all_outcomes else 0
 
 
-class Desk:
-    """A file, its writers, and what is known of their words."""
+class ConcurrentWriters:
+    """Four writers of one file, and a record of the words that they wrote."""
 
-    def __init__(self, folder: Path, seed: int, broken: str) -> None:
-        self.folder, self.file, self.printed = folder, folder / "plan.txt", folder / "printed"
-        self.program, self.dice, self.deadly = PROGRAM.format(broken), random.Random(seed), 0.1
-        self.written = {f"old{number:07}" for number in range(LINES)}
-        self.destroyed, self.named, self.left = set[str](), set[Path](), set[Path]()
-        self.ends, self.wrongs = Counter[str](), list[str]()
-        # `person` and `log` alone take turns, to know who has destroyed what.
-        self.careless = Lock()
+    def __init__(self, directory: Path, seed: int, broken: str) -> None:
+        self.directory = directory
+        self.file = directory / "plan.txt"
+        self.stdout_path = directory / "stdout"  # collects the words that SHELL_COMMANDS print
+        self.broken = broken
+        self.rng = random.Random(seed)
+        self.kill_probability = KILL_PROBABILITY
+        self.written = {f"old{number:07}" for number in range(INITIAL_LINES)}
+        self.overwritten: set[str] = set()
+        self.reported_paths: set[Path] = set()
+        self.leftover_copies: set[Path] = set()
+        self.outcomes = Counter[str]()
+        self.failures: list[str] = []
+        # Serializes `person` and `log`, so that `person` knows exactly which words it overwrote.
+        self.direct_write_lock = Lock()
         self.file.write_text("".join(f"{word}\n" for word in sorted(self.written)))
-        self.begun = time.monotonic()
+        self.started = time.monotonic()
 
-    def work(self, seconds: float) -> None:
-        """Let all write for so long, and then take up what was left behind."""
+    def run(self, seconds: float) -> None:
+        """Run the writers for `seconds`, and then submit all leftover copies."""
 
         def repeat(write: Callable[[], None]) -> None:
-            while time.monotonic() < self.begun + seconds:
+            while time.monotonic() < self.started + seconds:
                 write()
-                time.sleep(self.dice.uniform(0, 0.3))
+                time.sleep(self.rng.uniform(0, 0.3))
 
         with ThreadPoolExecutor() as pool:
-            writers = self.command, self.copy, self.person, self.log
-            for writer in [pool.submit(repeat, write) for write in writers]:
-                writer.result()
-        time.sleep(1)  # the command of an edit that was killed works on
-        self.deadly = 0
-        self.command()  # which is told what is left
-        while self.left:
-            self.copy()
+            writers = (self.edit_with_command, self.edit_copy, self.overwrite, self.append)
+            futures = [pool.submit(repeat, write) for write in writers]
+            for future in futures:
+                future.result()
+        time.sleep(1)  # the shell command of a killed edit may still be running
+        self.kill_probability = 0
+        self.edit_with_command()  # its messages name the remaining copies
+        while self.leftover_copies:
+            self.edit_copy()
+        self.written |= read_words(self.stdout_path)
 
-    def lost(self) -> list[str]:
-        """Return the words that are nowhere."""
-        self.written |= words(self.printed)
-        there = set[str]().union(*map(words, [self.file, *self.named]))
-        return sorted(self.written - there - self.destroyed)
+    def lost_words(self) -> list[str]:
+        """Return the words that should be in the file or in a reported copy, but are not."""
+        missing = self.written - self.overwritten
+        for path in (self.file, *self.reported_paths):
+            missing -= read_words(path)
+        return sorted(missing)
 
-    def command(self) -> None:
-        """Change a line, or append one; if that is refused, the word must be where it is said."""
-        word, line = self.word("command"), str(self.dice.randint(1, LINES))
-        status, paths = self.edit("--", "sh", "-c", self.dice.choice(COMMANDS), word, line)
-        if status == ExitStatus.LOST and not any(word in words(path) for path in paths):
-            self.wrongs.append(f"the refused edit {word} was not saved in {[*map(str, paths)]}")
-        self.ends[{0: "published", ExitStatus.LOST: "refused"}.get(status, "")] += 1
-        self.left |= {path for path in paths if begun_of(path, str(self.file)).exists()}
+    def edit_with_command(self) -> None:
+        """Act as `command`. If the edit is refused, a reported copy must contain the word."""
+        word = self.new_word("command")
+        line_number = self.rng.randint(1, INITIAL_LINES)
+        script = self.rng.choice(SHELL_COMMANDS)
+        status, paths = self.run_edit("--", "sh", "-c", script, word, str(line_number))
+        if status == 0:
+            self.outcomes["published"] += 1
+        elif status == Status.LOST:
+            self.outcomes["refused"] += 1
+            if not any(word in read_words(path) for path in paths):
+                names = [str(path) for path in paths]
+                self.failures.append(f"the refused edit {word} was not saved in {names}")
+        self.leftover_copies |= {path for path in paths if self.merge_base(path).exists()}
 
-    def copy(self) -> None:
-        """Begin a copy and change it, or take up one that was left; end it until it is in."""
-        if self.left:
-            copy = self.left.pop()
+    def edit_copy(self) -> None:
+        """Act as `copy`: submit a leftover or new working copy until it is accepted."""
+        if self.leftover_copies:
+            copy = self.leftover_copies.pop()
         else:
-            word = self.word("copy")
-            copy = self.folder / word
-            if self.edit("--begin", str(copy))[0]:
+            word = self.new_word("copy")
+            copy = self.directory / word
+            status, _ = self.run_edit("--begin", str(copy))
+            if status != 0:
                 return
-            copy.write_text(self.add(word, copy.read_text()))
+            copy.write_text(self.insert_word(word, copy.read_text()))
             self.written.add(word)
-            time.sleep(self.dice.uniform(0, 0.1))
+            time.sleep(self.rng.uniform(0, 0.1))
         while copy.exists():
-            others = words(self.file) - words(begun_of(copy, str(self.file)))
-            status, _ = self.edit("--end", str(copy), *["--union"] * self.dice.choice((0, 0, 1)))
-            if not status:
-                self.ends["merged" if others else "published"] += 1
-            elif BOTH.search(text := read(copy)):
-                self.ends["in conflict"] += 1
-                copy.write_text(BOTH.sub(mended, text))
+            concurrent_words = read_words(self.file) - read_words(self.merge_base(copy))
+            options = ["--end", str(copy)]
+            if self.rng.random() < 1 / 3:
+                options.append("--union")
+            status, _ = self.run_edit(*options)
+            if status == 0:
+                self.outcomes["merged" if concurrent_words else "published"] += 1
+            elif CONFLICT.search(text := read_if_exists(copy)):
+                self.outcomes["in conflict"] += 1
+                copy.write_text(CONFLICT.sub(resolve_conflict, text))
 
-    def person(self) -> None:
-        """Read all, think, and save all, into the file or by a new one; note what that destroys."""
-        word, text = self.word("person"), self.file.read_text()
-        time.sleep(self.dice.uniform(0, 0.03))
-        text = self.add(word, text)
-        with self.careless:
-            if self.dice.random() < 0.5:
-                (new := self.folder / "new").write_text(text)
-                exchange(str(new), str(self.file))  # a rename that keeps what was there
-                old = new.read_text()
+    def overwrite(self) -> None:
+        """Act as `person`: save a stale version by renaming or in place, and record the damage."""
+        word = self.new_word("person")
+        text = self.file.read_text()
+        time.sleep(self.rng.uniform(0, 0.03))
+        text = self.insert_word(word, text)
+        with self.direct_write_lock:
+            if self.rng.random() < 0.5:
+                temporary = self.directory / "new"
+                temporary.write_text(text)
+                exchange(str(temporary), str(self.file))  # like a rename, but keeps the old file
+                replaced_text = temporary.read_text()
             else:
                 with open(self.file, "r+") as file:
-                    old = file.read()
+                    replaced_text = file.read()
                     file.seek(0)
                     file.truncate()
                     file.write(text)
-        self.destroyed |= {*WORD.findall(old)} - {*WORD.findall(text)}
+        self.overwritten |= find_words(replaced_text) - find_words(text)
         self.written.add(word)
 
-    def log(self) -> None:
-        """Append a line."""
-        word = self.word("log")
-        with self.careless, open(self.file, "a") as file:
+    def append(self) -> None:
+        """Act as `log`: append a line."""
+        word = self.new_word("log")
+        with self.direct_write_lock, open(self.file, "a") as file:
             print(word, file=file)
         self.written.add(word)
 
-    def word(self, who: str) -> str:
-        """Return a new word."""
-        return f"{who}{round((time.monotonic() - self.begun) * 1000):07}"
+    def merge_base(self, copy: Path) -> Path:
+        """Return the path that stores the original content of a working copy."""
+        return begun_of(copy, str(self.file))
 
-    def add(self, word: str, text: str) -> str:
-        """Add a word to some line, or a line."""
+    def new_word(self, writer: str) -> str:
+        elapsed_ms = round((time.monotonic() - self.started) * 1000)
+        return f"{writer}{elapsed_ms:07}"
+
+    def insert_word(self, word: str, text: str) -> str:
+        """Return `text` with `word` appended to a random line, or on a new line."""
         lines = text.splitlines()
-        if lines and self.dice.random() < 0.5:
-            lines[self.dice.randrange(len(lines))] += f" {word}"
+        if lines and self.rng.random() < 0.5:
+            lines[self.rng.randrange(len(lines))] += f" {word}"
         else:
             lines.append(word)
-        return "\n".join([*lines, ""])
+        return "\n".join(lines) + "\n"
 
-    def edit(self, *options: str) -> tuple[int, list[Path]]:
-        """Run `leases edit`, or kill it in the midst; return its status, and what it has named."""
+    def run_edit(self, *options: str) -> tuple[int, list[Path]]:
+        """Run `leases edit`, and maybe kill it. Return its status and the paths that it printed."""
         environment = dict(os.environ)
         environment.pop("LEASES_DB", None)
-        if self.dice.random() < 0.2:
-            environment["LEASES_DB"] = str(self.folder / "db")
-        dies = self.dice.random() < self.deadly
-        command = [sys.executable, "-c", self.program, "edit", str(self.file), "--ttl=1", *options]
-        with open(self.printed, "a") as printed:
+        if self.rng.random() < DATABASE_PROBABILITY:
+            environment["LEASES_DB"] = str(self.directory / "db")
+        should_kill = self.rng.random() < self.kill_probability
+        arguments = ["edit", str(self.file), "--ttl=1", *options]
+        with open(self.stdout_path, "a") as stdout:
             try:
-                ended = subprocess.run(
-                    command,
-                    cwd=Path(__file__).parents[2],
+                process = subprocess.run(
+                    [sys.executable, "-c", EDIT_PROGRAM, self.broken, *arguments],
+                    cwd=PROJECT,
                     env=environment,
-                    stdout=printed,
+                    stdout=stdout,
                     stderr=subprocess.PIPE,
-                    timeout=self.dice.uniform(0.05, 0.3) if dies else LIMIT,
+                    timeout=self.rng.uniform(0.05, 0.3) if should_kill else EDIT_TIMEOUT_SECONDS,
                 )
-                status, told = ended.returncode, ended.stderr.decode()
-            except subprocess.TimeoutExpired as late:  # and killed
-                if not dies:
+                status = process.returncode
+                stderr = process.stderr.decode()
+            except subprocess.TimeoutExpired as error:  # run() has killed the process
+                if not should_kill:
                     raise
-                status, told = -SIGKILL, (late.stderr or b"").decode()
-                self.ends["killed"] += 1
-        # A copy that is left is cleared away as soon as all of it is in the file.
-        if status not in (0, ExitStatus.LOST, -SIGKILL, ExitStatus.USAGE):
-            self.wrongs.append(
-                f"leases edit {' '.join(options)} exited with status {status}: {told}"
+                status = -SIGKILL
+                stderr = (error.stderr or b"").decode()
+                self.outcomes["killed"] += 1
+        if status not in EXPECTED_STATUSES:
+            self.failures.append(
+                f"leases edit {' '.join(options)} exited with status {status}: {stderr}"
             )
-        paths = [Path(path) for path in re.findall(r"'(/[^']*)'", told)]
-        self.named |= {*paths}
+        paths = [Path(path) for path in QUOTED_PATH.findall(stderr)]
+        self.reported_paths |= set(paths)
         return status, paths
 
 
-def mended(found: re.Match[str]) -> str:
-    """Return what others have written in some lines, and what else there is in ours."""
-    others, ours = found.groups()
-    more = {*WORD.findall(ours)} - {*WORD.findall(others)}
-    return others + " ".join(sorted(more)) + "\n" * bool(more)
+def resolve_conflict(conflict: re.Match[str]) -> str:
+    """Keep the other side of a conflict, and append the words that only our side has."""
+    theirs, ours = conflict.groups()
+    if extra_words := find_words(ours) - find_words(theirs):
+        return theirs + " ".join(sorted(extra_words)) + "\n"
+    return theirs
 
 
-def words(path: Path) -> set[str]:
-    """Return the words of a file."""
-    return {*WORD.findall(read(path))}
+def find_words(text: str) -> set[str]:
+    return set(WORD.findall(text))
 
 
-def read(path: Path) -> str:
-    """Return the text of a file; one that is gone by now has none."""
-    with suppress(FileNotFoundError):
+def read_words(path: Path) -> set[str]:
+    return find_words(read_if_exists(path))
+
+
+def read_if_exists(path: Path) -> str:
+    try:
         return path.read_text()
-    return ""
+    except FileNotFoundError:
+        return ""
 
 
 if __name__ == "__main__":

@@ -16,249 +16,319 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Callable, Iterator
+from enum import Enum, auto
+from functools import partial
 from typing import Final, NamedTuple
 
-SECTOR: Final = 512
-KEPT, LOST, LITTER = "kept", "lost", "litter"
-# What a log must show to be read; a call of another kind on the folder's files is an error.
-CALLS: Final = (
+SECTOR_BYTES: Final = 512
+SURVIVAL_PROBABILITIES: Final = (0.1, 0.5, 0.9)
+# The system calls to trace. Some are not modeled: they are traced so that the parser can reject a
+# log in which they affect the directory.
+SYSCALLS: Final = (
     *("open", "openat", "creat", "close", "lseek", "dup", "dup2", "dup3"),
     *("write", "pwrite64", "writev", "pwritev", "pwritev2", "sendfile", "copy_file_range"),
     *("ftruncate", "truncate", "fallocate", "fsync", "fdatasync", "sync_file_range"),
     *("unlink", "unlinkat", "rename", "renameat", "renameat2", "link", "linkat", "sendto"),
 )
-LINE: Final = re.compile(r"^\d+ +(\w+)\((.*)\) += (-?\d+|\?)", re.DOTALL)
-TEXT: Final = re.compile(r'"((?:\\x[0-9a-f]{2})*)"(\.\.\.)?')
+STRING_OPTIONS: Final = ("-xx", "-s", "1000000")  # make strace print whole strings, in hexadecimal
+SYSCALL_LINE: Final = re.compile(r"^\d+ +(\w+)\((.*)\) += (-?\d+|\?)", re.DOTALL)
+EXIT_OR_SIGNAL_LINE: Final = re.compile(r"^\d+ +(\+\+\+|---)")
+HEX_STRING: Final = re.compile(r'"((?:\\x[0-9a-f]{2})*)"')
 
 
 class Write(NamedTuple):
-    """Bytes that were given to a file."""
+    """A write to a file."""
 
-    file: int
+    inode: int
     offset: int
     data: bytes
 
-    def pieces(self) -> Iterator[tuple[int, bytes]]:
-        """Cut it where sectors meet."""
+    def sectors(self) -> Iterator[tuple[int, bytes]]:
+        """Split the write at sector boundaries, and yield the offset and data of each part."""
         start = self.offset
         end = start + len(self.data)
         while start < end:
-            stop = min(end, (start // SECTOR + 1) * SECTOR)
+            stop = min(end, (start // SECTOR_BYTES + 1) * SECTOR_BYTES)
             yield start, self.data[start - self.offset : stop - self.offset]
             start = stop
 
 
 class Truncate(NamedTuple):
-    """A file's new size."""
+    """A change to the size of a file."""
 
-    file: int
+    inode: int
     size: int
 
 
-class Name(NamedTuple):
-    """A name given to a file, and the one it had before."""
+class Link(NamedTuple):
+    """A new directory entry: the file was created, or renamed from `old_name`."""
 
     name: str
-    file: int
-    before: str = ""
+    inode: int
+    old_name: str = ""
 
 
 class Unlink(NamedTuple):
-    """A name taken away."""
+    """The removal of a directory entry."""
 
     name: str
 
 
 class Sync(NamedTuple):
-    """A file, or None for the folder, all of which is kept from here on."""
+    """A sync of a file, or of the directory if `inode` is None."""
 
-    file: int | None
-
-
-class Answer(NamedTuple):
-    """What the process told its parent."""
-
-    told: str
+    inode: int | None
 
 
-Effect = Write | Truncate | Name | Unlink | Sync | Answer
-Fate = Callable[[int, int], str]  # of a piece of an effect that is not kept yet
+class Message(NamedTuple):
+    """A message from the process to its parent."""
+
+    text: str
+
+
+Effect = Write | Truncate | Link | Unlink | Sync | Message
+DiskState = dict[str, bytes]  # file contents, by name
+
+
+class Fate(Enum):
+    """What a power failure does to an unsynced change."""
+
+    KEPT = auto()
+    LOST = auto()
+    GARBAGE = auto()
+
+
+# Takes the index of an unsynced effect, and the index of a sector within that effect.
+LossPattern = Callable[[int, int], Fate]
 
 
 class LogError(Exception):
-    """A log of strace that holds what is not understood here."""
+    """An strace log contains a line that the model cannot represent."""
 
 
-def read_log(log: str, folder: str, files: tuple[str, ...] = ()) -> list[Effect]:
-    """Read what `strace -f -xx` wrote of one process: its effects on the files of a folder.
+def parse_log(log: str, directory: str, initial_names: tuple[str, ...] = ()) -> list[Effect]:
+    """Return the effects of one process on `directory`, from the output of `strace -f -xx`.
 
-    `files` stand there at the beginning, numbered from 0.
+    The files in `initial_names` exist at the start, and their inodes are numbered from 0.
     """
-    names = {name: number for number, name in enumerate(files)}
-    sizes = dict.fromkeys(range(len(files)), 0)
-    opened: dict[int, int | None] = {}  # by descriptor; None is the folder
-    places: dict[int, int] = {}
-    effects: list[Effect] = []
+    parser = _LogParser(directory, initial_names)
     for line in log.splitlines():
-        found = LINE.match(line)
-        if not found:
-            if re.match(r"^\d+ +(\+\+\+|---)", line):
-                continue
-            raise LogError(f"unsupported strace line: {line[:200]}")
-        call, arguments, result = found[1], found[2], found[3]
-        if result in ("-1", "?"):
-            continue
-        texts = [bytes.fromhex(text.replace("\\x", "")) for text, cut in TEXT.findall(arguments)]
-        if '"...' in arguments:
+        if '"...' in line:
             raise LogError(f"truncated strace line: {line[:200]}")
-        inside = [_inside(text, folder) for text in texts]
-        head = arguments.split(",")[0].strip()
-        descriptor = int(head) if head.isdigit() else -1
-        if call == "sendto":
-            effects.append(Answer(texts[0].decode()))
-        elif call == "close":
-            opened.pop(descriptor, None)
-        elif call in ("open", "openat"):
-            name = inside[0]
-            if name == "":
-                opened[int(result)] = None
-            elif name is not None and not name.endswith("-shm"):
-                if name not in names:
-                    names[name] = max([-1, *sizes]) + 1
-                    sizes[names[name]] = 0
-                    effects.append(Name(name, names[name]))
-                if "O_TRUNC" in arguments:
-                    effects.append(Truncate(names[name], 0))
-                opened[int(result)] = names[name]
-                places[int(result)] = 0
-        elif call.startswith("unlink"):
-            name = inside[0]
-            if name in names:
-                effects.append(Unlink(name))
-                del names[name]
-        elif call.startswith("rename"):
-            old, new = inside
-            if old in names and new is not None:
-                names[new] = names.pop(old)
-                effects.append(Name(new, names[new], old))
-        elif descriptor in opened:
-            file = opened[descriptor]
-            if call in ("fsync", "fdatasync"):
-                effects.append(Sync(file))
-            elif file is not None and call == "lseek":
-                places[descriptor] = int(result)
-            elif file is not None and call == "ftruncate":
-                effects.append(Truncate(file, int(arguments.split(",")[1])))
-            elif file is not None and call in ("write", "pwrite64"):
-                offset = places[descriptor]
-                if call == "pwrite64":
-                    offset = int(arguments.rsplit(",", 1)[1])
-                else:
-                    places[descriptor] += int(result)
-                effects.append(Write(file, offset, texts[0][: int(result)]))
-            else:
-                raise LogError(f"unsupported strace line: {line[:200]}")
-        elif any(name is not None for name in inside):
+        if not parser.parse_line(line):
             raise LogError(f"unsupported strace line: {line[:200]}")
-    return effects
+    return parser.effects
 
 
-def told(text: str) -> str:
-    """Write a text as strace does it with -xx."""
+def hex_escape(text: str) -> str:
+    """Encode a string as `strace -xx` prints it."""
     return "".join(f"\\x{byte:02x}" for byte in text.encode())
 
 
-def _inside(path: bytes, folder: str) -> str | None:
-    """Give a path's name in the folder, "" for the folder itself, None for one elsewhere."""
-    here = folder.encode()
-    if path == here:
-        return ""
-    return path[len(here) + 1 :].decode() if path.startswith(here + b"/") else None
+class _LogParser:
+    """Tracks file names and descriptors in order to translate system calls into effects."""
+
+    def __init__(self, directory: str, initial_names: tuple[str, ...]) -> None:
+        self.effects: list[Effect] = []
+        self._directory = directory.encode()
+        self._inodes = {name: inode for inode, name in enumerate(initial_names)}
+        self._next_inode = len(initial_names)
+        self._open_inodes: dict[int, int | None] = {}  # by descriptor; None is the directory
+        self._offsets: dict[int, int] = {}  # by descriptor
+
+    def parse_line(self, line: str) -> bool:
+        """Record the effects of a line, and return whether the line is supported."""
+        match = SYSCALL_LINE.match(line)
+        if not match:
+            return EXIT_OR_SIGNAL_LINE.match(line) is not None
+        syscall, arguments, result = match.groups()
+        if result in ("-1", "?"):  # the call failed or never returned
+            return True
+        strings = [bytes.fromhex(text.replace("\\x", "")) for text in HEX_STRING.findall(arguments)]
+        names = [self._relative_name(string) for string in strings]
+        first_argument = arguments.split(",")[0].strip()
+        descriptor = int(first_argument) if first_argument.isdigit() else -1
+        if syscall == "sendto":
+            self.effects.append(Message(strings[0].decode()))
+        elif syscall == "close":
+            self._open_inodes.pop(descriptor, None)
+        elif syscall in ("open", "openat"):
+            self._open(names[0], int(result), truncate="O_TRUNC" in arguments)
+        elif syscall.startswith("unlink"):
+            self._unlink(names[0])
+        elif syscall.startswith("rename"):
+            self._rename(*names)
+        elif descriptor in self._open_inodes:
+            return self._parse_file_call(syscall, descriptor, arguments, strings, int(result))
+        else:
+            return all(name is None for name in names)
+        return True
+
+    def _open(self, name: str | None, descriptor: int, *, truncate: bool) -> None:
+        if name is None or name.endswith("-shm"):
+            return
+        if name == "":
+            self._open_inodes[descriptor] = None
+            return
+        if name not in self._inodes:
+            self._inodes[name] = self._next_inode
+            self._next_inode += 1
+            self.effects.append(Link(name, self._inodes[name]))
+        if truncate:
+            self.effects.append(Truncate(self._inodes[name], 0))
+        self._open_inodes[descriptor] = self._inodes[name]
+        self._offsets[descriptor] = 0
+
+    def _unlink(self, name: str | None) -> None:
+        if name in self._inodes:
+            self.effects.append(Unlink(name))
+            del self._inodes[name]
+
+    def _rename(self, old_name: str | None, new_name: str | None) -> None:
+        if old_name in self._inodes and new_name is not None:
+            self._inodes[new_name] = self._inodes.pop(old_name)
+            self.effects.append(Link(new_name, self._inodes[new_name], old_name))
+
+    def _parse_file_call(
+        self, syscall: str, descriptor: int, arguments: str, strings: list[bytes], result: int
+    ) -> bool:
+        """Record a call on an open descriptor, and return whether the call is supported."""
+        inode = self._open_inodes[descriptor]
+        last_argument = arguments.split(",")[-1]
+        if syscall in ("fsync", "fdatasync"):
+            self.effects.append(Sync(inode))
+        elif inode is None:
+            return False
+        elif syscall == "lseek":
+            self._offsets[descriptor] = result
+        elif syscall == "ftruncate":
+            self.effects.append(Truncate(inode, int(last_argument)))
+        elif syscall == "pwrite64":
+            self.effects.append(Write(inode, int(last_argument), strings[0][:result]))
+        elif syscall == "write":
+            self.effects.append(Write(inode, self._offsets[descriptor], strings[0][:result]))
+            self._offsets[descriptor] += result
+        else:
+            return False
+        return True
+
+    def _relative_name(self, path: bytes) -> str | None:
+        """Return `path` relative to the directory: "" for the directory, None if outside it."""
+        if path == self._directory:
+            return ""
+        prefix = self._directory + b"/"
+        return path.removeprefix(prefix).decode() if path.startswith(prefix) else None
 
 
-class Recording:
-    """A process's effects on a folder, and the states that a cut can leave of them.
+class DiskHistory:
+    """The effects of a process on a directory, from which crash states can be generated.
 
-    `before` holds the files that stood there, by name, in the order in which they are numbered.
+    `initial_state` lists the files that existed at the start, in inode order. A `cut` is the time
+    of a power failure, expressed as the number of effects that precede it.
     """
 
-    def __init__(self, effects: list[Effect], before: dict[str, bytes] | None = None) -> None:
-        self.effects, self.before = effects, before or {}
-        self._kept_from = [self._kept(number) for number in range(len(effects))]
+    def __init__(self, effects: list[Effect], initial_state: DiskState | None = None) -> None:
+        self.effects = effects
+        self._initial_state = initial_state or {}
+        self._durable_from = [self._first_durable_cut(index) for index in range(len(effects))]
 
-    def _kept(self, number: int) -> int:
-        """Find the first moment from which on an effect survives every cut."""
-        effect = self.effects[number]
-        if isinstance(effect, (Sync, Answer)):
-            return 0
-        sync = Sync(None if isinstance(effect, (Name, Unlink)) else effect.file)
-        later = range(number, len(self.effects))
-        return next((one + 1 for one in later if self.effects[one] == sync), len(self.effects) + 1)
+    def messages(self, cut: int) -> list[str]:
+        """Return the messages that the process sent before `cut`."""
+        return [effect.text for effect in self.effects[:cut] if isinstance(effect, Message)]
 
-    def pending(self, cut: int) -> list[int]:
-        """Number the effects before a cut that need not have survived it."""
-        return [number for number in range(cut) if self._kept_from[number] > cut]
-
-    def answers(self, cut: int) -> list[str]:
-        """Give what the process had told before a cut."""
-        return [one.told for one in self.effects[:cut] if isinstance(one, Answer)]
-
-    def state(self, cut: int, fate: Fate, litter: random.Random) -> dict[str, bytes]:
-        """Build the files that a cut leaves, if this is what became of what was not kept yet."""
-        content = {number: bytearray(text) for number, text in enumerate(self.before.values())}
-        found = {name: number for number, name in enumerate(self.before)}
-        for number, effect in enumerate(self.effects[:cut]):
-            sure = self._kept_from[number] <= cut
-            if isinstance(effect, Write):
-                file = content.setdefault(effect.file, bytearray())
-                pieces = [(effect.offset, effect.data)] if sure else effect.pieces()
-                for piece, (offset, data) in enumerate(pieces):
-                    end = KEPT if sure else fate(number, piece)
-                    if end == KEPT:
-                        _put(file, offset, data)
-                    elif end == LITTER and offset >= len(file):
-                        _put(file, offset, litter.randbytes(len(data)))
-            elif isinstance(effect, (Sync, Answer)) or not (sure or fate(number, 0) == KEPT):
-                continue
-            elif isinstance(effect, Truncate):
-                file = content.setdefault(effect.file, bytearray())
-                _put(file, effect.size, b"")
-                del file[effect.size :]
-            elif isinstance(effect, Name):
-                if effect.before and found.get(effect.before) == effect.file:
-                    del found[effect.before]
-                found[effect.name] = effect.file
-            else:
-                found.pop(effect.name, None)
-        return {name: bytes(content.get(file, b"")) for name, file in found.items()}
-
-    def states(self, cut: int, dice: random.Random, rounds: int) -> Iterator[dict[str, bytes]]:
-        """Give the states that a cut can have left: the plain ones, and `rounds` by the dice."""
-        seen = set[tuple[tuple[str, bytes], ...]]()
-        for fate in self._fates(cut, dice, rounds):
-            state = self.state(cut, fate, dice)
-            key = tuple(sorted(state.items()))
+    def states(self, cut: int, rng: random.Random, random_patterns: int) -> Iterator[DiskState]:
+        """Yield distinct possible states after `cut`: systematic cases first, then random ones."""
+        seen = set()
+        for pattern in self._loss_patterns(cut, rng, random_patterns):
+            state = self._build_state(cut, pattern, rng)
+            key = frozenset(state.items())
             if key not in seen:
                 seen.add(key)
                 yield state
 
-    def _fates(self, cut: int, dice: random.Random, rounds: int) -> Iterator[Fate]:
-        pending = self.pending(cut)
-        yield lambda *_: KEPT
-        if not pending:
+    def _first_durable_cut(self, index: int) -> int:
+        """Return the earliest cut that an effect is certain to survive."""
+        effect = self.effects[index]
+        if isinstance(effect, (Sync, Message)):
+            return 0
+        sync = Sync(None if isinstance(effect, (Link, Unlink)) else effect.inode)
+        try:
+            return self.effects.index(sync, index) + 1
+        except ValueError:  # never synced
+            return len(self.effects) + 1
+
+    def _build_state(self, cut: int, pattern: LossPattern, rng: random.Random) -> DiskState:
+        """Replay the effects before `cut`, applying `pattern` to the unsynced ones."""
+        contents = dict(enumerate(map(bytearray, self._initial_state.values())))
+        inodes = {name: inode for inode, name in enumerate(self._initial_state)}
+        for index, effect in enumerate(self.effects[:cut]):
+            if isinstance(effect, (Sync, Message)):
+                continue
+            durable = self._durable_from[index] <= cut
+            if isinstance(effect, Write):
+                content = contents.setdefault(effect.inode, bytearray())
+                if durable:
+                    _write_at(content, effect.offset, effect.data)
+                    continue
+                for sector, (offset, data) in enumerate(effect.sectors()):
+                    fate = pattern(index, sector)
+                    if fate is Fate.KEPT:
+                        _write_at(content, offset, data)
+                    elif fate is Fate.GARBAGE and offset >= len(content):
+                        _write_at(content, offset, rng.randbytes(len(data)))
+            elif not durable and pattern(index, 0) is not Fate.KEPT:
+                continue
+            elif isinstance(effect, Truncate):
+                content = contents.setdefault(effect.inode, bytearray())
+                _pad(content, effect.size)
+                del content[effect.size :]
+            elif isinstance(effect, Link):
+                if effect.old_name and inodes.get(effect.old_name) == effect.inode:
+                    del inodes[effect.old_name]
+                inodes[effect.name] = effect.inode
+            else:
+                inodes.pop(effect.name, None)
+        return {name: bytes(contents.get(inode, b"")) for name, inode in inodes.items()}
+
+    def _loss_patterns(
+        self, cut: int, rng: random.Random, random_patterns: int
+    ) -> Iterator[LossPattern]:
+        unsynced = [index for index in range(cut) if self._durable_from[index] > cut]
+        yield lambda index, sector: Fate.KEPT
+        if not unsynced:
             return
-        yield lambda *_: LOST
-        for one in pending:  # a generator's functions are asked before the next one is made
-            yield lambda number, _: LOST if number == one else KEPT  # noqa: B023
-            yield lambda number, _: KEPT if number == one else LOST  # noqa: B023
-        last = self.effects[pending[-1]]
-        for torn in range(1, len([*last.pieces()])) if isinstance(last, Write) else ():
-            yield lambda number, piece: LOST if number == pending[-1] and piece >= torn else KEPT  # noqa: B023
-        for _ in range(rounds):
-            chance = dice.choice((0.1, 0.5, 0.9))
-            yield lambda *_: KEPT if dice.random() < chance else dice.choice((LOST, LITTER))  # noqa: B023
+        yield lambda index, sector: Fate.LOST
+        for target in unsynced:
+            yield partial(_lose_only, target)
+            yield partial(_keep_only, target)
+        last_effect = self.effects[unsynced[-1]]
+        if isinstance(last_effect, Write):
+            for sectors_kept in range(1, len(list(last_effect.sectors()))):
+                yield partial(_tear, unsynced[-1], sectors_kept)
+        for _ in range(random_patterns):
+            yield partial(_keep_randomly, rng, rng.choice(SURVIVAL_PROBABILITIES))
 
 
-def _put(file: bytearray, offset: int, data: bytes) -> None:
-    file.extend(bytes(max(0, offset - len(file))))
-    file[offset : offset + len(data)] = data
+def _lose_only(target: int, index: int, sector: int) -> Fate:
+    return Fate.LOST if index == target else Fate.KEPT
+
+
+def _keep_only(target: int, index: int, sector: int) -> Fate:
+    return Fate.KEPT if index == target else Fate.LOST
+
+
+def _tear(target: int, sectors_kept: int, index: int, sector: int) -> Fate:
+    return Fate.LOST if index == target and sector >= sectors_kept else Fate.KEPT
+
+
+def _keep_randomly(rng: random.Random, probability: float, index: int, sector: int) -> Fate:
+    return Fate.KEPT if rng.random() < probability else rng.choice((Fate.LOST, Fate.GARBAGE))
+
+
+def _pad(content: bytearray, size: int) -> None:
+    content.extend(bytes(max(0, size - len(content))))
+
+
+def _write_at(content: bytearray, offset: int, data: bytes) -> None:
+    _pad(content, offset)
+    content[offset : offset + len(data)] = data

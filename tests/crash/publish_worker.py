@@ -1,6 +1,6 @@
 """The worker process that publishing.py tests: consecutive jobs that publish the same file.
 
-python3 tests/crash/publish_worker.py FOLDER RUNS synced|unsynced
+python3 tests/crash/publish_worker.py DIRECTORY JOBS synced|unsynced
 """
 
 from __future__ import annotations
@@ -15,25 +15,26 @@ from leasekit import hold
 from leases import LeaseLost
 
 
-def text(number: int) -> str:
-    """Return what a run writes: several sectors of a disk, each of which tells whose it is."""
-    return f"{number}\n" * 1000
+def job_output(job: int) -> str:
+    """Return the output of a job. It spans several disk sectors, and each identifies the job."""
+    return f"{job}\n" * 1000
 
 
 def main() -> None:
-    """Do each run, and tell of each that has ended well."""
-    folder, runs, how = sys.argv[1:]
-    if how == "unsynced":
+    """Run the jobs, and acknowledge each on standard output."""
+    directory, job_count, sync_mode = sys.argv[1:]
+    if sync_mode == "unsynced":
         os.fsync = lambda _: None  # type: ignore[assignment]
-    file, database = Path(folder, "report.md"), Path(folder, "db")
-    for number in range(1, int(runs) + 1):
-        with hold(str(number), output=file, once=True, db=database) as held:
-            held.output.write_text(text(number))
-        os.write(1, f"done {number}\n".encode())
+    output = Path(directory, "report.md")
+    database = Path(directory, "db")
+    for job in range(1, int(job_count) + 1):
+        with hold(str(job), output=output, once=True, db=database) as held:
+            held.output.write_text(job_output(job))
+        os.write(sys.stdout.fileno(), f"done {job}\n".encode())
 
 
 if __name__ == "__main__":
     try:
         main()
     except LeaseLost:
-        os.write(1, b"lost\n")
+        os.write(sys.stdout.fileno(), b"lost\n")

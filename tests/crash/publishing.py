@@ -36,38 +36,45 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from leasekit import hold
+from leases import LeaseRow
 from tests.crash import power
-from tests.crash.crashes import CHANGING, LIMIT, Complaint, blaming, ram, untraceable
-from tests.crash.publish_worker import text
+from tests.crash.crashes import (
+    DIRECTORY_LABEL,
+    MODIFYING_SYSCALLS,
+    TIMEOUT_SECONDS,
+    CheckFailed,
+    FaultPoint,
+    count_failure,
+    print_failures,
+    scratch_directory,
+    strace_skip_reason,
+    trace_options,
+)
+from tests.crash.publish_worker import job_output
 
-WORKER: Final = Path(__file__).with_name("publish_worker.py")
-CALLS: Final = (*CHANGING, "openat", "mkdir", "rmdir", "chmod")
-RUNS: Final = 2
-RIVAL: Final = RUNS + 1  # the number that another holder writes
-QUICK: Final = 15  # points of each part
-ROWS: Final = "SELECT resource, owner, epoch, result FROM lease"
-
-
-class Point(NamedTuple):
-    """The nth call of a name by the worker's first thread, and what it was made on."""
-
-    call: str
-    nth: int
-    file: str
+WORKER_SCRIPT: Final = Path(__file__).with_name("publish_worker.py")
+SYSCALLS: Final = (*MODIFYING_SYSCALLS, "openat", "mkdir", "rmdir", "chmod")
+JOB_COUNT: Final = 2
+RIVAL_JOB: Final = JOB_COUNT + 1  # the job of the worker that takes over
+QUICK_POINTS: Final = 15  # per part
+QUICK_SKIPPED_CUT_FRACTION: Final = 0.8
+# Thread scheduling can shift the count of a system call by one, so a few kills may miss.
+MIN_KILL_FRACTION: Final = 0.9
+HOUR_NS: Final = 3600 * 10**9
 
 
 def main() -> int:
-    """Run what was asked for, and tell what was wrong."""
+    """Run the selected parts, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
-    parts = {"kills": kills, "stops": stops, "cuts": cuts}
+    parts = {"kills": run_kills, "stops": run_takeovers, "cuts": run_power_cuts}
     parser.add_argument(
         "parts", nargs="*", metavar="PART", help=f"{', '.join(parts)} (default: all)"
     )
@@ -76,240 +83,273 @@ def main() -> int:
     )
     parser.add_argument("--seed", type=int, default=1, help="random seed (default: 1)")
     options = parser.parse_args()
-    if wrong := {*options.parts} - {*parts}:
-        parser.error(f"unknown part: {', '.join(sorted(wrong))} (choose from {', '.join(parts)})")
-    chosen = options.parts or [*parts]
-    if missing := untraceable():
-        print(f"skipped {', '.join(chosen)}: {missing}")
+    if unknown := set(options.parts) - set(parts):
+        parser.error(f"unknown part: {', '.join(sorted(unknown))} (choose from {', '.join(parts)})")
+    selected = options.parts or list(parts)
+    if reason := strace_skip_reason():
+        print(f"skipped {', '.join(selected)}: {reason}")
         return 0
-    wrongs = 0
-    for part in chosen:
-        started, complaints = time.monotonic(), Counter[str]()
-        told = parts[part](random.Random(options.seed), options.quick, complaints)
-        print(f"{part:5}  {told}, {time.monotonic() - started:.0f} s", flush=True)
-        for complaint, often in complaints.most_common(20):
-            print(f"  FAILED ({often} times): {complaint}")
-        wrongs += complaints.total()
-    print(f"{wrongs} checks failed" if wrongs else "the file was always published atomically")
-    return 1 if wrongs else 0
+    failure_count = 0
+    for part in selected:
+        started = time.monotonic()
+        failures = Counter[str]()
+        summary = parts[part](random.Random(options.seed), options.quick, failures)
+        print(f"{part:5}  {summary}, {time.monotonic() - started:.0f} s", flush=True)
+        print_failures(failures)
+        failure_count += failures.total()
+    if failure_count:
+        print(f"{failure_count} checks failed")
+        return 1
+    print("the file was always published atomically")
+    return 0
 
 
-def kills(dice: random.Random, quick: bool, complaints: Counter[str]) -> str:
-    """Kill the worker as it makes each call."""
-    points, killed = sample([*all_points()], dice, quick), 0
+def run_kills(rng: random.Random, quick: bool, failures: Counter[str]) -> str:
+    """Kill a worker at each fault point, and return a summary."""
+    points = sample_points(find_fault_points(), rng, quick)
+    kill_count = 0
     for point in points:
-        with blaming(complaints, f"killed at {point.call} on {point.file}"), fresh() as folder:
-            with Run(folder, inject(point, "KILL")) as run:
-                run.end()
-            killed += run.killed
-            judge(folder, run.done)
-    if killed < len(points) * 0.9:  # a thread more or less shifts a count by one
-        complaints[f"only {killed} of {len(points)} kills were injected"] += 1
-    return f"killed at {killed} points"
+        with count_failure(failures, f"killed at {point}"), output_directory() as directory:
+            with TracedPublisher(directory, signal_option(point, "KILL")) as worker:
+                worker.wait()
+            if worker.killed:
+                kill_count += 1
+            check_recovery(directory, worker.acknowledged)
+    if kill_count < len(points) * MIN_KILL_FRACTION:
+        failures[f"only {kill_count} of {len(points)} kills were injected"] += 1
+    return f"killed at {kill_count} points"
 
 
-def stops(dice: random.Random, quick: bool, complaints: Counter[str]) -> str:
-    """Stop the worker after each call on the file or its folders, and overtake it."""
-    # Inside a transaction it would keep others out, and not from the file.
-    own = [one for one in all_points(1) if "report.md" in one.file or one.call == "fsync"]
-    points, lost = sample(own, dice, quick), 0
+def run_takeovers(rng: random.Random, quick: bool, failures: Counter[str]) -> str:
+    """Supersede a worker after each call on the file or a directory, and return a summary."""
+    # Database calls are excluded: a worker paused in a transaction would block the rival's claim.
+    points = [
+        point
+        for point in find_fault_points(jobs=1)
+        if "report.md" in point.file or point.syscall == "fsync"
+    ]
+    points = sample_points(points, rng, quick)
+    lost = 0
     for point in points:
-        with blaming(complaints, f"paused at {point.call} on {point.file}"):
-            lost += overtake(point)
+        with count_failure(failures, f"paused at {point}"):
+            if check_takeover(point):
+                lost += 1
     if not lost:
-        complaints["no takeover made the paused worker raise LeaseLost"] += 1
+        failures["no takeover made the paused worker raise LeaseLost"] += 1
     return f"paused for a takeover at {len(points)} points; the worker lost its lease at {lost}"
 
 
-def overtake(point: Point) -> bool:
-    """Stop the worker at a point, overtake it, and say whether it then lost the file."""
-    with fresh() as folder:
-        with Run(folder, inject(point, "STOP"), runs=1) as run:
-            run.wait_until_stopped()
-            publish(folder)
-            newest = claim_on_file(folder)
-            run.go_on()
-            run.end()
-        last = RIVAL if claim_on_file(folder) == newest else run.done
-        if (folder / "report.md").read_text() != text(last):
-            raise Complaint(f"the file is not the output of the latest holder, job {last}")
-        return run.lost
+def check_takeover(point: FaultPoint) -> bool:
+    """Pause a worker at `point` while a rival publishes. Return whether it raised LeaseLost."""
+    with output_directory() as directory:
+        with TracedPublisher(directory, signal_option(point, "STOP"), jobs=1) as worker:
+            worker.wait_until_stopped()
+            publish_as_rival(directory)
+            rival_claim = latest_file_claim(directory)
+            worker.resume()
+            worker.wait()
+        job = RIVAL_JOB if latest_file_claim(directory) == rival_claim else worker.acknowledged
+        if (directory / "report.md").read_text() != job_output(job):
+            raise CheckFailed(f"the file is not the output of the latest holder, job {job}")
+        return worker.lost_lease
 
 
-def cuts(dice: random.Random, quick: bool, complaints: Counter[str]) -> str:
-    """Cut the power after each call, with the syncs and without."""
-    states, found = cut(dice, quick)
-    complaints.update(found)
-    control, lost = cut(dice, quick, "unsynced")
-    if not lost:
-        complaints["the negative control (no syncs) lost no data"] += 1
+def run_power_cuts(rng: random.Random, quick: bool, failures: Counter[str]) -> str:
+    """Simulate power failures with and without syncs, and return a summary."""
+    state_count = check_power_cuts(rng, quick, "synced", failures)
+    losses = Counter[str]()
+    control_count = check_power_cuts(rng, quick, "unsynced", losses)
+    if not losses:
+        failures["the negative control (no syncs) lost no data"] += 1
     return (
-        f"checked {states} disk states; negative control lost data in {lost.total()} of {control}"
+        f"checked {state_count} disk states; "
+        f"negative control lost data in {losses.total()} of {control_count}"
     )
 
 
-def cut(dice: random.Random, quick: bool, how: str = "synced") -> tuple[int, Counter[str]]:
-    """Record one run, build what each cut can have left of it, and judge that."""
-    with fresh() as folder:
-        with Run(folder, "-xx", "-s", "1000000", *trace(power.CALLS), how=how) as run:
-            run.end()
-        recording = power.Recording(read_log(run.log(), folder), {"report.md": text(0).encode()})
-    complaints, states = Counter[str](), 0
-    for moment in range(len(recording.effects) + 1):
-        if quick and dice.random() < 0.8:
+def check_power_cuts(
+    rng: random.Random, quick: bool, sync_mode: str, failures: Counter[str]
+) -> int:
+    """Record one run, check recovery after each effect, and return the number of disk states."""
+    history = record_history(sync_mode)
+    state_count = 0
+    for cut in range(len(history.effects) + 1):
+        if quick and rng.random() < QUICK_SKIPPED_CUT_FRACTION:
             continue
-        done = sum(told.startswith("done") for told in recording.answers(moment))
-        for state in recording.states(moment, dice, 2 if quick else 10):
-            states += 1
-            with blaming(complaints, f"power failure after {done} jobs"), ram() as folder:
+        acknowledged = "".join(history.messages(cut)).count("done")
+        context = f"power failure after {acknowledged} jobs"
+        for state in history.states(cut, rng, random_patterns=2 if quick else 10):
+            state_count += 1
+            with count_failure(failures, context), scratch_directory() as directory:
                 for name, content in state.items():
-                    (folder / name).parent.mkdir(exist_ok=True)
-                    (folder / name).write_bytes(content)
-                judge(folder, done)
-    return states, complaints
+                    (directory / name).parent.mkdir(exist_ok=True)
+                    (directory / name).write_bytes(content)
+                check_recovery(directory, acknowledged)
+    return state_count
 
 
-def read_log(log: str, folder: Path) -> list[power.Effect]:
-    """Read a log of one thread; what the worker has written to its parent are its answers."""
-    lines = "".join(f"1 {line}\n" for line in log.splitlines()).replace(" write(1,", " sendto(1,")
-    # A place that is opened to be emptied looks like a file.
-    return [
-        effect
-        for effect in power.read_log(lines, str(folder), ("report.md",))
-        if not (isinstance(effect, power.Name) and re.fullmatch(r"\.report[^/]*", effect.name))
-    ]
+# Checks
 
 
-# ---- Judging
-
-
-def judge(folder: Path, done: int) -> None:
-    """Compare the file and the runs with what was answered, and let another holder go on."""
-    held = (folder / "report.md").read_bytes().decode(errors="replace")
-    there = next((number for number in (done, done + 1) if held == text(number)), None)
-    if there is None:
-        raise Complaint(f"the file matches neither job {done} nor job {done + 1}: {held[:20]!r}…")
-    finished = {name for name, _, _, result in rows(folder) if result is not None}
-    if not {str(number) for number in range(1, done + 1)} <= finished:
-        raise Complaint(
-            f"{done} jobs were acknowledged, but the database records {sorted(finished)}"
+def check_recovery(directory: Path, acknowledged: int) -> None:
+    """Check the file and the database after a fault, and that the next holder cleans up."""
+    content = (directory / "report.md").read_bytes().decode(errors="replace")
+    if content == job_output(acknowledged):
+        published = acknowledged
+    elif content == job_output(acknowledged + 1):
+        published = acknowledged + 1
+    else:
+        raise CheckFailed(
+            f"the file matches neither job {acknowledged} nor job {acknowledged + 1}: "
+            f"{content[:20]!r}…"
         )
-    if finished - {str(number) for number in range(1, there + 1)}:
-        raise Complaint(f"jobs {sorted(finished)} are done, but the file is from job {there}")
-    publish(folder)
-    if left := [one.name for one in folder.glob(".*")]:
-        raise Complaint(f"temporary files were not removed: {left}")
+    completed = {row.resource for row in read_leases(directory) if row.result is not None}
+    if not completed.issuperset(job_names(acknowledged)):
+        raise CheckFailed(
+            f"{acknowledged} jobs were acknowledged, but the database records {sorted(completed)}"
+        )
+    if not completed.issubset(job_names(published)):
+        raise CheckFailed(
+            f"jobs {sorted(completed)} are done, but the file is from job {published}"
+        )
+    publish_as_rival(directory)
+    if leftovers := [path.name for path in directory.glob(".*")]:
+        raise CheckFailed(f"temporary files were not removed: {leftovers}")
 
 
-def publish(folder: Path) -> None:
-    """Replace the file as another holder, to whom all leases have run out."""
+def job_names(count: int) -> set[str]:
+    return {str(job) for job in range(1, count + 1)}
+
+
+def publish_as_rival(directory: Path) -> None:
+    """Publish the file with the clock advanced, so that all existing leases have expired."""
     with mock.patch("leasekit.backends.base.time") as clock:
-        clock.time_ns = lambda: time.time_ns() + 3600 * 10**9
-        with hold("rival", output=folder / "report.md", db=folder / "db") as held:
-            held.output.write_text(text(RIVAL))
-    if (folder / "report.md").read_text() != text(RIVAL):
-        raise Complaint("the next holder did not replace the file")
+        clock.time_ns = lambda: time.time_ns() + HOUR_NS
+        with hold("rival", output=directory / "report.md", db=directory / "db") as held:
+            held.output.write_text(job_output(RIVAL_JOB))
+    if (directory / "report.md").read_text() != job_output(RIVAL_JOB):
+        raise CheckFailed("the next holder did not replace the file")
 
 
-def rows(folder: Path) -> list[tuple[str, str, int, str | None]]:
-    """Read the lease table through a plain connection."""
-    with closing(sqlite3.connect(folder / "db", timeout=LIMIT)) as plain:
-        if not plain.execute("SELECT 1 FROM sqlite_master WHERE name = 'lease'").fetchone():
+def read_leases(directory: Path) -> list[LeaseRow]:
+    """Read the lease table without using the library. A missing table counts as empty."""
+    with closing(sqlite3.connect(directory / "db", timeout=TIMEOUT_SECONDS)) as connection:
+        if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'lease'").fetchone():
             return []
-        return plain.execute(ROWS).fetchall()
+        rows = connection.execute("SELECT resource, owner, epoch, deadline, result FROM lease")
+        return [LeaseRow(*row) for row in rows]
 
 
-def claim_on_file(folder: Path) -> tuple[str, int]:
-    """Say who claimed the file last, and in which epoch."""
-    return next((owner, epoch) for name, owner, epoch, _ in rows(folder) if name.startswith("file"))
+def latest_file_claim(directory: Path) -> tuple[str, int]:
+    """Return the owner and epoch of the lease on the output file."""
+    row = next(row for row in read_leases(directory) if row.resource.startswith("file"))
+    return row.owner, row.epoch
 
 
-# ---- Running
+# Tracing
 
 
-class Run:
-    """A worker whose first thread is under strace."""
+class TracedPublisher:
+    """A publish_worker.py process whose main thread runs under strace with the given options."""
 
-    def __init__(self, folder: Path, *options: str, runs: int = RUNS, how: str = "synced") -> None:
-        self.done, self.lost, self.killed, self._log = 0, False, False, folder.parent / "log"
-        worker = sys.executable, "-I", "-S", "-B", str(WORKER), str(folder), str(runs), how
-        self._process = subprocess.Popen(
-            ["strace", "-o", str(self._log), *options, *worker],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
+    def __init__(
+        self, directory: Path, *options: str, jobs: int = JOB_COUNT, sync_mode: str = "synced"
+    ) -> None:
+        self.acknowledged = 0  # the number of jobs reported as done
+        self.lost_lease = False
+        self.killed = False
+        self._log_path = directory.parent / "log"
+        command = ["strace", "-o", str(self._log_path), *options]
+        command += [sys.executable, "-I", "-S", "-B", str(WORKER_SCRIPT)]
+        command += [str(directory), str(jobs), sync_mode]
+        self._strace = subprocess.Popen(
+            command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
         )
 
-    def __enter__(self) -> Run:
+    def __enter__(self) -> TracedPublisher:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._process.kill()  # if it hangs; what it traces ends with it
-        self._process.communicate()
+        self._strace.kill()  # in case it hangs; the worker exits with it
+        self._strace.communicate()
 
-    def end(self) -> None:
-        """Let the worker end, and hear what it has done."""
-        told, error = self._process.communicate(timeout=LIMIT)
-        self.done, self.lost = told.count("done"), "lost" in told
-        self.killed = self._process.returncode == -signal.SIGKILL
-        if self._process.returncode and not self.killed:
-            raise Complaint(f"the worker failed: {error.splitlines()[-1:]}")
+    def wait(self) -> None:
+        """Wait until the worker exits, and record its outcome."""
+        stdout, stderr = self._strace.communicate(timeout=TIMEOUT_SECONDS)
+        self.acknowledged = stdout.count("done")
+        self.lost_lease = "lost" in stdout
+        self.killed = self._strace.returncode == -signal.SIGKILL
+        if self._strace.returncode and not self.killed:
+            raise CheckFailed(f"the worker failed: {stderr.splitlines()[-1:]}")
 
     def wait_until_stopped(self) -> None:
-        """Return once the worker is stopped."""
-        give_up = time.monotonic() + LIMIT
-        while "stopped by SIGSTOP" not in self.log():
-            if self._process.poll() is not None or time.monotonic() > give_up:
-                raise Complaint("the worker exited or timed out before SIGSTOP was injected")
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while "stopped by SIGSTOP" not in self.read_log():
+            if self._strace.poll() is not None or time.monotonic() > deadline:
+                raise CheckFailed("the worker exited or timed out before SIGSTOP was injected")
             time.sleep(0.01)
 
-    def go_on(self) -> None:
-        """Wake the worker."""
-        children = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text()
-        os.kill(int(children), signal.SIGCONT)
+    def resume(self) -> None:
+        strace_pid = self._strace.pid
+        worker_pid = int(Path(f"/proc/{strace_pid}/task/{strace_pid}/children").read_text())
+        os.kill(worker_pid, signal.SIGCONT)
 
-    def log(self) -> str:
-        """Return what strace has written down."""
-        return self._log.read_text() if self._log.exists() else ""
-
-
-def trace(calls: tuple[str, ...]) -> tuple[str, str]:
-    """Return the options to trace some calls, those that this machine has."""
-    return "-e", f"trace=?{',?'.join(calls)}"
+    def read_log(self) -> str:
+        return self._log_path.read_text() if self._log_path.exists() else ""
 
 
-def inject(point: Point, name: str) -> str:
-    """Return the option that sends the worker a signal at a point."""
-    return f"--inject={point.call}:signal={name}:when={point.nth}"
+def signal_option(point: FaultPoint, signal_name: str) -> str:
+    """Return the strace option that sends the worker a signal at `point`."""
+    return f"--inject={point.syscall}:signal={signal_name}:when={point.occurrence}"
 
 
-def all_points(runs: int = RUNS) -> Iterator[Point]:
-    """Find each call that is made on the folder's files."""
+def find_fault_points(jobs: int = JOB_COUNT) -> list[FaultPoint]:
+    """Return each system call that opens or changes the output directory or its files."""
+    with output_directory() as directory:
+        with TracedPublisher(directory, "-y", *trace_options(*SYSCALLS), jobs=jobs) as worker:
+            worker.wait()
+        log = worker.read_log()
+    points = []
     counts = Counter[str]()
-    with fresh() as folder:
-        with Run(folder, "-y", *trace(CALLS), runs=runs) as run:
-            run.end()
-        for line in run.log().splitlines():
-            call = line.partition("(")[0]
-            counts[call] += 1
-            if found := re.search(rf"{re.escape(str(folder))}/?([^\">]*)", line):
-                file = re.sub(r"leases-\w+", "leases-…", found[1]) or "the folder"
-                yield Point(call, counts[call], file)
+    for line in log.splitlines():
+        syscall, _, _ = line.partition("(")
+        counts[syscall] += 1
+        if match := re.search(rf'{re.escape(str(directory))}/?([^">]*)', line):
+            name = re.sub(r"leases-\w+", "leases-…", match[1])
+            points.append(FaultPoint(syscall, counts[syscall], name or DIRECTORY_LABEL))
+    return points
 
 
-def sample(points: list[Point], dice: random.Random, quick: bool) -> list[Point]:
-    """Return all points, or a few."""
-    return dice.sample(points, min(QUICK, len(points))) if quick else points
+def sample_points(points: list[FaultPoint], rng: random.Random, quick: bool) -> list[FaultPoint]:
+    return rng.sample(points, min(QUICK_POINTS, len(points))) if quick else points
+
+
+def record_history(sync_mode: str) -> power.DiskHistory:
+    """Run a worker, and return its effects on the disk."""
+    options = (*power.STRING_OPTIONS, *trace_options(*power.SYSCALLS))
+    with output_directory() as directory:
+        with TracedPublisher(directory, *options, sync_mode=sync_mode) as worker:
+            worker.wait()
+        log = worker.read_log()
+    # The parser expects a process ID on each line, and acknowledgements sent through a socket.
+    log = "".join(f"1 {line}\n" for line in log.splitlines()).replace(" write(1,", " sendto(1,")
+    # It also mistakes a staging directory that is opened for cleanup for a new file.
+    effects = [
+        effect
+        for effect in power.parse_log(log, str(directory), ("report.md",))
+        if not (isinstance(effect, power.Link) and re.fullmatch(r"\.report[^/]*", effect.name))
+    ]
+    return power.DiskHistory(effects, {"report.md": job_output(0).encode()})
 
 
 @contextmanager
-def fresh() -> Iterator[Path]:
-    """Give a folder for one run, with an old file in it."""
-    with ram() as parent:
-        folder = parent / "files"
-        folder.mkdir()
-        (folder / "report.md").write_text(text(0))
-        yield folder
+def output_directory() -> Iterator[Path]:
+    """Create a temporary directory that contains an old version of the output file."""
+    with scratch_directory() as parent:
+        directory = parent / "files"
+        directory.mkdir()
+        (directory / "report.md").write_text(job_output(0))
+        yield directory
 
 
 if __name__ == "__main__":

@@ -16,55 +16,60 @@ from unittest import mock
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from leasekit import hold
-from leasekit.files import publish as output
-from tests.crash.crashes import Complaint, untraceable
-from tests.crash.publish_worker import text
-from tests.crash.publishing import RIVAL, all_points, judge, overtake
+from leasekit.files import publish
+from tests.crash.crashes import CheckFailed, strace_skip_reason
+from tests.crash.publish_worker import job_output
+from tests.crash.publishing import RIVAL_JOB, check_recovery, check_takeover, find_fault_points
 
-MISSING: Final = untraceable()
+SKIP_REASON: Final = strace_skip_reason()
 
 
-class JudgeTest(unittest.TestCase):
-    """What may stand in a folder after the first run."""
+class PublishingChecksTest(unittest.TestCase):
+    """Each test starts with job 1 published and recorded as done."""
 
     def setUp(self) -> None:
         parent = tempfile.TemporaryDirectory()
         self.addCleanup(parent.cleanup)
-        self.folder = Path(parent.name)
-        self.file = self.folder / "report.md"
-        with hold("1", once=True, db=self.folder / "db"):
-            self.file.write_text(text(1))
+        self.directory = Path(parent.name)
+        self.file = self.directory / "report.md"
+        with hold("1", once=True, db=self.directory / "db"):
+            self.file.write_text(job_output(1))
 
-    def test_the_new_file_passes(self) -> None:
-        judge(self.folder, 1)
-        self.assertEqual(self.file.read_text(), text(RIVAL))  # the next holder's
+    def test_acknowledged_output_is_accepted(self) -> None:
+        check_recovery(self.directory, 1)
+        self.assertEqual(self.file.read_text(), job_output(RIVAL_JOB))  # the check publishes too
 
-    def test_a_run_that_was_not_answered_yet_passes(self) -> None:
-        judge(self.folder, 0)
+    def test_output_of_interrupted_job_is_accepted(self) -> None:
+        check_recovery(self.directory, 0)
 
-    def test_an_older_file_or_half_a_file_is_blamed(self) -> None:
-        for wrong in (text(0), text(1)[:-1], ""):
-            self.file.write_text(wrong)
-            self.assertRaisesRegex(Complaint, "neither", judge, self.folder, 1)
+    def test_old_or_partial_output_is_rejected(self) -> None:
+        for content in (job_output(0), job_output(1)[:-1], ""):
+            self.file.write_text(content)
+            self.assertRaisesRegex(CheckFailed, "neither", check_recovery, self.directory, 1)
 
-    def test_a_run_that_is_done_without_its_file_is_blamed(self) -> None:
-        self.file.write_text(text(0))
-        self.assertRaisesRegex(Complaint, "are done, but", judge, self.folder, 0)
+    def test_completed_job_without_output_is_rejected(self) -> None:
+        self.file.write_text(job_output(0))
+        self.assertRaisesRegex(CheckFailed, "are done, but", check_recovery, self.directory, 0)
 
-    def test_what_is_left_beside_the_file_is_blamed(self) -> None:
-        (self.folder / ".other").touch()
-        self.assertRaisesRegex(Complaint, "not removed", judge, self.folder, 1)
+    def test_leftover_temporary_file_is_rejected(self) -> None:
+        (self.directory / ".other").touch()
+        self.assertRaisesRegex(CheckFailed, "not removed", check_recovery, self.directory, 1)
 
-    def test_a_run_that_is_not_on_record_is_blamed(self) -> None:
-        self.file.write_text(text(2))
-        self.assertRaisesRegex(Complaint, "database records", judge, self.folder, 2)
+    def test_unrecorded_acknowledged_job_is_rejected(self) -> None:
+        self.file.write_text(job_output(2))
+        self.assertRaisesRegex(CheckFailed, "database records", check_recovery, self.directory, 2)
 
-    @unittest.skipIf(MISSING, MISSING)
-    def test_an_overtaken_worker_that_can_publish_is_blamed(self) -> None:
-        write = next(one for one in all_points(1) if one.call == "write" and "report" in one.file)
-        self.assertTrue(overtake(write))
-        with mock.patch.object(output, "STEPS", output.STEPS[:-1]):  # the others' places stay
-            self.assertRaisesRegex(Complaint, "latest holder", overtake, write)
+    @unittest.skipIf(SKIP_REASON, SKIP_REASON)
+    def test_publication_by_superseded_worker_is_detected(self) -> None:
+        write = next(
+            point
+            for point in find_fault_points(jobs=1)
+            if point.syscall == "write" and "report" in point.file
+        )
+        self.assertTrue(check_takeover(write))
+        # Omit the last step, which removes the staging directories of earlier holders.
+        with mock.patch.object(publish, "STEPS", publish.STEPS[:-1]):
+            self.assertRaisesRegex(CheckFailed, "latest holder", check_takeover, write)
 
 
 if __name__ == "__main__":
