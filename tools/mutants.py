@@ -6,7 +6,7 @@
 """Run mutation tests on the library and on the experiment's checks.
 
     python3 tools/mutants.py                            test all mutants
-    python3 tools/mutants.py experiment/checker/properties.py   test the mutants of the given files
+    python3 tools/mutants.py leases.py                  test the mutants of the given files
     python3 tools/mutants.py --again FILE               retest the mutants named in FILE
     python3 tools/mutants.py --sample SEED --seconds N  test random mutants for N seconds
 
@@ -18,8 +18,8 @@ tests that call that function, with fast tests before slow ones.
 surviving_mutants.txt lists harmless mutants, grouped by reason. They are skipped unless you pass
 `--again tools/surviving_mutants.txt`.
 
-The exit status is 1 if an unlisted mutant survives, no mutant is tested, or a mutant in surviving_mutants.txt
-is killed or no longer exists.
+The exit status is 1 if an unlisted mutant survives, no mutant is tested, or a mutant in
+surviving_mutants.txt is killed or no longer exists.
 """
 
 from __future__ import annotations
@@ -39,20 +39,19 @@ import tempfile
 import time
 import warnings
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable
+from collections.abc import Iterator
 from concurrent.futures import Executor, ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from py_compile import PycInvalidationMode
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from experiment.adapters.stores import memory
-from tools.mutations import Mutant, mutants
+from tools.mutations import Mutant, generate_mutants
 
-HERE: Final = Path(__file__).resolve().parent
-PROJECT: Final = HERE.parent
+PROJECT: Final = Path(__file__).resolve().parent.parent
 FILES: Final = (
     "leases.py",
     "run_experiment.py",
@@ -60,70 +59,108 @@ FILES: Final = (
     "experiment/report/outcomes.py",
     "experiment/report/terminal.py",
 )
-UNSEEN: Final = HERE / "surviving_mutants.txt"
-RAM: Final = memory()
-# Some tests mount a file system, if they may; of one that is killed, it is gone with its namespace.
-APART: Final = ("unshare", "--mount") if shutil.which("unshare") and os.geteuid() == 0 else ()
-FAILED: Final = 3  # how the process ends in which a test has failed
-LEAST: Final = 5.0  # seconds that a test may take at least; ten times its usual, if that is more
+SURVIVORS_FILE: Final = PROJECT / "tools" / "surviving_mutants.txt"
+RAM_DISK: Final = memory()
+# Some tests mount a file system when run as root. A private mount namespace removes the mount even
+# if the test is killed.
+UNSHARE: Final = ("unshare", "--mount") if shutil.which("unshare") and os.geteuid() == 0 else ()
+TEST_FAILED: Final = 3  # an exit status of RUNNER_PROGRAM
+BASELINE_TIMEOUT_SECONDS: Final = 600.0
+MIN_TIMEOUT_SECONDS: Final = 5.0
+TIMEOUT_FACTOR: Final = 10
+FAST_TEST_SECONDS: Final = 0.2
+PROGRESS_INTERVAL: Final = 100  # mutants
 
-# Runs tests, each within its seconds, until one fails; notes how long each took, and, where it is
-# asked for, which functions it has called.
-TRY: Final = f"""
-import faulthandler, json, os, sys, threading, time
-faulthandler.dump_traceback_later(60, exit=True)
+DISCOVERY_PROGRAM: Final = """
 import test_leases
-from tests.support import runner as running
-running.forget_main()
-(watched, tests), notes, called = json.load(open("tests.json")), open("notes", "w"), set()
-def watch(frame, *_):
+from tests.support.runner import Loader, each_test
+
+for test in each_test(Loader().loadTestsFromModule(test_leases)):
+    print(test.id())
+"""
+# Runs the tests in tests.json until one fails or times out, and writes a RunRecord for each test
+# that finishes. It exits through os._exit, because a test may leave threads running.
+RUNNER_PROGRAM: Final = f"""
+import faulthandler, json, os, sys, threading, time
+
+faulthandler.dump_traceback_later(60, exit=True)  # a mutant can hang during import
+import test_leases
+from tests.support.runner import forget_main, run_apart
+
+forget_main()
+with open("tests.json") as file:
+    profile, tests = json.load(file)
+records = open("records.jsonl", "w")
+called = set()
+
+def record_call(frame, *_):
     called.add(os.path.basename(frame.f_code.co_filename) + " " + frame.f_code.co_name)
-if not tests:
-    every = running.Loader().loadTestsFromModule(test_leases)
-    json.dump([test.id() for test in running.each_test(every)], notes)
-for name, limit in tests:
+
+for name, timeout in tests:
     called.clear()
-    if watched:
-        threading.setprofile(watch)
-        sys.setprofile(watch)
-    for _ in range(2):  # some tests go by real time, and have a second try
-        faulthandler.dump_traceback_later(limit, exit=True)
-        began = time.perf_counter()
-        how, _ = running.run_apart(name)
-        seconds = time.perf_counter() - began
+    if profile:
+        threading.setprofile(record_call)
+        sys.setprofile(record_call)
+    for _ in range(2):  # some tests depend on timing, so retry a failure once
+        faulthandler.dump_traceback_later(timeout, exit=True)
+        started = time.perf_counter()
+        outcome, _ = run_apart(name)
+        seconds = time.perf_counter() - started
         sys.setprofile(None)
         threading.setprofile(None)
-        if how not in ("addError", "addFailure"):
+        failed = outcome in ("addError", "addFailure")
+        if not failed:
             break
-    print(json.dumps((name, seconds, [*called])), file=notes, flush=True)
-    if how in ("addError", "addFailure"):
-        os._exit({FAILED})  # whatever thread a test has left
-notes.close()
+    print(json.dumps([name, seconds, list(called)]), file=records, flush=True)
+    if failed:
+        os._exit({TEST_FAILED})
 os._exit(0)
 """
 
 
-class Copy:
-    """A copy of the project, in which one mistake at a time is made."""
+class RunRecord(NamedTuple):
+    """The duration of a test and, if it was profiled, its calls as "FILENAME FUNCTION"."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        shutil.copytree(PROJECT, folder, ignore=shutil.ignore_patterns(".*", "__pycache__"))
-        # Known by their content, since a mistake can leave a file's size and second as they were.
-        checked = PycInvalidationMode.CHECKED_HASH
-        compileall.compile_dir(folder, quiet=2, invalidation_mode=checked)
+    name: str
+    seconds: float
+    called: list[str]
+
+
+class ProjectCopy:
+    """A copy of the project in which tests run against one mutant at a time."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+
+    @classmethod
+    def create(cls, directory: Path) -> ProjectCopy:
+        """Copy the project to `directory`, and compile it."""
+        shutil.copytree(PROJECT, directory, ignore=shutil.ignore_patterns(".*", "__pycache__"))
+        # Validate bytecode by hash: a mutation may change neither the size nor the timestamp.
+        compileall.compile_dir(
+            directory, quiet=2, invalidation_mode=PycInvalidationMode.CHECKED_HASH
+        )
+        return cls(directory)
+
+    def discover_tests(self) -> list[str]:
+        """Return the names of all tests in the default suite."""
+        command = [sys.executable, "-B", "-c", DISCOVERY_PROGRAM]
+        output = subprocess.check_output(
+            command, cwd=self.directory, text=True, timeout=BASELINE_TIMEOUT_SECONDS
+        )
+        return output.splitlines()
 
     def run(
-        self, tests: Iterable[tuple[str, float]], watched: bool = False
-    ) -> tuple[int, list[Any]]:
-        """Run tests until one fails; give the exit status, and what was noted."""
-        self.folder.joinpath("tests.json").write_text(json.dumps([watched, [*tests]]))
-        notes = self.folder / "notes"
-        notes.write_text("")
-        with tempfile.TemporaryDirectory(dir=RAM, ignore_cleanup_errors=True) as temporary:
+        self, tests: list[tuple[str, float]], profile: bool = False
+    ) -> tuple[int, list[RunRecord]]:
+        """Run (name, timeout) pairs until a test fails. Return the exit status and the records."""
+        (self.directory / "tests.json").write_text(json.dumps([profile, tests]))
+        records = self.directory / "records.jsonl"
+        records.write_text("")
+        with tempfile.TemporaryDirectory(dir=RAM_DISK, ignore_cleanup_errors=True) as temporary:
             process = subprocess.Popen(
-                [*APART, sys.executable, "-c", TRY],
-                cwd=self.folder,
+                [*UNSHARE, sys.executable, "-c", RUNNER_PROGRAM],
+                cwd=self.directory,
                 env={**os.environ, "TMPDIR": temporary, "PYTHONDONTWRITEBYTECODE": "1"},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -133,157 +170,197 @@ class Copy:
             try:
                 status = process.wait()
             finally:
-                with suppress(ProcessLookupError):  # what the tests have started, too
+                with suppress(ProcessLookupError):  # also kill the tests' child processes
                     os.killpg(process.pid, signal.SIGKILL)
                 process.wait()
-        return status, [json.loads(line) for line in notes.read_text().splitlines()]
+        return status, [RunRecord(*json.loads(line)) for line in records.read_text().splitlines()]
 
 
-class Trial:
-    """The tests, the fast ones first, put to one mutant after the other."""
+class MutantTester:
+    """Runs the suite against mutants, starting with the tests most likely to kill each one."""
 
-    def __init__(self, copies: list[Copy], pool: Executor) -> None:
-        """Time each test on the project as it is."""
-        self._free = queue.SimpleQueue[Copy]()
-        ((names,),) = copies[0].run([])[1:]
-        shares = [names[nth :: len(copies)] for nth in range(len(copies))]
+    def __init__(self, copies: list[ProjectCopy], pool: Executor) -> None:
+        """Time and profile every test on the unmodified code."""
+        self._idle_copies = queue.SimpleQueue[ProjectCopy]()
         self._seconds: dict[str, float] = {}
         self._called: dict[str, set[str]] = {}
+        # The tests that killed the most recent mutants.
+        self._fast_killers = deque[str](maxlen=20)
+        self._slow_killers = deque[str](maxlen=1)
+        self._killers_by_scope = defaultdict[tuple[str, str], deque[str]](lambda: deque(maxlen=3))
+        names = copies[0].discover_tests()
+        futures = [
+            pool.submit(self._measure_baseline, copy, names[index :: len(copies)])
+            for index, copy in enumerate(copies)
+        ]
+        for future in futures:
+            future.result()
 
-        def measured(copy: Copy, share: list[str]) -> None:
-            status, noted = copy.run(((name, 600.0) for name in share), watched=True)
-            for name, seconds, called in noted:
-                self._seconds[name], self._called[name] = seconds, {*called}
-            if status or len(noted) < len(share):
-                name = [*share, "the process"][len(noted) - (status == FAILED)]
-                raise SystemExit(f"mutants.py: {name} fails on the unmodified code")
-            self._free.put(copy)
-
-        for _ in pool.map(measured, copies, shares):
-            pass
-        # The tests that have seen the mistakes before; many of the fast ones, and a slow one.
-        self._latest, self._slow = deque[str](maxlen=20), deque[str](maxlen=1)
-        self._beside = defaultdict[str, deque[str]](lambda: deque(maxlen=3))  # in one function
-
-    def judge(self, mutant: Mutant) -> str:
+    def test(self, mutant: Mutant) -> str:
         """Return "killed by TEST", "survived", or "broken" if the mutant does not compile."""
         try:
             compile(mutant.source, mutant.file, "exec")
         except SyntaxError:
             return "broken"
-        users = {f"{Path(mutant.file).name} {name}" for name in concerned(mutant)}
-        beside = self._beside[mutant.name.partition(":")[0]]
-        tests = sorted(
+        remaining = self._prioritize_tests(mutant)
+        retried = None
+        with self._apply(mutant) as copy:
+            while True:
+                status, records = copy.run([(name, self._timeout(name)) for name in remaining])
+                remaining = remaining[len(records) :]
+                if status == TEST_FAILED or not remaining or remaining[0] == retried:
+                    break
+                retried = remaining[0]  # it timed out or crashed; retry it once
+        if status == TEST_FAILED:
+            killer = records[-1]
+            self._remember_killer(mutant, killer)
+            return f"killed by {killer.name}"
+        if status == 0 and not remaining:
+            return "survived"
+        culprit = remaining[0] if remaining else "the process"
+        return f"killed by {culprit}, which timed out or crashed"
+
+    def _measure_baseline(self, copy: ProjectCopy, names: list[str]) -> None:
+        tests = [(name, BASELINE_TIMEOUT_SECONDS) for name in names]
+        status, records = copy.run(tests, profile=True)
+        unfinished = names[len(records) :]
+        if status != 0 or unfinished:
+            if status == TEST_FAILED:
+                culprit = records[-1].name
+            else:
+                culprit = unfinished[0] if unfinished else "the process"
+            raise SystemExit(f"mutants.py: {culprit} fails on the unmodified code")
+        for record in records:
+            self._seconds[record.name] = record.seconds
+            self._called[record.name] = set(record.called)
+        self._idle_copies.put(copy)
+
+    def _prioritize_tests(self, mutant: Mutant) -> list[str]:
+        affected = {f"{Path(mutant.file).name} {name}" for name in affected_functions(mutant)}
+        scope_killers = self._killers_by_scope[mutant.file, mutant.scope]
+        return sorted(
             self._seconds,
             key=lambda name: (
-                name not in beside,
-                not users & self._called[name],
-                name not in self._latest and name not in self._slow,
+                name not in scope_killers,
+                affected.isdisjoint(self._called[name]),
+                name not in self._fast_killers and name not in self._slow_killers,
                 self._seconds[name],
             ),
         )
-        copy = self._free.get()
-        changed = copy.folder / mutant.file
-        before = changed.read_text()
+
+    def _timeout(self, name: str) -> float:
+        return max(MIN_TIMEOUT_SECONDS, TIMEOUT_FACTOR * self._seconds[name])
+
+    def _remember_killer(self, mutant: Mutant, killer: RunRecord) -> None:
+        self._killers_by_scope[mutant.file, mutant.scope].append(killer.name)
+        if killer.seconds < FAST_TEST_SECONDS:
+            self._fast_killers.append(killer.name)
+        else:
+            self._slow_killers.append(killer.name)
+
+    @contextmanager
+    def _apply(self, mutant: Mutant) -> Iterator[ProjectCopy]:
+        """Apply a mutant to an idle copy for the duration of the block."""
+        copy = self._idle_copies.get()
+        path = copy.directory / mutant.file
+        original = path.read_text()
         try:
-            changed.write_text(mutant.source)
-            left, late = [(name, max(LEAST, 10 * self._seconds[name])) for name in tests], ""
-            while True:
-                status, noted = copy.run(left)
-                left = left[len(noted) :]
-                if status == FAILED or not left or left[0][0] == late:
-                    break
-                late = left[0][0]  # it has a second try
+            path.write_text(mutant.source)
+            yield copy
         finally:
-            changed.write_text(before)
-            self._free.put(copy)
-        if status == 0 and not left:
-            return "survived"
-        if status != FAILED:
-            return f"killed by {left[0][0] if left else 'the process'}, which timed out or crashed"
-        name, seconds, _ = noted[-1]
-        beside.append(name)
-        (self._latest if seconds < 0.2 else self._slow).append(name)
-        return f"killed by {name}"
+            path.write_text(original)
+            self._idle_copies.put(copy)
 
 
 def main() -> int:
-    """Try what was asked for; tell what no test has seen, and how many there were."""
-    options, began = parse(), time.monotonic()
-    warnings.simplefilter("error", SyntaxWarning)  # to compile `is` with a literal is none
-    listed = explained(UNSEEN.read_text())
-    files = options.file or FILES
-    every = [one for file in files for one in mutants(file, PROJECT.joinpath(file).read_text())]
-    gone = {name for name in listed if name.startswith(tuple(files))} - {one.name for one in every}
-    for name in sorted(gone):
+    """Test the selected mutants, print unexpected results, and return the exit status."""
+    options = parse_arguments()
+    started = time.monotonic()
+    warnings.simplefilter("error", SyntaxWarning)  # `is` with a literal counts as a broken mutant
+    harmless = parse_survivors(SURVIVORS_FILE.read_text())
+    files = tuple(options.file or FILES)
+    mutants = []
+    for file in files:
+        mutants += generate_mutants(file, (PROJECT / file).read_text())
+    names = {mutant.name for mutant in mutants}
+    obsolete = [name for name in harmless if name.startswith(files) and name not in names]
+    for name in sorted(obsolete):
         print(f"listed in surviving_mutants.txt, but no longer exists: {name}")
+
     if options.again:
-        text = options.again.read_text()
-        wanted = [one for one in every if one.name in text]
+        requested = options.again.read_text()
+        selected = [mutant for mutant in mutants if mutant.name in requested]
     else:
-        wanted = [one for one in every if one.name not in listed]
+        selected = [mutant for mutant in mutants if mutant.name not in harmless]
     if options.sample:
-        random.Random(options.sample).shuffle(wanted)
+        random.Random(options.sample).shuffle(selected)
+
     counts = Counter[str]()
-    with ExitStack() as ending:
-        folder = Path(ending.enter_context(tempfile.TemporaryDirectory(prefix="mutants-", dir=RAM)))
-        pool = ending.enter_context(ThreadPoolExecutor(options.jobs))
-        trial = Trial([Copy(folder / str(number)) for number in range(options.jobs)], pool)
-        until = time.monotonic() + options.seconds
-
-        def judge(mutant: Mutant) -> tuple[Mutant, str]:
-            """Try one, if there is time."""
-            return mutant, "late" if time.monotonic() > until else trial.judge(mutant)
-
-        for number, (mutant, what) in enumerate(pool.map(judge, wanted), 1):
-            counts[what.partition(" by ")[0]] += 1
-            known = mutant.name in listed
-            if what.startswith("killed") if known else what == "survived":
-                counts["wrong"] += 1
-                told = f"listed in surviving_mutants.txt, but {what}" if known else what
-                print(f"{told}, line {mutant.line}: {mutant.name}", flush=True)
-            if number % 100 == 0 and what != "late":
-                minutes = (time.monotonic() - began) / 60
-                print(
-                    f"tested {number} of {len(wanted)} mutants in {minutes:.0f} min",
-                    file=sys.stderr,
-                    flush=True,
-                )
-    tried = counts["killed"] + counts["survived"]
+    results = run_mutants(selected, options.jobs, options.seconds)
+    for number, (mutant, result) in enumerate(results, 1):
+        outcome, _, _ = result.partition(" by ")
+        counts[outcome] += 1
+        is_listed = mutant.name in harmless
+        if (outcome == "killed" and is_listed) or (outcome == "survived" and not is_listed):
+            counts["unexpected"] += 1
+            message = f"listed in surviving_mutants.txt, but {result}" if is_listed else result
+            print(f"{message}, line {mutant.line}: {mutant.name}", flush=True)
+        if number % PROGRESS_INTERVAL == 0 and outcome != "skipped":
+            minutes = (time.monotonic() - started) / 60
+            progress = f"tested {number} of {len(selected)} mutants in {minutes:.0f} min"
+            print(progress, file=sys.stderr, flush=True)
+    tested = counts["killed"] + counts["survived"]
     print(
-        f"tested {tried:,} of {len(every) - counts['broken']:,} mutants in "
-        f"{(time.monotonic() - began) / 60:.0f} min: {counts['killed']:,} killed, "
-        f"{counts['survived']:,} survived; {len(listed):,} listed as harmless"
+        f"tested {tested:,} of {len(mutants) - counts['broken']:,} mutants in "
+        f"{(time.monotonic() - started) / 60:.0f} min: {counts['killed']:,} killed, "
+        f"{counts['survived']:,} survived; {len(harmless):,} listed as harmless"
     )
-    return 1 if counts["wrong"] or gone or not tried else 0
+    return 1 if counts["unexpected"] or obsolete or not tested else 0
 
 
-def concerned(mutant: Mutant) -> set[str]:
-    """Name the functions that have the changed line, or use what it defines for the module."""
-    scope = mutant.name.removeprefix(f"{mutant.file} ").partition(":")[0]
-    if scope != "module":
-        return {scope.rpartition(".")[2]}
-    tree = ast.parse(PROJECT.joinpath(mutant.file).read_text(encoding="utf-8"))
-    changed = set[str]()
-    for node in tree.body:  # each stands on those before it
-        if isinstance(node, (ast.Assign, ast.AnnAssign)) and (
-            node.lineno <= mutant.line <= (node.end_lineno or 0) or uses(node, changed)
-        ):
-            places = node.targets if isinstance(node, ast.Assign) else [node.target]
-            changed |= {
-                one.id for place in places for one in ast.walk(place) if isinstance(one, ast.Name)
-            }
+def run_mutants(mutants: list[Mutant], jobs: int, seconds: float) -> Iterator[tuple[Mutant, str]]:
+    """Yield each mutant with its result, which is "skipped" once `seconds` have passed."""
+    with (
+        tempfile.TemporaryDirectory(prefix="mutants-", dir=RAM_DISK) as directory,
+        ThreadPoolExecutor(jobs) as pool,
+    ):
+        copies = [ProjectCopy.create(Path(directory, str(number))) for number in range(jobs)]
+        tester = MutantTester(copies, pool)
+        deadline = time.monotonic() + seconds
+
+        def test_or_skip(mutant: Mutant) -> tuple[Mutant, str]:
+            if time.monotonic() > deadline:
+                return mutant, "skipped"
+            return mutant, tester.test(mutant)
+
+        yield from pool.map(test_or_skip, mutants)
+
+
+def affected_functions(mutant: Mutant) -> set[str]:
+    """Return the names of the functions that contain the mutation or use a mutated constant."""
+    if mutant.scope != "module":
+        return {mutant.scope.split(".")[-1]}
+    tree = ast.parse((PROJECT / mutant.file).read_text(encoding="utf-8"))
+    constants: set[str] = set()
+    for node in tree.body:  # one pass is enough, because a constant depends only on earlier ones
+        if not isinstance(node, (ast.Assign, ast.AnnAssign)):
+            continue
+        is_mutated = node.lineno <= mutant.line <= (node.end_lineno or 0)
+        if is_mutated or names_in(node) & constants:
+            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+            for target in targets:
+                constants |= names_in(target)
     functions = (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef))
-    return {function.name for function in functions if uses(function, changed)}
+    return {function.name for function in functions if names_in(function) & constants}
 
 
-def uses(node: ast.AST, names: set[str]) -> bool:
-    """Tell whether a piece of Python reads one of these names."""
-    return any(isinstance(one, ast.Name) and one.id in names for one in ast.walk(node))
+def names_in(tree: ast.AST) -> set[str]:
+    """Return the variable names that occur in a syntax tree."""
+    return {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
 
 
-def parse() -> argparse.Namespace:
-    """Read the command line."""
+def parse_arguments() -> argparse.Namespace:
+    """Parse and validate the command line."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -312,20 +389,21 @@ def parse() -> argparse.Namespace:
         help="mutants to test in parallel (default: twice the number of CPUs)",
     )
     options = parser.parse_args()
-    if wrong := {*options.file} - {*FILES}:
-        parser.error(f"cannot mutate {', '.join(sorted(wrong))} (choose from {', '.join(FILES)})")
+    if unknown := set(options.file) - set(FILES):
+        parser.error(f"cannot mutate {', '.join(sorted(unknown))} (choose from {', '.join(FILES)})")
     return options
 
 
-def explained(text: str) -> dict[str, str]:
-    """Read surviving_mutants.txt: a reason, and under it, indented, the mistakes that it explains."""
-    found, reason = dict[str, str](), ""
+def parse_survivors(text: str) -> dict[str, str]:
+    """Map each indented mutant name in surviving_mutants.txt to the reason above it."""
+    reasons = {}
+    reason = ""
     for line in text.splitlines():
         if line.startswith(" "):
-            found[line.strip()] = reason
+            reasons[line.strip()] = reason
         else:
             reason = line
-    return found
+    return reasons
 
 
 if __name__ == "__main__":

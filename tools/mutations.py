@@ -9,26 +9,32 @@ from __future__ import annotations
 import copy
 import itertools
 import re
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from cosmic_ray.ast import get_ast
 from cosmic_ray.plugins import get_operator, operator_names
 
-# What cosmic-ray does besides: each operator by each other one, which is wrong in the same way as
-# by one of them; and identity by equality, which is the same for what is compared so.
-SPARED: Final = re.compile(
+Node = Any  # a parso syntax tree node; cosmic-ray has no type hints
+Position = tuple[int, int]  # line and column
+
+# cosmic-ray replaces each binary operator with every other one, but one replacement is enough.
+# Replacing `is` with `==` has no effect on the values that this project compares by identity.
+SKIPPED_OPERATORS: Final = re.compile(
     r"ReplaceBinaryOperator_(?!Add_Sub|Sub_Add|Mul_Div|Div_Mul|.*Pow_Mul)|_Is_Eq|_IsNot_NotEq"
 )
 
-# What is SQL, and what may be wrong in it: whatever matches becomes each of these in turn.
-SQL: Final = re.compile(r"\b(SELECT|INSERT|UPDATE|CREATE|PRAGMA|BEGIN|COMMIT|ROLLBACK|WHERE)\b")
-MISTAKES: Final = (
+SQL_KEYWORD: Final = re.compile(
+    r"\b(SELECT|INSERT|UPDATE|CREATE|PRAGMA|BEGIN|COMMIT|ROLLBACK|WHERE)\b"
+)
+# Patterns and their replacements. Each replacement of each match is a separate mutant.
+SQL_MUTATIONS: Final = (
     (r"(?<= )(<>|[<>]?=|[<>])(?= )", ("=", "<>", "<", "<=", ">", ">=")),
     (r"IS (NOT )?NULL", ("IS NULL", "IS NOT NULL")),
     (r"\bAND\b", ("OR",)),
-    (r"(?<=WHERE )[^()]*? AND ", ("",)),  # the first condition, then each of the others
-    (r" AND (?:[^()\s\"]|\([^()]*\)| (?!AND))+", ("",)),
+    (r"(?<=WHERE )[^()]*? AND ", ("",)),  # drop the first condition
+    (r" AND (?:[^()\s\"]|\([^()]*\)| (?!AND))+", ("",)),  # drop a later condition
     (r'\sWHERE [^"\n]*', ("",)),
     (r" (NOT NULL|PRIMARY KEY|TEXT|INTEGER|IF NOT EXISTS|IMMEDIATE)\b", ("",)),
     (r" CHECK \((?:[^()]|\([^()]*\))*\)| WITHOUT ROWID", ("",)),
@@ -42,109 +48,130 @@ MISTAKES: Final = (
 )
 
 
-class LeaveOut:
-    """Leaves a simple statement out."""
+class DeleteStatement:
+    """A cosmic-ray operator that replaces a simple statement with `pass`."""
 
-    keeps: Final = ("newline", "string", "import_name", "import_from", "global_stmt")
+    SKIPPED_TYPES: Final = ("newline", "string", "import_name", "import_from", "global_stmt")
 
-    def mutation_positions(self, node: Any) -> Iterator[Any]:
-        """Give the place of a statement that does something besides naming a thing."""
-        if node.parent and node.parent.type == "simple_stmt" and node.type not in self.keeps:
-            code = node.get_code(include_prefix=False)
-            inside = node.search_ancestor("funcdef")
-            if code != "pass" and (node.type != "expr_stmt" or ("=" in code and inside)):
-                yield node.start_pos, node.end_pos
+    def mutation_positions(self, node: Node) -> Iterator[tuple[Position, Position]]:
+        """Yield the span of `node` if it is a statement, other than a definition or declaration."""
+        if not node.parent or node.parent.type != "simple_stmt" or node.type in self.SKIPPED_TYPES:
+            return
+        code = node.get_code(include_prefix=False)
+        assigns_in_function = "=" in code and node.search_ancestor("funcdef")
+        if code != "pass" and (node.type != "expr_stmt" or assigns_in_function):
+            yield node.start_pos, node.end_pos
 
-    def mutate(self, node: Any, index: int) -> Any:
-        """Write `pass` in its place."""
+    def mutate(self, node: Node, index: int) -> Node:
+        """Return the replacement for `node`."""
         return get_ast("pass")
 
 
-class Misspell:
-    """Makes one of MISTAKES in a string of SQL."""
+class MutateSQL:
+    """A cosmic-ray operator that applies SQL_MUTATIONS to a string literal."""
 
-    def mutation_positions(self, node: Any) -> Iterator[Any]:
-        """Give the string's place once for each of them."""
-        for _ in self.wrong(node):
+    def mutation_positions(self, node: Node) -> Iterator[tuple[Position, Position]]:
+        """Yield the span of `node` once for each possible mutation."""
+        for _ in self._variants(node):
             yield node.start_pos, node.end_pos
 
-    def mutate(self, node: Any, index: int) -> Any:
-        """Write one of them in its place."""
-        return get_ast([*self.wrong(node)][index])
+    def mutate(self, node: Node, index: int) -> Node:
+        """Return the replacement for `node` that has the given index."""
+        return get_ast(list(self._variants(node))[index])
 
-    def wrong(self, node: Any) -> Iterator[str]:
-        """Give the string with each of the mistakes."""
-        if node.type != "string" or node.parent.type == "simple_stmt" or not SQL.search(node.value):
+    def _variants(self, node: Node) -> Iterator[str]:
+        if node.type != "string" or not SQL_KEYWORD.search(node.value):
             return
-        for pattern, replacements in MISTAKES:
-            for found in re.finditer(pattern, node.value):
-                for replacement in replacements:
-                    if (new := found.expand(replacement)) != found[0]:
-                        yield node.value[: found.start()] + new + node.value[found.end() :]
+        if node.parent.type == "simple_stmt":  # a docstring
+            return
+        for pattern, templates in SQL_MUTATIONS:
+            for match in re.finditer(pattern, node.value):
+                for template in templates:
+                    replacement = match.expand(template)
+                    if replacement != match[0]:
+                        yield node.value[: match.start()] + replacement + node.value[match.end() :]
 
 
 class Mutant(NamedTuple):
-    """A module with one mistake; its name says where that is, and what became of which lines."""
+    """The source of a module with one change. Its name has the form "FILE SCOPE: OLD -> NEW"."""
 
     file: str
     line: int
     name: str
     source: str
 
+    @property
+    def scope(self) -> str:
+        """The qualified name of the changed function or class, or "module"."""
+        scope, _, _ = self.name.removeprefix(f"{self.file} ").partition(":")
+        return scope
 
-def mutants(file: str, source: str) -> list[Mutant]:
-    """Make each mistake that can be made in a module, in the order of its lines."""
-    found: dict[str, Mutant] = {}
-    starts = [0, *itertools.accumulate(map(len, source.splitlines(keepends=True)))]
-    core = [get_operator(name) for name in operator_names() if not SPARED.search(name)]
-    operators: list[Any] = [LeaveOut(), Misspell(), *(one() for one in core if not one.arguments())]
-    for node in working(get_ast(source)):
-        begin, end = (starts[line - 1] + column for line, column in (node.start_pos, node.end_pos))
+
+def generate_mutants(file: str, source: str) -> list[Mutant]:
+    """Return all distinct mutants of a module, in line order."""
+    operators: list[Any] = [DeleteStatement(), MutateSQL()]
+    for name in operator_names():
+        operator_class = get_operator(name)
+        if not SKIPPED_OPERATORS.search(name) and not operator_class.arguments():
+            operators.append(operator_class())
+    by_source: dict[str, Mutant] = {}
+    line_offsets = [0, *itertools.accumulate(map(len, source.splitlines(keepends=True)))]
+    for node in walk_without_annotations(get_ast(source)):
+        start_line, start_column = node.start_pos
+        end_line, end_column = node.end_pos
+        start = line_offsets[start_line - 1] + start_column
+        end = line_offsets[end_line - 1] + end_column
         for operator in operators:
             for index, _ in enumerate(operator.mutation_positions(node)):
-                # A copy of this node alone, which still knows its parent.
-                twin = copy.deepcopy(node, {id(node.parent): node.parent})
-                new = operator.mutate(twin, index)
-                if new is None:  # a decorator, with its line
-                    mutated = source[: begin - node.start_pos[1]] + source[end:]
+                # The memo keeps deepcopy from following the parent link and copying the whole tree.
+                subtree = copy.deepcopy(node, memo={id(node.parent): node.parent})
+                new_node = operator.mutate(subtree, index)
+                if new_node is None:  # a removed decorator; remove its indentation too
+                    mutated = source[: start - start_column] + source[end:]
                 else:
-                    mutated = source[:begin] + new.get_code(include_prefix=False) + source[end:]
-                line, change = difference(source, mutated)
-                name = f"{file} {place(node)}: {change}"
-                found.setdefault(mutated, Mutant(file, line, name, mutated))
-    return sorted(found.values())
+                    mutated = (
+                        source[:start] + new_node.get_code(include_prefix=False) + source[end:]
+                    )
+                line, change = describe_change(source, mutated)
+                name = f"{file} {enclosing_scope(node)}: {change}"
+                by_source.setdefault(mutated, Mutant(file, line, name, mutated))
+    return sorted(by_source.values())
 
 
-def working(node: Any) -> Iterator[Any]:
-    """Give the nodes of a tree, without the annotations, which are never evaluated."""
+def walk_without_annotations(node: Node) -> Iterator[Node]:
+    """Yield the nodes of a tree, except for type annotations, which are never evaluated."""
     yield node
-    before = None
+    previous = None
     for child in getattr(node, "children", ()):
-        declares = before == ":" and node.type in ("annassign", "tfpdef")
-        if not declares and before != "->":
-            yield from working(child)
-        before = child
+        annotates_name = previous == ":" and node.type in ("annassign", "tfpdef")
+        if not annotates_name and previous != "->":
+            yield from walk_without_annotations(child)
+        previous = child
 
 
-def place(node: Any) -> str:
-    """Name the class and function that a node stands in."""
+def enclosing_scope(node: Node) -> str:
+    """Return the qualified name of the function or class that contains `node`, or "module"."""
     names = []
     while node := node.search_ancestor("funcdef", "classdef"):
         names.append(node.name.value)
     return ".".join(reversed(names)) or "module"
 
 
-def difference(source: str, mutated: str) -> tuple[int, str]:
-    """Say from which line on two modules differ, and what became of what there."""
-    old, new = source.splitlines(), mutated.splitlines()
-    same = shared(old, new)
-    old, new = old[same:], new[same:]
-    rest = shared(old[::-1], new[::-1])
-    sides = (" ".join(" ".join(side[: len(side) - rest]).split()) for side in (old, new))
-    return same + 1, " -> ".join(side or "nothing" for side in sides)
+def describe_change(source: str, mutated: str) -> tuple[int, str]:
+    """Return the number of the first changed line, and the change as "OLD -> NEW"."""
+    old = deque(source.splitlines())
+    new = deque(mutated.splitlines())
+    line = 1
+    while old and new and old[0] == new[0]:
+        old.popleft()
+        new.popleft()
+        line += 1
+    while old and new and old[-1] == new[-1]:
+        old.pop()
+        new.pop()
+    return line, f"{_single_line(old)} -> {_single_line(new)}"
 
 
-def shared(old: list[str], new: list[str]) -> int:
-    """Count the lines that both begin with."""
-    pairs = zip(old, new, strict=False)
-    return sum(1 for _ in itertools.takewhile(lambda pair: pair[0] == pair[1], pairs))
+def _single_line(lines: Iterable[str]) -> str:
+    words = " ".join(lines).split()
+    return " ".join(words) or "nothing"

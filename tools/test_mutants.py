@@ -11,15 +11,15 @@ import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from tools import mutants as planting
-from tools.mutants import FAILED, PROJECT, UNSEEN, Copy, Trial, explained
-from tools.mutations import MISTAKES, SQL, Mutant, mutants
+from tools import mutants
+from tools.mutants import PROJECT, TEST_FAILED, MutantTester, ProjectCopy, RunRecord
+from tools.mutations import SQL_KEYWORD, SQL_MUTATIONS, Mutant, generate_mutants
 
+CRASHED = 1  # an exit status
 SOURCE = '''\
 def call(a: int | None, *, b: int = 0) -> bool:
     """Do what UPDATE does."""
@@ -29,14 +29,33 @@ def call(a: int | None, *, b: int = 0) -> bool:
     run("UPDATE t SET a = ? WHERE b = ? AND c > ?")
     pass
 '''
+SAMPLE_TESTS = """
+import os, threading, unittest
+class Test(unittest.TestCase):
+    def test_flaky(self):
+        if not os.path.exists("tried"):
+            os.mkdir("tried")
+            self.fail()
+    def test_fails(self):
+        threading.Timer(60, int).start()
+        self.fail()
+    def test_passes(self):
+        pass
+    def test_crashes(self):
+        os._exit(7)
+"""
+
+
+def project_mutants(file):
+    return generate_mutants(file, (PROJECT / file).read_text())
 
 
 class MutationsTest(unittest.TestCase):
-    def test_each_line_that_does_something_is_broken(self) -> None:
-        found = {}
-        for one in mutants("x.py", SOURCE):
-            self.assertNotEqual(one.source, SOURCE)
-            found[one.name.removeprefix("x.py call: ")] = one.line
+    def test_only_executable_code_is_mutated(self):
+        lines = {}
+        for mutant in generate_mutants("x.py", SOURCE):
+            self.assertNotEqual(mutant.source, SOURCE)
+            lines[mutant.name.removeprefix("x.py call: ")] = mutant.line
         run = 'run("UPDATE t SET a = ? WHERE b = ? AND c > ?") -> '
         for name, line in (
             ("if a < b: -> if a <= b:", 4),
@@ -49,171 +68,174 @@ class MutationsTest(unittest.TestCase):
             (run + 'run("UPDATE t SET a = ?")', 6),
             (run + "pass", 6),
         ):
-            self.assertEqual(found.get(name), line, f"{name} is not among {[*found]}")
-        self.assertLessEqual({*found.values()}, {1, 4, 5, 6})  # 1: the default
+            self.assertEqual(lines.get(name), line, f"{name} is not among {list(lines)}")
+        self.assertLessEqual(set(lines.values()), {1, 4, 5, 6})  # line 1 has a default value
 
-    def test_each_mistake_in_sql_can_be_made_in_the_library(self) -> None:
-        source = PROJECT.joinpath("leases.py").read_text()
-        strings = [
-            one for one in re.findall(r'"""(?s:.*?)"""|"[^"\n]*"', source) if SQL.search(one)
-        ]
-        for pattern, _ in MISTAKES:
-            self.assertTrue(any(re.search(pattern, one) for one in strings), pattern)
+    def test_every_sql_mutation_applies_to_the_library(self):
+        source = (PROJECT / "leases.py").read_text()
+        literals = re.findall(r'"""(?s:.*?)"""|"[^"\n]*"', source)
+        statements = [literal for literal in literals if SQL_KEYWORD.search(literal)]
+        for pattern, _ in SQL_MUTATIONS:
+            self.assertTrue(any(re.search(pattern, sql) for sql in statements), pattern)
 
-
-TESTS = """
-import os, threading, unittest
-class Test(unittest.TestCase):
-    def test_first(self):
-        if not os.path.exists("tried"):
-            os.mkdir("tried")
-            self.fail()
-    def test_always(self):
-        threading.Timer(60, int).start()
-        self.fail()
-    def test_never(self):
-        pass
-    def test_stops(self):
-        os._exit(7)
-"""
-
-
-class CopyTest(unittest.TestCase):
-    def test_a_test_that_fails_has_a_second_try(self) -> None:
-        with tempfile.TemporaryDirectory() as folder:
-            for one in PROJECT.glob("[!.]*"):
-                Path(folder, one.name).symlink_to(one)
-            Path(folder, "failing.py").write_text(TESTS)
-            copy = Copy.__new__(Copy)
-            copy.folder = Path(folder)
-            for tests, end in (
-                (("first", "never"), (0, 2)),
-                (("never", "always", "never"), (FAILED, 2)),
-                (("never", "stops", "never"), (7, 1)),
-            ):
-                status, noted = copy.run([(f"failing.Test.test_{name}", 20) for name in tests])
-                self.assertEqual((status, len(noted)), end, noted)
-
-
-class FakeCopy:
-    """Stands for a copy of the project, in which tests end as they are told to."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder, self.ends, self.asked = folder, dict[str, list[int]](), list[Any]()
-
-    def run(self, tests: Any, watched: bool = False) -> tuple[int, list[Any]]:
-        self.asked, noted = [*tests], list[Any]()
-        if not tests:
-            return 0, [["slow", "fast", "middling"]]
-        self.source = self.folder.joinpath("x.py").read_text()
-        seconds = {"slow": 3.0, "fast": 0.1, "middling": 1.0}
-        called = {"slow": ["x.py call"], "fast": [], "middling": ["y.py call", "x.py other"]}
-        for name, _ in self.asked:
-            end = self.ends.get(name, []).pop(0) if self.ends.get(name) else 0
-            if end not in (0, FAILED):
-                return end, noted
-            noted.append((name, seconds[name], called[name]))
-            if end:
-                return end, noted
-        return self.ends.get("the process", [0])[0], noted
-
-
-class TrialTest(unittest.TestCase):
-    def test_a_mutant_is_unseen_only_if_every_test_has_passed(self) -> None:
-        with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(1) as pool:
-            file = Path(folder, "x.py")
-            file.write_text("a = 1")
-            copy: Any = FakeCopy(Path(folder))
-            trial = Trial([copy], pool)
-            for ends, what in (
-                ({}, "survived"),
-                ({"slow": [FAILED]}, "killed by slow"),
-                ({"slow": [1, 1]}, "killed by slow, which timed out or crashed"),
-                ({"slow": [1]}, "survived"),  # it ended when it was asked again
-                ({"middling": [1, 1]}, "killed by middling, which timed out or crashed"),
-                ({"fast": [1], "middling": [1, FAILED]}, "killed by middling"),
-                ({"the process": [1]}, "killed by the process, which timed out or crashed"),
-            ):
-                copy.ends = ends
-                self.assertEqual(trial.judge(Mutant("x.py", 1, "", "a = 2")), what)
-                self.assertEqual((copy.source, file.read_text()), ("a = 2", "a = 1"))
-            copy.ends = {}
-            trial.judge(Mutant("x.py", 1, "", "a = 2"))
-            self.assertEqual({*copy.asked}, {("slow", 30), ("fast", 5), ("middling", 10)})
-            self.assertEqual(trial.judge(Mutant("x.py", 1, "", "a =")), "broken")
-
-    def test_who_calls_the_changed_function_is_asked_first(self) -> None:
-        with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(1) as pool:
-            Path(folder, "x.py").write_text("a = 1")
-            copy: Any = FakeCopy(Path(folder))
-            trial = Trial([copy], pool)
-            trial.judge(Mutant("x.py", 1, "x.py Class.call: a = 1 -> a = 2", "a = 2"))
-            self.assertEqual([name for name, _ in copy.asked], ["slow", "fast", "middling"])
-
-    def test_before_them_who_has_seen_another_in_the_same_function(self) -> None:
-        with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(1) as pool:
-            Path(folder, "x.py").write_text("a = 1")
-            copy: Any = FakeCopy(Path(folder))
-            trial = Trial([copy], pool)
-            copy.ends = {"middling": [FAILED]}
-            first = []
-            for name in ("call", "call", "elsewhere"):
-                trial.judge(Mutant("x.py", 1, f"x.py {name}: a = 1 -> a = 2", "a = 2"))
-                first.append(copy.asked[0][0])
-        self.assertEqual(first, ["slow", "middling", "middling"])
-
-    def test_who_uses_a_changed_constant_is_concerned(self) -> None:
-        (one, *_) = (
-            one
-            for one in mutants("leases.py", PROJECT.joinpath("leases.py").read_text())
-            if one.name.startswith("leases.py module: RELEASE = ")
+    def test_mutated_constant_affects_the_functions_that_use_it(self):
+        mutant = next(
+            mutant
+            for mutant in project_mutants("leases.py")
+            if mutant.name.startswith("leases.py module: RELEASE = ")
         )
-        self.assertEqual(planting.concerned(one), {"release"})
-
-    def test_a_test_that_fails_without_a_mistake_ends_it(self) -> None:
-        with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(1) as pool:
-            Path(folder, "x.py").write_text("a = 1")
-            for name, end in (("fast", FAILED), ("fast", 1), ("the process", 1)):
-                copy: Any = FakeCopy(Path(folder))
-                copy.ends = {name: [end]}
-                with self.assertRaisesRegex(SystemExit, f"{name} fails on the unmodified code"):
-                    Trial([copy], pool)
+        self.assertEqual(mutants.affected_functions(mutant), {"release"})
 
 
-class StatusTest(unittest.TestCase):
-    def status(self, what: str, listed: str = "", *options: str) -> int:
-        """Let each mistake in the guarantees come to this, and give the exit status."""
-        with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as ending:
-            unseen = Path(folder, "surviving_mutants.txt")
-            unseen.write_text(f"A reason.\n    {listed}\n" if listed else "")
-            given = (str(unseen) if option == "THE LIST" else option for option in options)
-            argv = ["mutants.py", "experiment/checker/properties.py", *given]
-            trial = mock.Mock(**{"return_value.judge.return_value": what})
-            for patched in (
-                mock.patch.multiple(planting, Copy=mock.Mock(), Trial=trial, UNSEEN=unseen),
+class ProjectCopyTest(unittest.TestCase):
+    def test_run_retries_a_failure_once_and_then_stops(self):
+        with tempfile.TemporaryDirectory() as directory:
+            for path in PROJECT.glob("[!.]*"):
+                Path(directory, path.name).symlink_to(path)
+            Path(directory, "sample.py").write_text(SAMPLE_TESTS)
+            copy = ProjectCopy(Path(directory))
+            for tests, expected_status, finished in (
+                (("flaky", "passes"), 0, 2),
+                (("passes", "fails", "passes"), TEST_FAILED, 2),
+                (("passes", "crashes", "passes"), 7, 1),
+            ):
+                status, records = copy.run([(f"sample.Test.test_{name}", 20) for name in tests])
+                self.assertEqual((status, len(records)), (expected_status, finished), records)
+
+
+FAKE_RECORDS = {
+    "slow": RunRecord("slow", seconds=3.0, called=["x.py call"]),
+    "fast": RunRecord("fast", seconds=0.1, called=[]),
+    "medium": RunRecord("medium", seconds=1.0, called=["y.py call", "x.py other"]),
+}
+
+
+class FakeProjectCopy:
+    """A ProjectCopy whose tests have scripted results."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.statuses = {}  # the statuses of a test's next runs, after which it passes
+        self.timeouts = {}  # the tests of the latest run, in order
+        self.tested_source = None
+
+    def discover_tests(self):
+        return list(FAKE_RECORDS)
+
+    def run(self, tests, profile=False):
+        self.timeouts = dict(tests)
+        self.tested_source = (self.directory / "x.py").read_text()
+        records = []
+        for name in self.timeouts:
+            status = self.next_status(name)
+            if status != CRASHED:
+                records.append(FAKE_RECORDS[name])
+            if status != 0:
+                return status, records
+        return self.next_status("the process"), records
+
+    def next_status(self, name):
+        statuses = self.statuses.get(name)
+        return statuses.pop(0) if statuses else 0
+
+
+def mutant_in(scope, source="a = 2"):
+    return Mutant("x.py", 1, f"x.py {scope}: a = 1 -> {source}", source)
+
+
+class MutantTesterTest(unittest.TestCase):
+    def setUp(self):
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.file = Path(directory.name, "x.py")
+        self.file.write_text("a = 1")
+        self.copy = FakeProjectCopy(Path(directory.name))
+
+    def create_tester(self):
+        with ThreadPoolExecutor(1) as pool:
+            return MutantTester([self.copy], pool)
+
+    def test_mutant_survives_only_if_every_test_passes(self):
+        tester = self.create_tester()
+        for statuses, expected in (
+            ({}, "survived"),
+            ({"slow": [TEST_FAILED]}, "killed by slow"),
+            ({"slow": [CRASHED, CRASHED]}, "killed by slow, which timed out or crashed"),
+            ({"slow": [CRASHED]}, "survived"),  # the retry passes
+            ({"medium": [CRASHED, CRASHED]}, "killed by medium, which timed out or crashed"),
+            ({"fast": [CRASHED], "medium": [CRASHED, TEST_FAILED]}, "killed by medium"),
+            ({"the process": [CRASHED]}, "killed by the process, which timed out or crashed"),
+        ):
+            self.copy.statuses = statuses
+            self.assertEqual(tester.test(mutant_in("unused")), expected)
+            self.assertEqual(self.copy.tested_source, "a = 2")
+            self.assertEqual(self.file.read_text(), "a = 1")
+
+    def test_timeout_scales_with_the_baseline_and_has_a_minimum(self):
+        self.create_tester().test(mutant_in("unused"))
+        self.assertEqual(self.copy.timeouts, {"slow": 30, "fast": 5, "medium": 10})
+
+    def test_mutant_that_does_not_compile_is_broken(self):
+        self.assertEqual(self.create_tester().test(mutant_in("unused", "a =")), "broken")
+
+    def test_callers_of_the_mutated_function_run_first(self):
+        self.create_tester().test(mutant_in("Class.call"))
+        self.assertEqual(list(self.copy.timeouts), ["slow", "fast", "medium"])
+
+    def test_previous_killer_in_the_same_function_runs_before_callers(self):
+        tester = self.create_tester()
+        self.copy.statuses = {"medium": [TEST_FAILED]}
+        first_tests = []
+        for scope in ("call", "call", "elsewhere"):
+            tester.test(mutant_in(scope))
+            first_tests.append(next(iter(self.copy.timeouts)))
+        self.assertEqual(first_tests, ["slow", "medium", "medium"])
+
+    def test_failure_on_unmodified_code_aborts_the_run(self):
+        for name, status in (("fast", TEST_FAILED), ("fast", CRASHED), ("the process", CRASHED)):
+            self.copy.statuses = {name: [status]}
+            with self.assertRaisesRegex(SystemExit, f"{name} fails on the unmodified code"):
+                self.create_tester()
+
+
+class MutationExitStatusTest(unittest.TestCase):
+    FILE = "experiment/checker/properties.py"
+
+    def exit_status(self, result, *options, listed="", again=False):
+        """Run main() with `result` as the result of every mutant."""
+        with tempfile.TemporaryDirectory() as directory:
+            survivors = Path(directory, "surviving_mutants.txt")
+            survivors.write_text(f"A reason.\n    {listed}\n" if listed else "")
+            argv = ["mutants.py", self.FILE, *options]
+            if again:
+                argv += ["--again", str(survivors)]
+            with (
+                mock.patch.object(mutants, "ProjectCopy"),
+                mock.patch.object(mutants, "MutantTester", autospec=True) as tester_class,
+                mock.patch.object(mutants, "SURVIVORS_FILE", survivors),
                 mock.patch.object(sys, "argv", argv),
                 contextlib.redirect_stdout(io.StringIO()),
                 contextlib.redirect_stderr(io.StringIO()),
             ):
-                ending.enter_context(patched)
-            return planting.main()
+                tester_class.return_value.test.return_value = result
+                return mutants.main()
 
-    def test_it_is_0_only_if_all_are_seen_that_are_not_listed(self) -> None:
-        file = "experiment/checker/properties.py"
-        (one, *_) = mutants(file, PROJECT.joinpath(file).read_text())
-        self.assertEqual(self.status("killed by a test"), 0)
-        self.assertEqual(self.status("killed by a test", one.name), 0)
-        self.assertEqual(self.status("survived"), 1)
-        self.assertEqual(self.status("killed by a test", f"{file} gone: a -> b"), 1)
-        self.assertEqual(self.status("survived", one.name, "--again", "THE LIST"), 0)
-        self.assertEqual(self.status("killed by a test", one.name, "--again", "THE LIST"), 1)
-        self.assertEqual(self.status("killed by a test", "", "--seconds", "-1"), 1)
+    def test_run_succeeds_only_if_results_match_the_survivor_list(self):
+        name = project_mutants(self.FILE)[0].name
+        killed = "killed by a test"
+        self.assertEqual(self.exit_status(killed), 0)
+        self.assertEqual(self.exit_status(killed, listed=name), 0)
+        self.assertEqual(self.exit_status("survived"), 1)
+        self.assertEqual(self.exit_status(killed, listed=f"{self.FILE} gone: a -> b"), 1)
+        self.assertEqual(self.exit_status("survived", listed=name, again=True), 0)
+        self.assertEqual(self.exit_status(killed, listed=name, again=True), 1)
+        self.assertEqual(self.exit_status(killed, "--seconds", "-1"), 1)
 
 
-class ListTest(unittest.TestCase):
-    def test_each_that_is_listed_has_a_reason(self) -> None:
-        listed = explained(UNSEEN.read_text())
-        self.assertTrue(all(reason.endswith(".") for reason in listed.values()), listed)
+class SurvivorListTest(unittest.TestCase):
+    def test_every_listed_mutant_has_a_reason(self):
+        reasons = mutants.parse_survivors(mutants.SURVIVORS_FILE.read_text())
+        self.assertTrue(all(reason.endswith(".") for reason in reasons.values()), reasons)
 
 
 if __name__ == "__main__":
