@@ -1,1 +1,1 @@
-"""Benchmarks and fault tests. This file keeps another `benchmarks` package from shadowing them."""
+"""Performance benchmarks. This file keeps another `benchmarks` package from shadowing them."""

@@ -24,7 +24,6 @@ from __future__ import annotations
 
 import argparse
 import importlib
-import importlib.metadata
 import itertools
 import json
 import multiprocessing
@@ -39,52 +38,796 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from multiprocessing.queues import Queue
+from multiprocessing.synchronize import Barrier
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
+from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "examples"))
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import serve
 
-import leases as library
-from benchmarks.tables import DURABILITY, blocks, told_value
+import leases
+from benchmarks.tables import DURABILITY, Results, blocks, format_value
 from experiment.report.markdown import put
-from leases import FencedSink, Lease, LeaseTable, take_over
+from leases import FencedSink, Lease, LeaseRow, Leases, LeaseTable, take_over
 from run_experiment import text
 
-Call = Callable[[int], object]
+# ---- timing: Settings, timing and statistics shared by the parts of bench_leases.py.
 
-HERE: Final = Path(__file__).resolve().parent
-HOUR: Final = 3_600_000  # in milliseconds, the ticks used here
-PROCESSES: Final = 8
-PERIOD, TTL = 0.1, 0.3  # seconds: between two renewals of the eighth process, and its lease's
-WARM: Final = 1_000  # commits after which SQLite begins its log anew; a growing one costs twice
-RAM_ROOM: Final = 10**9  # bytes, mostly for what the servers reserve
-LIMIT: Final = 60.0  # seconds, for each wait beside a run's own length
-START: Final = 1_764_000_000_000  # a tick of a system clock, since small integers take less room
-# What each call comes down to, as one would write it by hand.
-BEGIN, ONE = "BEGIN IMMEDIATE", " WHERE resource = ?"
-EPOCH = "SELECT epoch, deadline <= ? AND result IS NULL FROM lease" + ONE
-LEASE_ROW = "SELECT resource, owner, epoch, deadline, result FROM lease" + ONE
-SINK_ROW = "SELECT resource, fence, epoch, seq, value FROM sink" + ONE
-GRANT = """
+Operation = Callable[[int], object]  # takes the number of the iteration
+
+HOUR_MS: Final = 3_600_000
+# SQLite starts to reuse its WAL after this many commits. Until then, a commit takes twice as long.
+WARMUP_COMMITS: Final = 1_000
+
+
+class BenchmarkSettings(NamedTuple):
+    """The size of a benchmark run."""
+
+    rounds: int
+    calls_per_round: int
+    peer_rounds: int
+    peer_cycles_per_round: int
+    contention_seconds: float
+    table_sizes: tuple[int, ...]
+    startup_rounds: int
+
+
+def check_result(description: str, actual: object, expected: object) -> None:
+    """Exit if a measured operation had the wrong result."""
+    if actual != expected:
+        raise SystemExit(f"bench_leases.py: {description}: expected {expected!r}, got {actual!r}")
+
+
+def time_calls(operation: Operation, iterations: range) -> float:
+    """Return the total time in seconds. The loop adds equal overhead to every implementation."""
+    started = time.perf_counter()
+    for iteration in iterations:
+        operation(iteration)
+    return time.perf_counter() - started
+
+
+def compare_times(times: list[float], baseline_times: list[float]) -> Results:
+    """Divide each round's time by its baseline, and return the median ratio and the quartiles."""
+    ratios = [seconds / baseline for seconds, baseline in zip(times, baseline_times, strict=True)]
+    lower, _, upper = statistics.quantiles(ratios, n=4, method="inclusive")
+    return {
+        "ratio": rounded(statistics.median(ratios)),
+        "quartiles": [rounded(lower), rounded(upper)],
+    }
+
+
+def rounded(value: float) -> float:
+    """Round to five significant digits, two more than the tables show."""
+    return float(f"{value:.5g}")
+
+
+# ---- overhead: Compare each library call with equivalent hand-written SQL.
+
+BEGIN: Final = "BEGIN IMMEDIATE"
+SELECT_EPOCH: Final = "SELECT epoch, deadline <= ? AND result IS NULL FROM lease WHERE resource = ?"
+SELECT_LEASE: Final = (
+    "SELECT resource, owner, epoch, deadline, result FROM lease WHERE resource = ?"
+)
+SELECT_SINK: Final = "SELECT resource, fence, epoch, seq, value FROM sink WHERE resource = ?"
+GRANT: Final = """
 INSERT INTO lease (resource, owner, epoch, deadline) VALUES (?, ?, ?, ?)
 ON CONFLICT (resource) DO UPDATE
 SET owner = excluded.owner, epoch = excluded.epoch, deadline = excluded.deadline
 """
-STORE = """
+STORE: Final = """
 INSERT INTO sink (resource, fence, epoch, seq, value) VALUES (?, ?, ?, ?, ?)
 ON CONFLICT (resource) DO UPDATE
 SET fence = excluded.fence, epoch = excluded.epoch, seq = excluded.seq, value = excluded.value
 """
-RAISE_FENCE = """
+RAISE_FENCE: Final = """
 INSERT INTO sink (resource, fence, epoch, seq) VALUES (?, ?, 0, 0)
 ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence
 """
-FILL: Final = "INSERT INTO lease VALUES (?, 'A', 2, ?, NULL)"
-FILL_SINK: Final = "INSERT INTO sink VALUES (?, 2, 2, 0, ?)"
+
+
+class CallComparison(NamedTuple):
+    """A library call, its SQL baseline, its expected result, and optional untimed setup."""
+
+    library: Operation
+    baseline: Operation
+    expected: Callable[[int], object]
+    setup: Callable[[range], None] = lambda iterations: None
+
+
+def measure_overhead(directory: Path, settings: BenchmarkSettings) -> Results:
+    """Time each call and its baseline, which uses separate database files."""
+    with (
+        LeaseTable(directory / "lease.db") as table,
+        FencedSink(directory / "sink.db") as sink,
+        closing(open_baseline(directory / "baseline-lease.db", leases.CREATE_LEASE)) as lease_db,
+        closing(open_baseline(directory / "baseline-sink.db", leases.CREATE_SINK)) as sink_db,
+    ):
+        for iteration in range(WARMUP_COMMITS):
+            table.claim("warm", "A", now=iteration, ttl=1)
+            sink.write("warm", iteration + 1, "value")
+            sql_claim(lease_db, "warm", iteration)
+            sql_write(sink_db, "warm", iteration + 1)
+        results = {
+            name: measure_call(name, comparison, settings)
+            for name, comparison in build_comparisons(table, sink, lease_db, sink_db).items()
+        }
+        # The comparison is fair only if both sides made the same changes.
+        for name in ("lease", "sink"):
+            check_result(
+                f"final rows of the baseline's {name} table",
+                read_table(directory / f"baseline-{name}.db", name),
+                read_table(directory / f"{name}.db", name),
+            )
+        return results
+
+
+def measure_call(name: str, comparison: CallComparison, settings: BenchmarkSettings) -> Results:
+    """Time both sides in alternating order, and then check the result of the library call."""
+    library_times = []
+    baseline_times = []
+    start = 0
+    for round_number in range(settings.rounds + 1):
+        iterations = range(start, start + settings.calls_per_round)
+        start = iterations.stop
+        comparison.setup(iterations)
+        if round_number % 2:
+            library_times.append(time_calls(comparison.library, iterations))
+            baseline_times.append(time_calls(comparison.baseline, iterations))
+        else:
+            baseline_times.append(time_calls(comparison.baseline, iterations))
+            library_times.append(time_calls(comparison.library, iterations))
+    comparison.setup(range(start, start + 1))
+    comparison.baseline(start)
+    check_result(name, comparison.library(start), comparison.expected(start))
+    return compare_times(library_times[1:], baseline_times[1:])  # the first round warms caches
+
+
+def open_baseline(path: Path, create_table: str) -> sqlite3.Connection:
+    """Open a plain connection with the library's schema and durability settings."""
+    connection = sqlite3.connect(path, timeout=0, isolation_level=None)
+    connection.execute(leases.DURABLE)
+    connection.execute(leases.WRITE_AHEAD)
+    connection.execute(create_table)
+    return connection
+
+
+def read_table(path: Path, table_name: str) -> list[tuple[object, ...]]:
+    """Read all rows of a table through a new connection."""
+    with closing(sqlite3.connect(path)) as connection:
+        return connection.execute(f"SELECT * FROM {table_name} ORDER BY resource").fetchall()
+
+
+def sql_claim(connection: sqlite3.Connection, resource: str, now: int) -> None:
+    """Run the SQL equivalent of a claim with a TTL of 1."""
+    execute = connection.execute
+    execute(BEGIN)
+    row = execute(SELECT_EPOCH, (now, resource)).fetchone()
+    epoch = row[0] if row else 0
+    execute(GRANT, (resource, "A", epoch + 1, now + 1))
+    execute("COMMIT")
+
+
+def sql_write(connection: sqlite3.Connection, resource: str, epoch: int) -> None:
+    """Run the SQL equivalent of an accepted write."""
+    execute = connection.execute
+    execute(BEGIN)
+    execute(SELECT_SINK, (resource,)).fetchone()
+    execute(STORE, (resource, epoch, epoch, 0, "value"))
+    execute("COMMIT")
+
+
+def sql_renew(connection: sqlite3.Connection, lease: Lease, deadline: int) -> None:
+    """Run the SQL equivalent of a renewal."""
+    resource, owner, epoch, _ = lease
+    execute = connection.execute
+    execute(BEGIN)
+    execute(leases.RENEW, (deadline, resource, owner, epoch, 0))
+    execute(SELECT_LEASE, (resource,)).fetchone()
+    execute("COMMIT")
+
+
+def sql_complete(connection: sqlite3.Connection, lease: Lease, result: str) -> None:
+    """Run the SQL equivalent of a completion."""
+    resource, owner, epoch, _ = lease
+    execute = connection.execute
+    execute(BEGIN)
+    execute(leases.COMPLETE, (result, resource, owner, epoch, 0))
+    execute("COMMIT")
+
+
+def sql_take_over(lease_db: sqlite3.Connection, sink_db: sqlite3.Connection, epoch: int) -> None:
+    """Run the SQL equivalent of `take_over` at time `epoch - 1`, with a TTL of 1."""
+    execute = sink_db.execute
+    execute(SELECT_SINK, ("taken",)).fetchone()
+    sql_claim(lease_db, "taken", epoch - 1)
+    execute(BEGIN)
+    execute(SELECT_SINK, ("taken",)).fetchone()
+    execute(RAISE_FENCE, ("taken", epoch))
+    execute("COMMIT")
+
+
+def sql_refuse(connection: sqlite3.Connection, sql: str, *values: str | int) -> None:
+    """Run the SQL equivalent of a refused call: a transaction that only reads."""
+    execute = connection.execute
+    execute(BEGIN)
+    execute(sql, values).fetchone()
+    execute("COMMIT")
+
+
+def build_comparisons(
+    table: LeaseTable,
+    sink: FencedSink,
+    lease_db: sqlite3.Connection,
+    sink_db: sqlite3.Connection,
+) -> dict[str, CallComparison]:
+    """Create the rows that the calls need, and return the comparisons by name."""
+    execute = lease_db.execute
+    renewable = table.claim("renewed", "A", now=0, ttl=1)
+    held = table.claim("held", "A", now=0, ttl=HOUR_MS)
+    if renewable is None or held is None:
+        raise SystemExit("bench_leases.py: the claim of a new resource was refused")
+    execute(GRANT, ("renewed", "A", 1, 1))
+    execute(GRANT, ("held", "A", 1, HOUR_MS))
+    sink.write("high", 2, "value")
+    sql_write(sink_db, "high", 2)
+    to_complete: dict[int, Lease] = {}
+
+    def claim_batch(iterations: range) -> None:
+        for iteration in iterations:  # one commit per side, so that both WALs grow equally
+            to_complete[iteration] = Lease(f"work {iteration}", "A", 1, HOUR_MS)
+            execute(GRANT, to_complete[iteration])
+            table.claim(f"work {iteration}", "A", now=0, ttl=HOUR_MS)
+
+    return {
+        "claim": CallComparison(
+            library=lambda n: table.claim("claimed", "A", now=n, ttl=1),
+            baseline=lambda n: sql_claim(lease_db, "claimed", n),
+            expected=lambda n: Lease("claimed", "A", n + 1, n + 1),
+        ),
+        "renew": CallComparison(
+            library=lambda n: table.renew(renewable, now=0, ttl=n + 2),
+            baseline=lambda n: sql_renew(lease_db, renewable, n + 2),
+            expected=lambda n: renewable._replace(deadline=n + 2),
+        ),
+        "complete": CallComparison(
+            library=lambda n: table.complete(to_complete[n], "done", now=0),
+            baseline=lambda n: sql_complete(lease_db, to_complete[n], "done"),
+            expected=lambda n: True,
+            setup=claim_batch,
+        ),
+        "write": CallComparison(
+            library=lambda n: sink.write("written", n + 1, "value"),
+            baseline=lambda n: sql_write(sink_db, "written", n + 1),
+            expected=lambda n: "written",
+        ),
+        "take_over": CallComparison(
+            library=lambda n: take_over(table, sink, "taken", "A", now=n, ttl=1),
+            baseline=lambda n: sql_take_over(lease_db, sink_db, n + 1),
+            expected=lambda n: Lease("taken", "A", n + 1, n + 1),
+        ),
+        "claim, refused": CallComparison(
+            library=lambda n: table.claim("held", "B", now=0, ttl=1),
+            baseline=lambda n: sql_refuse(lease_db, SELECT_EPOCH, 0, "held"),
+            expected=lambda n: None,
+        ),
+        "write, refused": CallComparison(
+            library=lambda n: sink.write("high", 1, "value"),
+            baseline=lambda n: sql_refuse(sink_db, SELECT_SINK, "high"),
+            expected=lambda n: "stale",
+        ),
+        "get": CallComparison(
+            library=lambda n: table.get("held"),
+            baseline=lambda n: execute(SELECT_LEASE, ("held",)).fetchone(),
+            expected=lambda n: LeaseRow("held", "A", 1, HOUR_MS, None),
+        ),
+    }
+
+
+# ---- peers: Compare a claim and release with an uncontended cycle of other locks.
+
+# What a power failure does to an acquired lock. These values appear in the JSON results.
+DURABLE: Final = "kept"
+MAY_BE_LOST: Final = "may be lost"
+NOT_STORED: Final = "not stored"
+
+MAX_WARMUP_SECONDS: Final = 1.0
+SYNCHRONOUS_FULL: Final = 2  # a value of SQLite's PRAGMA synchronous
+
+
+class Peer(NamedTuple):
+    """A function that acquires and releases a lock, and the durability of that lock."""
+
+    cycle: Operation
+    durability: str
+
+
+def measure_peers(directory: Path, settings: BenchmarkSettings) -> Results:
+    """Time all installed locks in alternating rounds, relative to leases.py."""
+    with ExitStack() as stack:
+        peers: dict[str, Peer] = {}
+        skipped: dict[str, str] = {}
+        # The servers keep their data in temporary directories, which must be on the same disk.
+        stack.enter_context(mock.patch.object(tempfile, "tempdir", str(directory.parent)))
+        for name, context in peer_contexts(directory).items():
+            try:
+                peers[name] = stack.enter_context(context)
+            except (ImportError, serve.ServerError) as error:
+                skipped[name] = f"left out: {error}"
+        for peer in peers.values():
+            deadline = time.perf_counter() + MAX_WARMUP_SECONDS
+            for iteration in range(WARMUP_COMMITS):
+                if time.perf_counter() >= deadline:
+                    break
+                peer.cycle(iteration)
+        times: dict[str, list[float]] = {name: [] for name in peers}
+        order = list(peers)
+        iterations = range(settings.peer_cycles_per_round)
+        for _ in range(settings.peer_rounds):
+            order.reverse()
+            for name in order:
+                times[name].append(time_calls(peers[name].cycle, iterations))
+    library_times = times.pop("leases.py")
+    results: Results = {}
+    for name, peer_times in times.items():
+        results[name] = compare_times(peer_times, library_times)
+        results[name]["after a power cut"] = peers[name].durability
+    return results | skipped
+
+
+def peer_contexts(directory: Path) -> dict[str, AbstractContextManager[Peer]]:
+    """Return a context manager for each lock. Nothing starts until it is entered."""
+    return {
+        "leases.py": library_peer(directory / "peer.db"),
+        "diskcache.Lock": diskcache_peer(directory / "default", MAY_BE_LOST),
+        "diskcache.Lock, sqlite_synchronous=2": diskcache_peer(
+            directory / "synchronous", DURABLE, sqlite_synchronous=SYNCHRONOUS_FULL
+        ),
+        "filelock.FileLock": filelock_peer(directory, "FileLock", NOT_STORED),
+        "filelock.SoftFileLease": filelock_peer(directory, "SoftFileLease", MAY_BE_LOST),
+        "huey.lock_task": huey_peer(directory / "huey.db"),
+        "huey.lock_task, fsync=False": huey_peer(directory / "huey-fast.db", fsync=False),
+        "PostgreSQL": server_peer("postgres_leases", serve.postgres),
+        "etcd": server_peer("etcd_leases", serve.etcd),
+        "redis-py Lock, memory": redis_peer(NOT_STORED),
+        "redis-py Lock, appendfsync always": redis_peer(
+            DURABLE, "--appendonly", "yes", "--appendfsync", "always"
+        ),
+    }
+
+
+def lease_cycle(table: Leases) -> Operation:
+    """Return an operation that claims and releases a lease."""
+
+    def cycle(iteration: int) -> None:
+        lease = table.claim("peer", "A", now=0, ttl=HOUR_MS)
+        check_result("release", lease is not None and table.release(lease, now=0), True)
+
+    return cycle
+
+
+def lock_cycle(lock: AbstractContextManager[object]) -> Operation:
+    """Return an operation that acquires and releases a lock."""
+
+    def cycle(iteration: int) -> None:
+        with lock:
+            pass
+
+    return cycle
+
+
+@contextmanager
+def library_peer(path: Path) -> Iterator[Peer]:
+    """Set up leases.py, the baseline of the comparison."""
+    with LeaseTable(path) as table:
+        yield Peer(lease_cycle(table), DURABLE)
+
+
+@contextmanager
+def diskcache_peer(path: Path, durability: str, **settings: int) -> Iterator[Peer]:
+    """Set up diskcache.Lock."""
+    diskcache = importlib.import_module("diskcache")
+    with diskcache.Cache(str(path), **settings) as cache:
+        yield Peer(lock_cycle(diskcache.Lock(cache, "peer")), durability)
+
+
+@contextmanager
+def filelock_peer(directory: Path, class_name: str, durability: str) -> Iterator[Peer]:
+    """Set up one of the lock classes of filelock."""
+    filelock = importlib.import_module("filelock")
+    if not hasattr(filelock, class_name):
+        raise ImportError(f"this filelock has no {class_name}")
+    lock = getattr(filelock, class_name)(str(directory / f"{class_name}.lock"))
+    yield Peer(lock_cycle(lock), durability)
+
+
+@contextmanager
+def huey_peer(path: Path, **settings: bool) -> Iterator[Peer]:
+    """Set up huey's lock_task. Unless `fsync` is given, durability depends on SQLite's default."""
+    huey = importlib.import_module("huey").SqliteHuey(filename=str(path), **settings)
+    try:
+        (synchronous,) = huey.storage.conn.execute("PRAGMA synchronous").fetchone()
+        durability = DURABLE if synchronous >= SYNCHRONOUS_FULL else MAY_BE_LOST
+        yield Peer(lock_cycle(huey.lock_task("peer")), durability)
+    finally:
+        huey.storage.close()
+
+
+@contextmanager
+def server_peer(
+    module_name: str, start_server: Callable[[], AbstractContextManager[serve.Server]]
+) -> Iterator[Peer]:
+    """Set up a store from examples/ on a temporary server."""
+    with start_server() as server, mock.patch.dict(os.environ, server.environment):
+        store = importlib.import_module(module_name)
+        with store.fresh() as (location, _), store.LeaseTable(location) as table:
+            yield Peer(lease_cycle(table), DURABLE)
+
+
+@contextmanager
+def redis_peer(durability: str, *server_options: str) -> Iterator[Peer]:
+    """Set up the Lock of redis-py on a temporary server."""
+    redis = importlib.import_module("redis")
+    with serve.redis(1, "--save", "", *server_options) as server:
+        client = redis.Redis.from_url(server.environment["REDIS_URL"])
+        yield Peer(lock_cycle(client.lock("peer", timeout=HOUR_MS // 1000)), durability)
+        client.close()
+
+
+# ---- contention: Compare the library's retry loop with SQLite's busy handler under contention.
+
+PROCESSES: Final = 8
+RENEWAL_INTERVAL_SECONDS: Final = 0.1
+SIMULATED_TTL_SECONDS: Final = 0.3
+TIMEOUT_SECONDS: Final = 60.0  # for each wait, in addition to the duration of the run
+
+
+class ContentionRun(NamedTuple):
+    """The parameters that all processes of a run share."""
+
+    path: Path
+    workload: str
+    strategy: str
+    seconds: float
+
+
+class ProcessStats(NamedTuple):
+    """The measurements of one process."""
+
+    slowest_call_seconds: float = 0
+    cycles: int = 0
+    granted: int = 0
+    late_renewals: int = 0
+
+
+def measure_contention(directory: Path, settings: BenchmarkSettings) -> Results:
+    """Run each workload once with each waiting strategy."""
+    results = {}
+    for workload in ("own resources", "one resource", "heartbeat"):
+        for strategy in ("leases.py", "busy handler"):
+            path = directory / f"{workload} {strategy}.db"
+            run = ContentionRun(path, workload, strategy, settings.contention_seconds)
+            results[f"{workload}, {strategy}"] = summarize(run, run_processes(run))
+    return results
+
+
+def summarize(run: ContentionRun, processes: list[ProcessStats]) -> Results:
+    """Return totals and worst cases. Pooled percentiles would hide a starved process."""
+    if run.workload == "heartbeat":
+        return {"late": sum(stats.late_renewals for stats in processes)}
+    cycles = [stats.cycles for stats in processes]
+    fewest_cycles = max(min(cycles), 1)  # a starved process may have completed none
+    return {
+        "cycles a second": rounded(sum(cycles) / run.seconds),
+        "granted a second": rounded(sum(stats.granted for stats in processes) / run.seconds),
+        "worst ms": rounded(max(stats.slowest_call_seconds for stats in processes) * 1000),
+        "most over fewest cycles": rounded(max(cycles) / fewest_cycles),
+    }
+
+
+def run_processes(run: ContentionRun) -> list[ProcessStats]:
+    """Start the competing processes, and collect their measurements."""
+    with LeaseTable(run.path) as table:
+        for iteration in range(WARMUP_COMMITS):
+            table.claim("warm", "A", now=iteration, ttl=1)
+    context = multiprocessing.get_context("spawn")
+    barrier = context.Barrier(PROCESSES)
+    results: Queue[ProcessStats] = context.Queue()
+    processes = [
+        context.Process(target=run_worker, args=(run, index, barrier, results), daemon=True)
+        for index in range(PROCESSES)
+    ]
+    for process in processes:
+        process.start()
+    try:
+        stats = [results.get(timeout=run.seconds + TIMEOUT_SECONDS) for _ in processes]
+        for process in processes:
+            process.join(TIMEOUT_SECONDS)
+            check_result("exit status of a contention worker", process.exitcode, 0)
+    finally:
+        for process in processes:
+            process.kill()
+    return stats
+
+
+def run_worker(
+    run: ContentionRun, index: int, barrier: Barrier, results: Queue[ProcessStats]
+) -> None:
+    """Run one process. In the heartbeat workload, process 0 only renews a lease."""
+    timeout = TIMEOUT_SECONDS
+    if run.strategy == "busy handler":
+        timeout = 0  # disables the library's retry loop
+        # Replace a pragma that runs on every new connection and matters only on macOS.
+        leases.FULL_FSYNC = "PRAGMA busy_timeout = 5000"
+    with LeaseTable(run.path, timeout=timeout) as table:
+        resource = "one" if run.workload == "one resource" else f"own {index}"
+        lease = None
+        if run.workload == "heartbeat" and index == 0:
+            lease = table.claim(resource, "A", now=0, ttl=HOUR_MS)
+        barrier.wait(TIMEOUT_SECONDS)
+        if lease is None:
+            results.put(run_cycles(table, resource, run.seconds))
+        else:
+            results.put(run_renewals(table, lease, run.seconds))
+
+
+def run_cycles(table: LeaseTable, resource: str, seconds: float) -> ProcessStats:
+    """Run cycles as fast as possible. A cycle is a refused claim, or a claim and a release."""
+    cycles = 0
+    granted = 0
+    slowest_call_seconds = 0.0
+    lease: Lease | None = None
+    end = time.perf_counter() + seconds
+    while (call_started := time.perf_counter()) < end:
+        with suppress(sqlite3.OperationalError):  # the database is busy
+            if lease is None:
+                lease = table.claim(resource, "A", now=0, ttl=HOUR_MS)
+                if lease is None:
+                    cycles += 1
+                else:
+                    granted += 1
+            else:
+                check_result("release", table.release(lease, now=0), True)
+                lease = None
+                cycles += 1
+        slowest_call_seconds = max(slowest_call_seconds, time.perf_counter() - call_started)
+    return ProcessStats(slowest_call_seconds, cycles, granted)
+
+
+def run_renewals(table: LeaseTable, lease: Lease, seconds: float) -> ProcessStats:
+    """Renew periodically, and count the renewals that return after a short lease would expire.
+
+    The stored deadline is far in the future, so that a late renewal does not end the run.
+    """
+    late_renewals = 0
+    started = time.perf_counter()
+    simulated_deadline = started + SIMULATED_TTL_SECONDS
+    ttl_ms = HOUR_MS
+    for due in itertools.count(started + RENEWAL_INTERVAL_SECONDS, RENEWAL_INTERVAL_SECONDS):
+        if due >= started + seconds:
+            break
+        ttl_ms += 1  # a renewal that does not change the deadline would write nothing
+        time.sleep(max(0.0, due - time.perf_counter()))
+        call_started = time.perf_counter()
+        with suppress(sqlite3.OperationalError):  # the database is busy
+            renewed = table.renew(lease, now=0, ttl=ttl_ms)
+            check_result("renew", renewed, lease._replace(deadline=ttl_ms))
+            if time.perf_counter() >= simulated_deadline:
+                late_renewals += 1
+            simulated_deadline = call_started + SIMULATED_TTL_SECONDS
+    return ProcessStats(late_renewals=late_renewals)
+
+
+# ---- table_size: Measure the effect of table size on call times, and the storage overhead per row.
+
+REQUIRED_BYTES_PER_RESOURCE: Final = 8_000  # includes a safety margin
+SINK_VALUES: Final = {"a few bytes": "value", "3 KB": "v" * 3000}
+NAME_LENGTH: Final = 8
+OWNER: Final = "A"
+INITIAL_EPOCH: Final = 2
+START_MS: Final = 1_764_000_000_000  # a realistic time, because small integers take less space
+STRIDE: Final = 7919  # a prime, which spreads consecutive calls across the table
+INSERT_LEASE: Final = f"INSERT INTO lease VALUES (?, '{OWNER}', {INITIAL_EPOCH}, ?, NULL)"
+INSERT_SINK: Final = f"INSERT INTO sink VALUES (?, {INITIAL_EPOCH}, {INITIAL_EPOCH}, 0, ?)"
+
+
+def measure_table_size(
+    directory: Path, settings: BenchmarkSettings
+) -> tuple[Results, dict[str, float]]:
+    """Return the call times relative to the smallest table, and the overhead in bytes per row."""
+    results: Results = {}
+    overhead = {}
+    largest = max(settings.table_sizes)
+    for label, value in SINK_VALUES.items():
+        with tempfile.TemporaryDirectory(dir=directory) as scratch, ExitStack() as stack:
+            if largest * REQUIRED_BYTES_PER_RESOURCE > shutil.disk_usage(scratch).free:
+                results[f"{label}, {largest} resources"] = "left out: there is no room for them"
+                continue
+            stores = {}
+            for size in settings.table_sizes:
+                stem = Path(scratch, str(size))
+                populate(stem, size, value)
+                stores[size] = (
+                    stack.enter_context(LeaseTable(f"{stem}.lease")),
+                    stack.enter_context(FencedSink(f"{stem}.sink")),
+                )
+            for name, ratio in compare_sizes(stores, value, settings).items():
+                results[f"{label}, {name}"] = ratio
+            stem = Path(scratch, str(largest))
+            overhead["lease, none"] = row_overhead(stem, "lease", NAME_LENGTH + len(OWNER))
+            overhead[f"sink, {label}"] = row_overhead(stem, "sink", NAME_LENGTH + len(value))
+    return results, overhead
+
+
+def resource_name(number: int) -> str:
+    """Return a resource name of fixed length."""
+    return str(number).zfill(NAME_LENGTH)
+
+
+def populate(stem: Path, size: int, value: str) -> None:
+    """Create STEM.lease and STEM.sink with `size` rows each, using bulk inserts."""
+    names = [resource_name(number) for number in range(size)]
+    random.Random(size).shuffle(names)  # sorted inserts would pack the pages unrealistically well
+    for table_name, create, insert, rows in (
+        ("lease", leases.CREATE_LEASE, INSERT_LEASE, ((name, START_MS) for name in names)),
+        ("sink", leases.CREATE_SINK, INSERT_SINK, ((name, value) for name in names)),
+    ):
+        with closing(sqlite3.connect(f"{stem}.{table_name}", isolation_level=None)) as connection:
+            connection.execute("PRAGMA journal_mode = OFF")
+            connection.execute("PRAGMA synchronous = OFF")
+            connection.execute("PRAGMA cache_size = -1000000")
+            connection.execute(create)
+            connection.execute("BEGIN")
+            connection.executemany(insert, rows)
+            connection.execute("COMMIT")
+
+
+def compare_sizes(
+    stores: dict[int, tuple[LeaseTable, FencedSink]], value: str, settings: BenchmarkSettings
+) -> Results:
+    """Time the stores of each size in alternating rounds, relative to the smallest."""
+    times: dict[tuple[str, int], list[float]] = {}
+    warmup_rounds = 3 + WARMUP_COMMITS // settings.calls_per_round
+    for round_number in range(warmup_rounds + settings.rounds):
+        start = round_number * settings.calls_per_round + 1
+        iterations = range(start, start + settings.calls_per_round)
+        for size, (table, sink) in stores.items():
+            names = [resource_name(STRIDE * iteration % size) for iteration in iterations]
+            for call, seconds in time_round(table, sink, names, value, round_number).items():
+                if round_number >= warmup_rounds:
+                    times.setdefault((call, size), []).append(seconds)
+    smallest = min(stores)
+    return {
+        f"{call} at {size}": compare_times(times[call, size], times[call, smallest])
+        for call, size in times
+        if size != smallest
+    }
+
+
+def time_round(
+    table: LeaseTable, sink: FencedSink, names: list[str], value: str, round_number: int
+) -> dict[str, float]:
+    """Claim, renew and write each resource, and return the total seconds for each kind of call."""
+    now = START_MS + 10 * round_number  # the leases of earlier rounds have expired
+    epoch = INITIAL_EPOCH + 1 + round_number
+    held: dict[int, Lease] = {}
+
+    def claim(index: int) -> None:
+        lease = table.claim(names[index], OWNER, now=now, ttl=1)
+        if lease is not None:
+            held[index] = lease
+
+    def renew(index: int) -> None:
+        table.renew(held[index], now=now, ttl=5)
+
+    def write(index: int) -> None:
+        sink.write(names[index], epoch, value)
+
+    indexes = range(len(names))
+    seconds = {
+        "claim": time_calls(claim, indexes),
+        "renew": time_calls(renew, indexes),
+        "write": time_calls(write, indexes),
+    }
+    check_result("claims", len(held), len(set(names)))
+    return seconds
+
+
+def row_overhead(stem: Path, table_name: str, payload_bytes: int) -> float:
+    """Return the database size per row, minus the bytes of the caller's own data."""
+    with closing(sqlite3.connect(f"{stem}.{table_name}")) as connection:
+        (page_count,) = connection.execute("PRAGMA page_count").fetchone()
+        (page_size,) = connection.execute("PRAGMA page_size").fetchone()
+        (row_count,) = connection.execute(f"SELECT count(*) FROM {table_name}").fetchone()
+    return rounded(page_count * page_size / row_count - payload_bytes)
+
+
+# ---- machine: Find and describe the machine and the storage that the benchmarks run on.
+
+REQUIRED_RAM_DISK_BYTES: Final = 10**9  # mostly for space that the servers preallocate
+FSYNC_SAMPLES: Final = 100
+PAGE_BYTES: Final = 4096
+
+
+def describe_machine() -> Results:
+    """Return the software versions and the number of cores."""
+    return {
+        "python": platform.python_version(),
+        "sqlite": sqlite3.sqlite_version,
+        "system": f"{platform.system()} {platform.machine()}",
+        "cores": os.cpu_count(),
+    }
+
+
+def find_disks() -> dict[str, Path]:
+    """Return the RAM disk, if it is usable, and the temporary directory."""
+    disks = {}
+    ram_disk = Path("/dev/shm")
+    if file_system_type(ram_disk) != "tmpfs" or not os.access(ram_disk, os.W_OK):
+        print("skipped the RAM disk: /dev/shm is not a writable tmpfs")
+    elif shutil.disk_usage(ram_disk).free < REQUIRED_RAM_DISK_BYTES:
+        print("skipped the RAM disk: /dev/shm has less than 1 GB free")
+    else:
+        disks["RAM disk"] = ram_disk
+    disks["disk"] = Path(tempfile.gettempdir())
+    if file_system_type(disks["disk"]) == "tmpfs":
+        print("the temporary directory is on a RAM disk; set TMPDIR to measure a real disk")
+    return disks
+
+
+def file_system_type(directory: Path) -> str:
+    """Return the type of the innermost mount that contains `directory`, according to /proc."""
+    mounts = Path("/proc/mounts")
+    candidates = []
+    if mounts.exists():
+        for line in mounts.read_text().splitlines():
+            _, mount_point, file_system, *_ = line.split()
+            if directory.resolve().is_relative_to(mount_point):
+                candidates.append((len(mount_point), file_system))
+    _, file_system = max(candidates, default=(0, "not known"))
+    return file_system
+
+
+def describe_storage(directory: Path) -> Results:
+    """Return the file system type and the median time to sync one appended page."""
+    microseconds = []
+    with (directory / "page").open("wb", buffering=0) as file:
+        for _ in range(FSYNC_SAMPLES):
+            file.write(bytes(PAGE_BYTES))
+            started = time.perf_counter()
+            os.fsync(file.fileno())
+            microseconds.append((time.perf_counter() - started) * 1e6)
+    return {
+        "file system": file_system_type(directory),
+        "fsync, microseconds": rounded(statistics.median(microseconds)),
+    }
+
+
+# ---- main: The command line.
+
+PROJECT: Final = Path(__file__).resolve().parent.parent
+FULL: Final = BenchmarkSettings(
+    rounds=161,
+    calls_per_round=50,
+    peer_rounds=25,
+    peer_cycles_per_round=50,
+    contention_seconds=10.0,
+    table_sizes=(1_000, 1_000_000),
+    startup_rounds=15,
+)
+QUICK: Final = BenchmarkSettings(
+    rounds=3,
+    calls_per_round=50,
+    peer_rounds=2,
+    peer_cycles_per_round=10,
+    contention_seconds=0.5,
+    table_sizes=(1_000, 10_000),
+    startup_rounds=2,
+)
 # Console labels for the keys and values of the JSON results.
 LABELS: Final = {
     **DURABILITY,
@@ -101,24 +844,8 @@ LABELS: Final = {
 }
 
 
-class Effort(NamedTuple):
-    """How much is measured: `rounds` of `batch` calls, runs of `seconds`, growth to `sizes`."""
-
-    rounds: int
-    batch: int
-    peer_rounds: int
-    peer_batch: int
-    seconds: float
-    sizes: tuple[int, ...]
-    starts: int
-
-
-FULL: Final = Effort(161, 50, 25, 50, 10.0, (1_000, 1_000_000), 15)
-QUICK: Final = Effort(3, 50, 2, 10, 0.5, (1_000, 10_000), 2)
-
-
 def main() -> int:
-    """Run the command line."""
+    """Run the benchmarks or process saved results, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -131,751 +858,118 @@ def main() -> int:
     parser.add_argument("--table", metavar="FILE", help="print saved results as Markdown tables")
     parser.add_argument("--check", metavar="FILE", help="check the READMEs against saved results")
     options = parser.parse_args()
-    if options.table or options.check:
-        return tell(options.table, options.check)
-    effort, began = QUICK if options.quick else FULL, time.monotonic()
-    found: dict[str, Any] = {"quick": options.quick, "sizes": effort.sizes, "disks": {}}
-    found["bytes a row"] = {}
-    found["machine"] = show("machine", machine())
-    for name, root in disks().items():
-        with tempfile.TemporaryDirectory(prefix="leases-bench-", dir=root) as folder:
-            disk = found["disks"][name] = {}
-            show(f"{name}: storage", about := folder_facts(Path(folder)))
-            disk["about"] = about
-            disk["calls"] = show(
-                f"{name}: call time divided by that of hand-written SQL (lower is better)",
-                calls(Path(folder), effort),
-            )
-            disk["peers"] = show(
-                f"{name}: time of other locks divided by that of leases.py (above 1 is slower)",
-                peers(Path(folder), root, effort),
-            )
-            disk["contention"] = show(
-                f"{name}: contention among {PROCESSES} processes for {effort.seconds:g} s",
-                contention(Path(folder), effort),
-            )
-            disk["growth"], weights = growth(Path(folder), effort)
-            found["bytes a row"] |= weights  # a disk without room has none
-            show(
-                f"{name}: large-table time divided by small-table time (lower is better)",
-                disk["growth"],
-            )
-    show("storage overhead in bytes per row, by table and value size", found["bytes a row"])
-    found["startup"] = show("process startup time (lower is better)", startup(effort))
-    found["machine"]["minutes"] = round((time.monotonic() - began) / 60)
-    if options.json:
-        Path(options.json).write_text(text(found) + "\n", encoding="utf-8")
+    if options.table:
+        print_tables(options.table)
+    if options.check:
+        return check_readmes(options.check)
+    if not options.table:
+        results = run_benchmarks(options.quick)
+        if options.json:
+            Path(options.json).write_text(text(results) + "\n", encoding="utf-8")
     return 0
 
 
-def tell(printed: str | None, compared: str | None) -> int:
-    """Print the READMEs' blocks, or name those that differ; answer with the exit status."""
-    if printed:
-        for made in blocks(json.loads(Path(printed).read_text(encoding="utf-8"))).values():
-            for name, block in made.items():
-                print(f"<!-- begin {name} -->\n{block}\n<!-- end {name} -->\n")
-    if compared:
-        differ = put(blocks(json.loads(Path(compared).read_text(encoding="utf-8"))), write=False)
-        print(
-            "\n".join(f"out of date: {block}" for block in differ)
-            or f"the READMEs match {compared}"
-        )
-        return 1 if differ else 0
+def run_benchmarks(quick: bool) -> Results:
+    """Run all benchmarks, printing each result as soon as it is available."""
+    settings = QUICK if quick else FULL
+    started = time.monotonic()
+    machine = describe_machine()
+    print_section("machine", machine)
+    disks = {}
+    bytes_per_row: dict[str, float] = {}
+    for name, root in find_disks().items():
+        with tempfile.TemporaryDirectory(prefix="leases-bench-", dir=root) as directory:
+            disks[name], overhead = measure_disk(name, Path(directory), settings)
+        bytes_per_row.update(overhead)  # empty if the disk has too little free space
+    print_section("storage overhead in bytes per row, by table and value size", bytes_per_row)
+    startup = measure_startup(settings)
+    print_section("process startup time (lower is better)", startup)
+    machine["minutes"] = round((time.monotonic() - started) / 60)
+    return {
+        "quick": quick,
+        "sizes": settings.table_sizes,
+        "disks": disks,
+        "bytes a row": bytes_per_row,
+        "machine": machine,
+        "startup": startup,
+    }
+
+
+def measure_disk(
+    name: str, directory: Path, settings: BenchmarkSettings
+) -> tuple[Results, dict[str, float]]:
+    """Return the results for one disk, and the storage overhead per row."""
+    results = {"about": describe_storage(directory)}
+    print_section(f"{name}: storage", results["about"])
+
+    results["calls"] = measure_overhead(directory, settings)
+    title = f"{name}: call time divided by that of hand-written SQL (lower is better)"
+    print_section(title, results["calls"])
+
+    results["peers"] = measure_peers(directory, settings)
+    title = f"{name}: time of other locks divided by that of leases.py (above 1 is slower)"
+    print_section(title, results["peers"])
+
+    results["contention"] = measure_contention(directory, settings)
+    title = f"{name}: contention among {PROCESSES} processes for {settings.contention_seconds:g} s"
+    print_section(title, results["contention"])
+
+    results["growth"], overhead = measure_table_size(directory, settings)
+    title = f"{name}: large-table time divided by small-table time (lower is better)"
+    print_section(title, results["growth"])
+    return results, overhead
+
+
+def measure_startup(settings: BenchmarkSettings) -> Results:
+    """Compare the time to import leases.py with the time to import sqlite3, which it requires."""
+    times: dict[str, list[float]] = {"leases": [], "sqlite3": []}
+    with tempfile.TemporaryDirectory(prefix="leases-bench-") as cache:
+        environment = {**os.environ, "PYTHONPYCACHEPREFIX": cache, "PYTHONDONTWRITEBYTECODE": ""}
+        for round_number in range(settings.startup_rounds + 1):
+            for module in times:
+                command = [sys.executable, "-c", f"import {module}"]
+                started = time.perf_counter()
+                subprocess.run(command, cwd=PROJECT, env=environment, check=True)
+                if round_number > 0:  # the first round fills the bytecode cache
+                    times[module].append(time.perf_counter() - started)
+    ratio = compare_times(times["leases"], times["sqlite3"])
+    return {"import leases, relative to import sqlite3": ratio}
+
+
+def print_tables(path: str) -> None:
+    """Print saved results as the Markdown blocks of the READMEs."""
+    results = json.loads(Path(path).read_text(encoding="utf-8"))
+    for file_blocks in blocks(results).values():
+        for name, block in file_blocks.items():
+            print(f"<!-- begin {name} -->\n{block}\n<!-- end {name} -->\n")
+
+
+def check_readmes(path: str) -> int:
+    """Compare the READMEs with saved results, and return the exit status."""
+    results = json.loads(Path(path).read_text(encoding="utf-8"))
+    if outdated := put(blocks(results), write=False):
+        for block in outdated:
+            print(f"out of date: {block}")
+        return 1
+    print(f"the READMEs match {path}")
     return 0
 
 
-def show(title: str, found: dict[str, Any]) -> dict[str, Any]:
-    """Print a part's findings, a line each, and hand them on."""
+def print_section(title: str, results: Results) -> None:
+    """Print a title, followed by one line per result."""
     print(f"\n{title}")
-    for name, value in found.items():
-        told = value
-        if isinstance(value, dict):
-            told = ", ".join(f"{display(key)} = {display(each)}" for key, each in value.items())
-        print(f"  {display(name)}: {display(told)}", flush=True)
-    return found
+    for name, result in results.items():
+        if isinstance(result, dict):
+            line = ", ".join(f"{display(key)} = {display(value)}" for key, value in result.items())
+        else:
+            line = display(result)
+        print(f"  {display(name)}: {line}", flush=True)
 
 
 def display(value: object) -> str:
     """Format a key or value of the JSON results for the console."""
-    formatted = told_value(value)
+    formatted = format_value(value)
     return LABELS.get(formatted, formatted).replace("left out:", "skipped:")
-
-
-def check(what: str, answer: object, right: object) -> None:
-    """Stop unless a measured call gave the answer that it must."""
-    if answer != right:
-        raise SystemExit(f"bench_leases.py: {what}: expected {right!r}, got {answer!r}")
-
-
-def spread(values: list[float]) -> dict[str, Any]:
-    """Give the median of some ratios, and their quartiles."""
-    first, _, third = statistics.quantiles(values, n=4, method="inclusive")
-    return {
-        "ratio": rounded(statistics.median(values)),
-        "quartiles": [*map(rounded, (first, third))],
-    }
-
-
-def rounded(value: float) -> float:
-    """Keep five digits, two more than are shown."""
-    return float(f"{value:.5g}")
-
-
-def timed(call: Call, numbers: range) -> float:
-    """Time a call for each number; the loop and the function call count on every side alike."""
-    began = time.perf_counter()
-    for number in numbers:
-        call(number)
-    return time.perf_counter() - began
-
-
-# The machine
-
-
-def machine() -> dict[str, Any]:
-    """Name what the figures were seen on."""
-    return {
-        "python": platform.python_version(),
-        "sqlite": sqlite3.sqlite_version,
-        "system": f"{platform.system()} {platform.machine()}",
-        "cores": os.cpu_count(),
-    }
-
-
-def disks() -> dict[str, Path]:
-    """Find a RAM disk, where there is one that can be written, and the temporary folder's disk."""
-    found = {"disk": Path(tempfile.gettempdir())}
-    ram = Path("/dev/shm")
-    if file_system(ram) != "tmpfs" or not os.access(ram, os.W_OK):
-        print("skipped the RAM disk: /dev/shm is not a writable tmpfs")
-    elif shutil.disk_usage(ram).free < RAM_ROOM:
-        print("skipped the RAM disk: /dev/shm has less than 1 GB free")
-    else:
-        found = {"RAM disk": ram, **found}
-    if file_system(found["disk"]) == "tmpfs":
-        print("the temporary directory is on a RAM disk; set TMPDIR to measure a real disk")
-    return found
-
-
-def file_system(folder: Path) -> str:
-    """Name a folder's file system, as far as /proc tells."""
-    mounts = Path("/proc/mounts")
-    if not mounts.exists():
-        return "not known"
-    lines = [line.split()[1:3] for line in mounts.read_text().splitlines()]
-    above = [(len(at), kind) for at, kind in lines if folder.resolve().is_relative_to(at)]
-    return max(above)[1] if above else "not known"
-
-
-def folder_facts(folder: Path) -> dict[str, Any]:
-    """Say what file system a folder is on and what one fsync of a page costs there."""
-    costs = []
-    with (folder / "page").open("wb", buffering=0) as file:
-        for _ in range(100):
-            file.write(bytes(4096))
-            began = time.perf_counter()
-            os.fsync(file.fileno())
-            costs.append((time.perf_counter() - began) * 1e6)
-    return {
-        "file system": file_system(folder),
-        "fsync, microseconds": rounded(statistics.median(costs)),
-    }
-
-
-# 1. Each call against its floor
-
-
-class Pair(NamedTuple):
-    """A call, the statements it comes down to, and what it must answer; `ready` is not timed."""
-
-    ours: Call
-    floor: Call
-    right: Callable[[int], object]
-    ready: Callable[[range], None] = lambda numbers: None
-
-
-def calls(folder: Path, effort: Effort) -> dict[str, Any]:
-    """Time each call beside a hand-written twin on a plain connection of its own file."""
-    with ExitStack() as stack:
-        leases = stack.enter_context(LeaseTable(folder / "ours.db"))
-        sink = stack.enter_context(FencedSink(folder / "ours-sink.db"))
-        lease_floor = plain(folder / "floor.db", library.CREATE_LEASE)
-        sink_floor = plain(folder / "floor-sink.db", library.CREATE_SINK)
-        stack.callback(lease_floor.close)
-        stack.callback(sink_floor.close)
-        for number in range(WARM):
-            leases.claim("warm", "A", now=number, ttl=1)
-            sink.write("warm", number + 1, "value")
-            granted(lease_floor, "warm", number)
-            stored(sink_floor, "warm", number + 1)
-        pairs = list_pairs(leases, sink, lease_floor, sink_floor)
-        found = {}
-        for name, pair in pairs.items():
-            ratios = []
-            for turn in range(effort.rounds + 1):
-                numbers = range(turn * effort.batch, (turn + 1) * effort.batch)
-                pair.ready(numbers)
-                sides = [pair.ours, pair.floor][:: 1 if turn % 2 else -1]
-                taken = {side: timed(side, numbers) for side in sides}
-                if turn:  # the first warms caches
-                    ratios.append(taken[pair.ours] / taken[pair.floor])
-            last = (effort.rounds + 1) * effort.batch
-            pair.ready(range(last, last + 1))
-            pair.floor(last)
-            check(name, pair.ours(last), pair.right(last))
-            found[name] = spread(ratios)
-        for ours, floor, kind in (
-            ("ours.db", "floor.db", "lease"),
-            ("ours-sink.db", "floor-sink.db", "sink"),
-        ):  # a floor that changed less would be no floor
-            left = [stored_rows(folder / name, kind) for name in (floor, ours)]
-            check(f"final rows of the baseline's {kind} table", *left)
-        return found
-
-
-def plain(path: Path, create: str) -> sqlite3.Connection:
-    """Open a file as the library does, with the same durability, and nothing around it."""
-    connection = sqlite3.connect(path, timeout=0, isolation_level=None)
-    connection.execute(library.DURABLE)
-    connection.execute(library.WRITE_AHEAD)
-    connection.execute(create)
-    return connection
-
-
-def stored_rows(path: Path, kind: str) -> list[Any]:
-    """Read a table through a connection of its own."""
-    with closing(sqlite3.connect(path)) as connection:
-        return connection.execute(f"SELECT * FROM {kind} ORDER BY resource").fetchall()
-
-
-def granted(connection: sqlite3.Connection, resource: str, number: int) -> None:
-    """Claim by hand."""
-    execute = connection.execute
-    execute(BEGIN)
-    row = execute(EPOCH, (number, resource)).fetchone()
-    execute(GRANT, (resource, "A", (row[0] if row else 0) + 1, number + 1))
-    execute("COMMIT")
-
-
-def stored(connection: sqlite3.Connection, resource: str, epoch: int) -> None:
-    """Write by hand."""
-    execute = connection.execute
-    execute(BEGIN)
-    execute(SINK_ROW, (resource,)).fetchone()
-    execute(STORE, (resource, epoch, epoch, 0, "value"))
-    execute("COMMIT")
-
-
-def renewed(connection: sqlite3.Connection, lease: Lease, deadline: int) -> None:
-    """Renew by hand."""
-    resource, owner, epoch, _ = lease
-    execute = connection.execute
-    execute(BEGIN)
-    execute(library.RENEW, (deadline, resource, owner, epoch, 0))
-    execute(LEASE_ROW, (resource,)).fetchone()
-    execute("COMMIT")
-
-
-def completed(connection: sqlite3.Connection, lease: Lease, result: str) -> None:
-    """Complete by hand."""
-    resource, owner, epoch, _ = lease
-    execute = connection.execute
-    execute(BEGIN)
-    execute(library.COMPLETE, (result, resource, owner, epoch, 0))
-    execute("COMMIT")
-
-
-def taken_over(leases: sqlite3.Connection, sink: sqlite3.Connection, epoch: int) -> None:
-    """Take over by hand, with the claim's deadline one after its epoch."""
-    execute = sink.execute
-    execute(SINK_ROW, ("taken",)).fetchone()
-    granted(leases, "taken", epoch - 1)
-    execute(BEGIN)
-    execute(SINK_ROW, ("taken",)).fetchone()
-    execute(RAISE_FENCE, ("taken", epoch))
-    execute("COMMIT")
-
-
-def looked_up(connection: sqlite3.Connection, sql: str, *values: str | int) -> None:
-    """Refuse by hand."""
-    execute = connection.execute
-    execute(BEGIN)
-    execute(sql, values).fetchone()
-    execute("COMMIT")
-
-
-def list_pairs(
-    leases: LeaseTable,
-    sink: FencedSink,
-    lease_floor: sqlite3.Connection,
-    sink_floor: sqlite3.Connection,
-) -> dict[str, Pair]:
-    """Write the table of calls and floors; a floor changes what the call changes."""
-    on_lease = lease_floor.execute
-    beating = leases.claim("beating", "A", now=0, ttl=1)
-    held = leases.claim("held", "A", now=0, ttl=HOUR)
-    if beating is None or held is None:
-        raise SystemExit("bench_leases.py: the claim of a new resource was refused")
-    on_lease(GRANT, ("beating", "A", 1, 1))
-    on_lease(GRANT, ("held", "A", 1, HOUR))
-    sink.write("high", 2, "value")
-    stored(sink_floor, "high", 2)
-    work: dict[int, Lease] = {}
-
-    def hand_out(numbers: range) -> None:
-        for number in numbers:  # a commit each on both sides, so that their logs grow alike
-            work[number] = Lease(f"work {number}", "A", 1, HOUR)
-            on_lease(GRANT, work[number])
-            leases.claim(f"work {number}", "A", now=0, ttl=HOUR)
-
-    return {
-        "claim": Pair(
-            lambda n: leases.claim("claimed", "A", now=n, ttl=1),
-            lambda n: granted(lease_floor, "claimed", n),
-            lambda n: Lease("claimed", "A", n + 1, n + 1),
-        ),
-        "renew": Pair(
-            lambda n: leases.renew(beating, now=0, ttl=n + 2),
-            lambda n: renewed(lease_floor, beating, n + 2),
-            lambda n: beating._replace(deadline=n + 2),
-        ),
-        "complete": Pair(
-            lambda n: leases.complete(work[n], "done", now=0),
-            lambda n: completed(lease_floor, work[n], "done"),
-            lambda n: True,
-            hand_out,
-        ),
-        "write": Pair(
-            lambda n: sink.write("written", n + 1, "value"),
-            lambda n: stored(sink_floor, "written", n + 1),
-            lambda n: "written",
-        ),
-        "take_over": Pair(
-            lambda n: take_over(leases, sink, "taken", "A", now=n, ttl=1),
-            lambda n: taken_over(lease_floor, sink_floor, n + 1),
-            lambda n: Lease("taken", "A", n + 1, n + 1),
-        ),
-        "claim, refused": Pair(
-            lambda n: leases.claim("held", "B", now=0, ttl=1),
-            lambda n: looked_up(lease_floor, EPOCH, 0, "held"),
-            lambda n: None,
-        ),
-        "write, refused": Pair(
-            lambda n: sink.write("high", 1, "value"),
-            lambda n: looked_up(sink_floor, SINK_ROW, "high"),
-            lambda n: "stale",
-        ),
-        "get": Pair(
-            lambda n: leases.get("held"),
-            lambda n: on_lease(LEASE_ROW, ("held",)).fetchone(),
-            lambda n: library.LeaseRow("held", "A", 1, HOUR, None),
-        ),
-    }
-
-
-# 2. Against what a user would pick instead
-
-KEPT, LOST, NEVER = "kept", "may be lost", "not stored"
-
-
-class Peer(NamedTuple):
-    """One acquire and release, and what becomes of it in a power cut once it was answered."""
-
-    cycle: Call
-    after_power_cut: str
-
-
-def peers(folder: Path, root: Path, effort: Effort) -> dict[str, Any]:
-    """Time a cycle of each peer that is installed, in alternation with claim and release."""
-    with ExitStack() as stack:
-        running: dict[str, Peer] = {}
-        missing: dict[str, str] = {}
-        stack.enter_context(temporary_files_in(root))
-        for name, start in PEERS.items():
-            try:
-                running[name] = stack.enter_context(start(folder))
-            except (ImportError, serve.ServerError) as error:
-                missing[name] = f"left out: {error}"
-        for peer in running.values():
-            end = time.perf_counter() + 1
-            for number in range(WARM):
-                if time.perf_counter() < end:
-                    peer.cycle(number)
-        taken: dict[str, list[float]] = {name: [] for name in running}
-        for turn in range(effort.peer_rounds):
-            first = WARM + turn * effort.peer_batch
-            for name in list(running)[:: 1 if turn % 2 else -1]:
-                numbers = range(first, first + effort.peer_batch)
-                taken[name].append(timed(running[name].cycle, numbers))
-        ours = taken.pop("leases.py")
-        found: dict[str, Any] = {}
-        for name, costs in taken.items():
-            ratios = [theirs / mine for theirs, mine in zip(costs, ours, strict=True)]
-            found[name] = {**spread(ratios), "after a power cut": running[name].after_power_cut}
-        return {**found, **missing}
-
-
-@contextmanager
-def temporary_files_in(root: Path) -> Iterator[None]:
-    """Let the servers keep their data on this disk."""
-    before, tempfile.tempdir = tempfile.tempdir, str(root)
-    try:
-        yield
-    finally:
-        tempfile.tempdir = before
-
-
-@contextmanager
-def our_peer(folder: Path) -> Iterator[Peer]:
-    """Run a cycle of leases.py itself, to which the others are compared."""
-    with LeaseTable(folder / "peer.db") as leases:
-        yield Peer(store_cycle(leases), KEPT)
-
-
-def store_cycle(leases: Any) -> Call:
-    """Claim and release one resource of any store."""
-
-    def cycle(number: int) -> None:
-        lease = leases.claim("peer", "A", now=0, ttl=HOUR)
-        check("release", lease is not None and leases.release(lease, now=0), True)
-
-    return cycle
-
-
-def lock_cycle(lock: Any) -> Call:
-    """Acquire and release a lock that is a context manager."""
-
-    def cycle(number: int) -> None:
-        with lock:
-            pass
-
-    return cycle
-
-
-@contextmanager
-def diskcache_peer(folder: Path, name: str, promise: str, **settings: int) -> Iterator[Peer]:
-    """Run diskcache.Lock."""
-    diskcache = importlib.import_module("diskcache")
-    with diskcache.Cache(str(folder / name), **settings) as cache:
-        yield Peer(lock_cycle(diskcache.Lock(cache, "peer")), promise)
-
-
-@contextmanager
-def filelock_peer(folder: Path, kind: str, promise: str) -> Iterator[Peer]:
-    """Run one of filelock's locks."""
-    filelock = importlib.import_module("filelock")
-    if not hasattr(filelock, kind):
-        raise ImportError(f"this filelock has no {kind}")
-    yield Peer(lock_cycle(getattr(filelock, kind)(str(folder / f"{kind}.lock"))), promise)
-
-
-@contextmanager
-def huey_peer(folder: Path, name: str, **settings: bool) -> Iterator[Peer]:
-    """Run huey's lock_task on SQLite, whose own default decides unless `fsync` is set."""
-    huey = importlib.import_module("huey").SqliteHuey(filename=str(folder / name), **settings)
-    try:
-        (level,) = huey.storage.conn.execute("PRAGMA synchronous").fetchone()
-        yield Peer(lock_cycle(huey.lock_task("peer")), KEPT if level >= 2 else LOST)
-    finally:
-        huey.storage.close()
-
-
-@contextmanager
-def server_peer(folder: Path, module: str, start: Callable[[], Any]) -> Iterator[Peer]:
-    """Run a cycle of a store in examples/, on a server of its own."""
-    with start() as server, environment(server.environment):
-        store = importlib.import_module(module)
-        with store.fresh() as (location, _), store.LeaseTable(location) as leases:
-            yield Peer(store_cycle(leases), KEPT)
-
-
-@contextmanager
-def environment(values: dict[str, str]) -> Iterator[None]:
-    """Set variables for the block's time."""
-    before = dict(os.environ)
-    os.environ.update(values)
-    try:
-        yield
-    finally:
-        os.environ.clear()
-        os.environ.update(before)
-
-
-@contextmanager
-def redis_peer(promise: str, *arguments: str) -> Iterator[Peer]:
-    """Run redis-py's Lock on a server of its own."""
-    library: Any = importlib.import_module("redis")
-    with serve.redis(1, "--save", "", *arguments) as server:
-        client = library.Redis.from_url(server.environment["REDIS_URL"])
-        yield Peer(lock_cycle(client.lock("peer", timeout=HOUR // 1000)), promise)
-        client.close()
-
-
-PEERS: Final[dict[str, Callable[[Path], Any]]] = {
-    "leases.py": our_peer,
-    "diskcache.Lock": lambda folder: diskcache_peer(folder, "as it comes", LOST),
-    "diskcache.Lock, sqlite_synchronous=2": lambda folder: diskcache_peer(
-        folder, "synchronous", KEPT, sqlite_synchronous=2
-    ),
-    "filelock.FileLock": lambda folder: filelock_peer(folder, "FileLock", NEVER),
-    "filelock.SoftFileLease": lambda folder: filelock_peer(folder, "SoftFileLease", LOST),
-    "huey.lock_task": lambda folder: huey_peer(folder, "huey.db"),
-    "huey.lock_task, fsync=False": lambda folder: huey_peer(folder, "huey-fast.db", fsync=False),
-    "PostgreSQL": lambda folder: server_peer(folder, "postgres_leases", serve.postgres),
-    "etcd": lambda folder: server_peer(folder, "etcd_leases", serve.etcd),
-    "redis-py Lock, memory": lambda _: redis_peer(NEVER),
-    "redis-py Lock, appendfsync always": lambda _: redis_peer(
-        KEPT, "--appendonly", "yes", "--appendfsync", "always"
-    ),
-}
-
-
-# 3. Contention
-
-
-CASES: Final = ("own resources", "one resource", "heartbeat")
-WAITING: Final = ("leases.py", "busy handler")
-
-
-class Share(NamedTuple):
-    """What one process saw: how long a call took at most, and how many leases it had."""
-
-    longest: float = 0
-    cycles: int = 0
-    granted: int = 0
-    late: int | None = None  # renewals, of a process that does nothing else
-
-
-def contention(folder: Path, effort: Effort) -> dict[str, Any]:
-    """Let processes compete, on the library's waiting and on SQLite's own busy handler."""
-    found: dict[str, Any] = {}
-    for case in CASES:
-        for waiting in WAITING:
-            shares = compete(folder / f"{case} {waiting}.db", case, waiting, effort.seconds)
-            found[f"{case}, {waiting}"] = summary(shares, effort.seconds)
-    return found
-
-
-def summary(shares: list[Share], seconds: float) -> dict[str, Any]:
-    """Give the worst process beside the sum: pooled percentiles hide a starved one."""
-    for share in shares:
-        if share.late is not None:
-            return {"late": share.late}
-    return {
-        "cycles a second": rounded(sum(share.cycles for share in shares) / seconds),
-        "granted a second": rounded(sum(share.granted for share in shares) / seconds),
-        "worst ms": rounded(max(share.longest for share in shares) * 1e3),
-        "most over fewest cycles": rounded(most_over_fewest([share.cycles for share in shares])),
-    }
-
-
-def most_over_fewest(counts: list[int]) -> float:
-    """Say how unequal the processes' shares are; a process that had nothing counts as one."""
-    return max(counts) / max(min(counts), 1)
-
-
-def compete(path: Path, case: str, waiting: str, seconds: float) -> list[Share]:
-    """Run the processes of one case to their end."""
-    with LeaseTable(path) as leases:
-        for number in range(WARM):
-            leases.claim("warm", "A", now=number, ttl=1)
-    context = multiprocessing.get_context("spawn")
-    gate = context.Barrier(PROCESSES)
-    answers = context.Queue()
-    processes = [
-        context.Process(
-            target=worker, args=(number, path, case, waiting, seconds, gate, answers), daemon=True
-        )
-        for number in range(PROCESSES)
-    ]
-    for process in processes:
-        process.start()
-    try:
-        shares = [answers.get(timeout=seconds + LIMIT) for _ in processes]
-        for process in processes:
-            process.join(LIMIT)
-            check("exit status of a contention worker", process.exitcode, 0)
-    finally:
-        for process in processes:
-            process.kill()
-    return shares
-
-
-def worker(
-    number: int, path: Path, case: str, waiting: str, seconds: float, gate: Any, answers: Any
-) -> None:
-    """Be one of the processes that compete."""
-    patient = waiting == "busy handler"  # the same calls, but SQLite waits and the library does not
-    if patient:
-        library.FULL_FSYNC = "PRAGMA busy_timeout = 5000"  # wherever it connects
-    with LeaseTable(path, timeout=0 if patient else LIMIT) as leases:
-        resource = "one" if case == "one resource" else f"own {number}"
-        beats = case == "heartbeat" and number == 0
-        lease = leases.claim(resource, "A", now=0, ttl=HOUR) if beats else None
-        gate.wait(LIMIT)
-        share = (
-            saturate(leases, resource, seconds) if lease is None else beat(leases, lease, seconds)
-        )
-        answers.put(share)
-
-
-def saturate(leases: LeaseTable, resource: str, seconds: float) -> Share:
-    """Claim, and release what was granted, as fast as it goes; that is a cycle."""
-    cycles = granted = 0
-    lease: Lease | None = None
-    longest = 0.0
-    end = time.perf_counter() + seconds
-    while (began := time.perf_counter()) < end:
-        with suppress(sqlite3.OperationalError):  # it is busy
-            if lease is None:
-                lease = leases.claim(resource, "A", now=0, ttl=HOUR)
-                granted += lease is not None
-                cycles += lease is None
-            else:
-                check("release", leases.release(lease, now=0), True)
-                lease, cycles = None, cycles + 1
-        longest = max(longest, time.perf_counter() - began)
-    return Share(longest, cycles, granted)
-
-
-def beat(leases: LeaseTable, lease: Lease, seconds: float) -> Share:
-    """Renew a lease every PERIOD; late is a renewal that is answered when TTL has passed.
-
-    The table holds a deadline far ahead, so that a late renewal does not end the run.
-    """
-    late = 0
-    began = held_since = time.perf_counter()
-    for turn, due in enumerate(itertools.count(began + PERIOD, PERIOD), 1):
-        if due >= began + seconds:
-            break
-        time.sleep(max(0.0, due - time.perf_counter()))
-        asked = time.perf_counter()
-        with suppress(sqlite3.OperationalError):  # it is busy
-            ttl = HOUR + turn  # a renewal that changes nothing would write nothing
-            check("renew", leases.renew(lease, now=0, ttl=ttl), lease._replace(deadline=ttl))
-            late += time.perf_counter() >= held_since + TTL
-            held_since = asked
-    return Share(late=late)
-
-
-# 4. Growth
-
-ROOM: Final = 8_000  # bytes on the disk a resource, with some to spare
-VALUES: Final = {"a few bytes": "value", "3 KB": "v" * 3000}
-
-
-def growth(folder: Path, effort: Effort) -> tuple[dict[str, Any], dict[str, float]]:
-    """Time calls on files of each size in alternation, and weigh rows; names are eight digits."""
-    found: dict[str, Any] = {}
-    weights: dict[str, float] = {}
-    largest = max(effort.sizes)
-    for kind, value in VALUES.items():
-        with ExitStack() as stack:
-            place = Path(tempfile.mkdtemp(dir=folder))
-            stack.callback(shutil.rmtree, place)
-            if largest * ROOM > shutil.disk_usage(place).free:
-                found[f"{kind}, {largest} resources"] = "left out: there is no room for them"
-                continue
-            stores = {}
-            for size in effort.sizes:
-                path = place / str(size)
-                fill(path, size, value)
-                stores[size] = (
-                    stack.enter_context(LeaseTable(f"{path}.lease")),
-                    stack.enter_context(FencedSink(f"{path}.sink")),
-                )
-            found.update({f"{kind}, {k}": v for k, v in grown(stores, value, effort).items()})
-            for table, own in (("lease", 8 + 1), ("sink", 8 + len(value))):
-                title = f"{table}, {kind if table == 'sink' else 'none'}"
-                weights[title] = rounded(row_bytes(place / str(largest), table, own))
-    return found, weights
-
-
-def fill(path: Path, size: int, value: str) -> None:
-    """Make both files in bulk, with SQL of our own; the library then opens what it finds."""
-    names = [f"{number:08d}" for number in range(size)]
-    random.Random(size).shuffle(names)  # pages that are filled in order come out fuller
-    for kind, create, insert, rows in (
-        ("lease", library.CREATE_LEASE, FILL, ((name, START) for name in names)),
-        ("sink", library.CREATE_SINK, FILL_SINK, ((name, value) for name in names)),
-    ):
-        with closing(sqlite3.connect(f"{path}.{kind}", isolation_level=None)) as connection:
-            connection.execute("PRAGMA journal_mode = OFF")
-            connection.execute("PRAGMA synchronous = OFF")
-            connection.execute("PRAGMA cache_size = -1000000")
-            connection.execute(create)
-            connection.execute("BEGIN")
-            connection.executemany(insert, rows)
-            connection.execute("COMMIT")
-
-
-def grown(
-    stores: dict[int, tuple[LeaseTable, FencedSink]], value: str, effort: Effort
-) -> dict[str, Any]:
-    """Time claim, renew and write on resources that lie all over each file."""
-    smallest = min(stores)
-    taken: dict[tuple[str, int], list[float]] = {}
-    warming = 3 + WARM // effort.batch
-    for turn in range(effort.rounds + warming):
-        for size, (leases, sink) in stores.items():
-            step = 7919 * (turn * effort.batch + 1)
-            names = [f"{(step + 7919 * n) % size:08d}" for n in range(effort.batch)]
-            held: dict[int, Lease] = {}
-
-            def claim(n: int, turn: int = turn, leases: LeaseTable = leases,
-                      names: list[str] = names, held: dict[int, Lease] = held) -> None:  # fmt: skip
-                lease = leases.claim(names[n], "A", now=START + 10 * turn, ttl=1)
-                if lease is not None:
-                    held[n] = lease
-
-            def renew(n: int, turn: int = turn, leases: LeaseTable = leases,
-                      held: dict[int, Lease] = held) -> None:  # fmt: skip
-                leases.renew(held[n], now=START + 10 * turn, ttl=5)
-
-            def write(n: int, turn: int = turn, sink: FencedSink = sink,
-                      names: list[str] = names) -> None:  # fmt: skip
-                sink.write(names[n], turn + 3, value)
-
-            for name, call in (("claim", claim), ("renew", renew), ("write", write)):
-                cost = timed(call, range(effort.batch))
-                if turn >= warming:
-                    taken.setdefault((name, size), []).append(cost)
-            check("claims", len(held), len(set(names)))
-    found: dict[str, Any] = {}
-    for (name, size), costs in taken.items():
-        if size != smallest:
-            pairs = zip(costs, taken[name, smallest], strict=True)
-            found[f"{name} at {size}"] = spread([cost / least for cost, least in pairs])
-    return found
-
-
-def row_bytes(path: Path, kind: str, names: int) -> float:
-    """Divide a file's pages by its rows, without the bytes that are the caller's own."""
-    with closing(sqlite3.connect(f"{path}.{kind}")) as connection:
-        (pages,) = connection.execute("PRAGMA page_count").fetchone()
-        (page,) = connection.execute("PRAGMA page_size").fetchone()
-        (rows,) = connection.execute(f"SELECT count(*) FROM {kind}").fetchone()
-    return float(pages * page / rows - names)
-
-
-# 5. Start-up
-
-
-def startup(effort: Effort) -> dict[str, Any]:
-    """Time the library's import beside that of sqlite3, which it can't do without."""
-    ratios = []
-    with tempfile.TemporaryDirectory(prefix="leases-bench-") as cache:
-        compiled = {**os.environ, "PYTHONPYCACHEPREFIX": cache, "PYTHONDONTWRITEBYTECODE": ""}
-        for turn in range(effort.starts + 1):
-            taken = []
-            for module in ("leases", "sqlite3"):
-                began = time.perf_counter()
-                command = [sys.executable, "-c", f"import {module}"]
-                subprocess.run(command, cwd=HERE.parent, env=compiled, check=True)
-                taken.append(time.perf_counter() - began)
-            if turn:  # the first compiles
-                ratios.append(taken[0] / taken[1])
-    return {"import leases, relative to import sqlite3": spread(ratios)}
 
 
 if __name__ == "__main__":

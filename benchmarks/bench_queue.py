@@ -31,153 +31,220 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-ROUNDS: Final = 5  # in which all take turns, so that a slow moment is slow for all
-ROOT: Final = Path(__file__).resolve().parent.parent
-# Each puts `count` jobs into a queue, or is a worker that ends as nothing is left.
-OURS: Final = """
+PROJECT: Final = Path(__file__).resolve().parent.parent
+COMPARISON_ROUNDS: Final = 5  # each runs every queue, so that background load affects all equally
+SINGLE_WORKER_ROUNDS: Final = 3
+HOUR_MS: Final = 3_600_000
+
+# Each program defines enqueue(count), and drain(on_done), which returns when the queue is empty.
+LEASEKIT: Final = """
 from leasekit import add, work
-def put(count): add(*map(str, range(count)), db="queue.db")
-def take(done): work(done, db="queue.db")
+
+def enqueue(count):
+    add(*map(str, range(count)), db="queue.db")
+
+def drain(on_done):
+    work(on_done, db="queue.db")
 """
-PUBLISH: Final = (
-    OURS
-    + """
-def job(held): held.output.write_text("x")
-def take(done): work(lambda held: done(job(held)), output="{name}.md", db="queue.db")
+LEASEKIT_WITH_OUTPUT: Final = """
+from leasekit import add, work
+
+def enqueue(count):
+    add(*map(str, range(count)), db="queue.db")
+
+def drain(on_done):
+    def handler(held):
+        held.output.write_text("x")
+        on_done(held)
+
+    work(handler, output="{name}.md", db="queue.db")
 """
-)
 HUEY: Final = """
 from huey import SqliteHuey
+
 huey = SqliteHuey(filename="queue.db", fsync=True, timeout=60)
+
 @huey.task()
-def job(): pass
-def put(count):
-    for _ in range(count): job()
-def take(done):
+def job():
+    pass
+
+def enqueue(count):
+    for _ in range(count):
+        job()
+
+def drain(on_done):
     while task := huey.dequeue():
         huey.execute(task)
-        done(task)
+        on_done(task)
 """
 LITEQUEUE: Final = """
 from litequeue import LiteQueue
+
 queue = LiteQueue("queue.db", timeout=60)
 queue.conn.execute("PRAGMA synchronous = FULL")
-def put(count):
-    for number in range(count): queue.put(str(number))
-def take(done):
+
+def enqueue(count):
+    for number in range(count):
+        queue.put(str(number))
+
+def drain(on_done):
     while message := queue.pop():
         queue.done(message.message_id)
-        done(message)
+        on_done(message)
 """
-WORKER: Final = """
+# Appended to one of the programs above. Prints the number of jobs and the time of the last one.
+WORKER_MAIN: Final = """
 import os, sys, time
-ends = [0.0]
-def report(): print(len(ends) - 1, ends[-1], flush=True)
-def done(_):
-    ends.append(time.monotonic())
-    if len(ends) - 1 == int(sys.argv[1]):
+
+stop_after = int(sys.argv[1])
+finish_times = []
+
+def report():
+    print(len(finish_times), max(finish_times, default=0.0), flush=True)
+
+def on_done(job):
+    finish_times.append(time.monotonic())
+    if len(finish_times) == stop_after:
         report()
         os._exit(0)  # SystemExit would count as a failed attempt
+
 print("ready", flush=True)
 sys.stdin.readline()
-take(done)
+drain(on_done)
 report()
 """
-GROWN: Final = """
-WITH RECURSIVE counted (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM counted WHERE n < ?)
-INSERT INTO {} FROM counted
+
+WITH_NUMBERS: Final = """
+WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < :count)
+"""
+INSERT_JOBS: Final = f"""{WITH_NUMBERS}
+INSERT INTO leases_job (name, state, due, attempts)
+SELECT :state || ' ' || n, :state, :due, 1 FROM numbers
+"""
+INSERT_COMPLETED_LEASES: Final = f"""{WITH_NUMBERS}
+INSERT INTO lease (resource, owner, epoch, deadline, result)
+SELECT 'done ' || n, 'worker-1', 1, 1, 'done' FROM numbers
 """
 
 
 def main() -> None:
-    """Show what each queue does, and what a job of ours takes as it grows."""
+    """Run the benchmarks, and print the results."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--jobs", type=int, default=1000, help="jobs per run (default: 1000)")
     parser.add_argument("--folder", help="database directory (default: the temporary directory)")
     options = parser.parse_args()
-    programs = {"leasekit": OURS, "huey": HUEY, "litequeue": LITEQUEUE}
-    for name in [name for name in ("huey", "litequeue") if not importlib.util.find_spec(name)]:
-        print(f"skipped {name}: not installed")
-        del programs[name]
-    for workers in 1, 8:
+    compare_queues(options.jobs, options.folder)
+    measure_single_worker(options.jobs, options.folder)
+
+
+def compare_queues(jobs: int, root: str | None) -> None:
+    """Print the throughput of each installed queue."""
+    programs = {"leasekit": LEASEKIT}
+    for name, program in (("huey", HUEY), ("litequeue", LITEQUEUE)):
+        if importlib.util.find_spec(name):
+            programs[name] = program
+        else:
+            print(f"skipped {name}: not installed")
+    for workers in (1, 8):
         print(f"throughput with {workers} worker(s)")
         rounds = [
             {
-                name: speed(program, workers, options.jobs, options.folder)
+                name: jobs_per_second(program, jobs, root, workers=workers)
                 for name, program in programs.items()
             }
-            for _ in range(ROUNDS)
+            for _ in range(COMPARISON_ROUNDS)
         ]
         for name in programs:
-            jobs = statistics.median(times[name] for times in rounds)
-            ratio = statistics.median(times["leasekit"] / times[name] for times in rounds)
-            print(f"  {name:9} {jobs:6.0f} jobs/s (leasekit is {ratio:.2f} times as fast)")
+            rate = statistics.median(rates[name] for rates in rounds)
+            ratio = statistics.median(rates["leasekit"] / rates[name] for rates in rounds)
+            print(f"  {name:9} {rate:6.0f} jobs/s (leasekit is {ratio:.2f} times as fast)")
+
+
+def measure_single_worker(jobs: int, root: str | None) -> None:
+    """Print the throughput of leasekit with output files, and with large tables."""
     print("leasekit with 1 worker")
-    speeds = [speed(PUBLISH, 1, options.jobs, options.folder) for _ in range(3)]
-    print(f"  {statistics.median(speeds):.0f} jobs/s when each job publishes a file")
-    for done, waiting in (1_000, 0), (1_000_000, 0), (1_000_000, 100_000):
-        speeds = [speed(OURS, 1, options.jobs, options.folder, done, waiting) for _ in range(3)]
-        taken = 1000 / statistics.median(speeds)
-        print(f"  {taken:.1f} ms per job with {done:,} finished and {waiting:,} delayed jobs")
+    rate = statistics.median(
+        jobs_per_second(LEASEKIT_WITH_OUTPUT, jobs, root) for _ in range(SINGLE_WORKER_ROUNDS)
+    )
+    print(f"  {rate:.0f} jobs/s when each job publishes a file")
+    for finished, delayed in ((1_000, 0), (1_000_000, 0), (1_000_000, 100_000)):
+        rate = statistics.median(
+            jobs_per_second(LEASEKIT, jobs, root, finished=finished, delayed=delayed)
+            for _ in range(SINGLE_WORKER_ROUNDS)
+        )
+        job_ms = 1000 / rate
+        print(f"  {job_ms:.1f} ms per job with {finished:,} finished and {delayed:,} delayed jobs")
 
 
-def speed(
-    program: str, workers: int, jobs: int, place: str | None, done: int = 0, waiting: int = 0
+def jobs_per_second(
+    program: str,
+    jobs: int,
+    root: str | None,
+    *,
+    workers: int = 1,
+    finished: int = 0,
+    delayed: int = 0,
 ) -> float:
-    """Return how many jobs a second so many workers do."""
-    with tempfile.TemporaryDirectory(prefix="leases-bench-", dir=place) as folder:
-        start(f"{program}\nput({jobs})", folder).communicate()
-        if done:
-            grow(f"{folder}/queue.db", done, waiting)
-        stop_after = jobs if waiting else 0  # do not wait for the delayed jobs; 0 means no limit
-        started = [start(program + WORKER, folder, str(stop_after)) for _ in range(workers)]
-        for worker in started:
-            hear(worker)
-        began = time.monotonic()
-        for worker in started:
-            tell(worker)
-        ends = [worker.communicate()[0].split() for worker in started]
-        if sum(int(count) for count, _ in ends) != jobs:
+    """Fill and drain a new queue under `root`, and return the total throughput of the workers."""
+    with tempfile.TemporaryDirectory(prefix="leases-bench-", dir=root) as directory:
+        start_program(f"{program}\nenqueue({jobs})", directory).communicate()
+        if finished:
+            add_inactive_jobs(Path(directory, "queue.db"), finished, delayed)
+        stop_after = jobs if delayed else 0  # do not wait for the delayed jobs; 0 means no limit
+        processes = [
+            start_program(program + WORKER_MAIN, directory, str(stop_after)) for _ in range(workers)
+        ]
+        for process in processes:
+            wait_until_ready(process)
+        started = time.monotonic()
+        for process in processes:
+            send_start_signal(process)
+        reports = []
+        for process in processes:
+            stdout, _ = process.communicate()
+            reports.append(stdout.split())
+        if sum(int(count) for count, _ in reports) != jobs:
             raise SystemExit(
-                f"expected {jobs} completed jobs; (count, end time) per worker: {ends}"
+                f"expected {jobs} completed jobs; (count, end time) per worker: {reports}"
             )
-        return jobs / (max(float(end) for _, end in ends) - began)
+        return jobs / (max(float(end) for _, end in reports) - started)
 
 
-def start(program: str, folder: str, *words: str) -> subprocess.Popen[str]:
-    """Start a program in a folder."""
-    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-    command, pipe = [sys.executable, "-c", program, *words], subprocess.PIPE
+def start_program(program: str, directory: str, *arguments: str) -> subprocess.Popen[str]:
+    """Run Python source in a new process, with pipes for standard input and output."""
     return subprocess.Popen(
-        command, cwd=folder, env=environment, stdin=pipe, stdout=pipe, text=True
+        [sys.executable, "-c", program, *arguments],
+        cwd=directory,
+        env={**os.environ, "PYTHONPATH": str(PROJECT)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
     )
 
 
-def hear(worker: subprocess.Popen[str]) -> None:
-    """Wait until a worker is ready."""
+def wait_until_ready(worker: subprocess.Popen[str]) -> None:
+    """Wait until a worker has finished starting up."""
     if not (worker.stdout and worker.stdout.readline()):
         raise SystemExit("a worker exited before it was ready")
 
 
-def tell(worker: subprocess.Popen[str]) -> None:
-    """Let a worker begin."""
+def send_start_signal(worker: subprocess.Popen[str]) -> None:
+    """Send the line that a worker waits for before it takes jobs."""
     if worker.stdin:
         worker.stdin.write("\n")
         worker.stdin.flush()
 
 
-def grow(path: str, done: int, waiting: int) -> None:
-    """Add jobs that are done, and jobs whose next attempt is an hour away."""
-    later = (time.time_ns() // 1_000_000) + 3_600_000
+def add_inactive_jobs(path: Path, finished: int, delayed: int) -> None:
+    """Insert finished jobs, and jobs whose next attempt is due in an hour."""
+    due_ms = time.time_ns() // 1_000_000 + HOUR_MS
     with closing(sqlite3.connect(path)) as connection, connection:
-        job = "leases_job (name, state, due, attempts) SELECT '{0} ' || n, '{0}', {1}, 1"
-        lease = "lease SELECT 'done ' || n, 'somebody', 1, 1, 'done'"
-        connection.execute(GROWN.format(job.format("done", 1)), (done,))
-        connection.execute(GROWN.format(lease), (done,))
-        if waiting:
-            connection.execute(GROWN.format(job.format("open", later)), (waiting,))
+        connection.execute(INSERT_JOBS, {"count": finished, "state": "done", "due": 1})
+        connection.execute(INSERT_COMPLETED_LEASES, {"count": finished})
+        if delayed:
+            connection.execute(INSERT_JOBS, {"count": delayed, "state": "open", "due": due_ms})
 
 
 if __name__ == "__main__":

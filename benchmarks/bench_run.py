@@ -19,50 +19,50 @@ import time
 from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path(__file__).resolve().parent.parent
+PROJECT: Final = Path(__file__).resolve().parent.parent
 COMMAND: Final = ("true",)
-COPY: Final = ("cp", "/dev/null", "{output}")
-# Compiled code is kept, as it is of what was installed.
-ENVIRONMENT: Final = {**os.environ, "PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": ""}
+OUTPUT_COMMAND: Final = ("cp", "/dev/null", "{output}")
+# Cache bytecode, as an installed package would.
+ENVIRONMENT: Final = {**os.environ, "PYTHONPATH": str(PROJECT), "PYTHONDONTWRITEBYTECODE": ""}
 
 
 def main() -> None:
-    """Let each way run the command in turn, and show what each takes."""
+    """Time the variants in alternating rounds, and print the results."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 100
-    with tempfile.TemporaryDirectory(prefix="leases-bench-") as folder:
+    with tempfile.TemporaryDirectory(prefix="leases-bench-") as directory:
         python = (sys.executable, "-c", "pass")
-        leases = (sys.executable, "-m", "leasekit", "run", "--db", f"{folder}/jobs.db", "name")
-        ways = {
+        leases = (sys.executable, "-m", "leasekit", "run", "--db", f"{directory}/jobs.db", "name")
+        variants = {
             "bare command": COMMAND,
             "Python startup": python,
             "leases run": (*leases, *COMMAND),
-            "leases run --output": (*leases, *("--output", f"{folder}/o"), *COPY),
+            "leases run --output": (*leases, "--output", f"{directory}/o", *OUTPUT_COMMAND),
         }
         if shutil.which("flock"):
-            ways["flock"] = ("flock", "-n", f"{folder}/lock", *COMMAND)
-        for command in ways.values():
-            took(command)  # compiles what is new
-        taken: dict[str, list[float]] = {way: [] for way in ways}
+            variants["flock"] = ("flock", "-n", f"{directory}/lock", *COMMAND)
+        for command in variants.values():
+            time_command(command)  # fills the bytecode cache
+        times_ms: dict[str, list[float]] = {name: [] for name in variants}
         for _ in range(rounds):
-            for way, command in ways.items():
-                taken[way].append(took(command))
-    middle = {way: statistics.median(times) for way, times in taken.items()}
-    for way, times in taken.items():
+            for name, command in variants.items():
+                times_ms[name].append(time_command(command))
+    median_ms = {name: statistics.median(times) for name, times in times_ms.items()}
+    for name, times in times_ms.items():
         low, _, high = statistics.quantiles(times, n=4)
-        over = middle[way] / middle["bare command"]
+        ratio = median_ms[name] / median_ms["bare command"]
         print(
-            f"{way:20} {middle[way]:6.1f} ms (quartiles {low:.1f} to {high:.1f}), "
-            f"{over:.1f} times as long as the bare command"
+            f"{name:20} {median_ms[name]:6.1f} ms (quartiles {low:.1f} to {high:.1f}), "
+            f"{ratio:.1f} times as long as the bare command"
         )
-    rest = middle["leases run"] - middle["bare command"] - middle["Python startup"]
-    print(f"overhead of leases run, excluding the command and Python startup: {rest:.1f} ms")
+    overhead_ms = median_ms["leases run"] - median_ms["bare command"] - median_ms["Python startup"]
+    print(f"overhead of leases run, excluding the command and Python startup: {overhead_ms:.1f} ms")
 
 
-def took(command: tuple[str, ...]) -> float:
-    """Return how many milliseconds a command takes."""
-    began = time.perf_counter()
+def time_command(command: tuple[str, ...]) -> float:
+    """Run a command, and return its duration in milliseconds."""
+    started = time.perf_counter()
     subprocess.run(command, check=True, env=ENVIRONMENT)
-    return (time.perf_counter() - began) * 1000
+    return (time.perf_counter() - started) * 1000
 
 
 if __name__ == "__main__":

@@ -9,47 +9,47 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-Found = dict[str, Any]
+Results = dict[str, Any]  # the JSON results of a run, or a section of them
 
-OURS, THEIRS = "leases.py", "busy handler"
-LEFT_OUT: Final = "skipped"  # a missing package, or too little disk space
+SKIPPED: Final = "skipped"  # a missing package, or too little disk space
 TIMES: Final = "\N{MULTIPLICATION SIGN}"
 # Display names for the keys and values of measured.json.
 WORKLOADS: Final = {"own resources": "one per process", "one resource": "one shared"}
-STRATEGIES: Final = {OURS: "leases.py", THEIRS: "SQLite busy handler"}
+STRATEGIES: Final = {"leases.py": "leases.py", "busy handler": "SQLite busy handler"}
 DURABILITY: Final = {"kept": "durable", "may be lost": "may be lost", "not stored": "lost"}
 
 
-def blocks(found: Found) -> dict[str, dict[str, str]]:
-    """Make each block, by the file that it stands in and by its name."""
+def blocks(results: Results) -> dict[str, dict[str, str]]:
+    """Return the Markdown blocks, keyed by file path and then by block name."""
     return {
-        path: {name: make(found) for name, make in makers.items()}
-        for path, makers in MAKERS.items()
+        path: {name: render(results) for name, render in renderers.items()}
+        for path, renderers in RENDERERS.items()
     }
 
 
-def told_value(value: object) -> str:
-    """Show a number with three digits, and quartiles as a range."""
+def format_value(value: object) -> str:
+    """Format a number with up to three significant digits below 100, and a list as a range."""
     if isinstance(value, float):
         return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
     if isinstance(value, list):
-        return "[" + " to ".join(told_value(each) for each in value) + "]"
+        return "[" + " to ".join(format_value(item) for item in value) + "]"
     return str(value)
 
 
 # README.md
 
 
-def speed(found: Found) -> str:
+def render_speed(results: Results) -> str:
     """Summarize the overhead, throughput and scaling of claims on a real disk."""
-    smallest, largest = found["sizes"]
-    disk = found["disks"]["disk"]
+    smallest, largest = results["sizes"]
+    disk = results["disks"]["disk"]
     overhead = disk["calls"]["claim"]["ratio"]
-    rate = disk["contention"][f"own resources, {OURS}"]["cycles a second"]
+    rate = disk["contention"]["own resources, leases.py"]["cycles a second"]
+    rounded_rate = float(f"{rate:.2g}")
     bullets = [
         f"- A claim takes {overhead:.1f} times as long as the equivalent hand-written SQL.",
-        f"- Eight processes on {found['machine']['cores']} cores claim and release about "
-        f"{float(f'{rate:.2g}'):,.0f} leases per second in total, "
+        f"- Eight processes on {results['machine']['cores']} cores claim and release about "
+        f"{rounded_rate:,.0f} leases per second in total, "
         "each process using a different name.",
     ]
     if scaling := disk["growth"].get(f"a few bytes, claim at {largest}"):
@@ -63,33 +63,34 @@ def speed(found: Found) -> str:
 # benchmarks/README.md
 
 
-def table(found: Found, titles: list[str], rows: Iterable[list[str]]) -> str:
-    """Write a table whose last columns are the disks."""
-    return markdown([[*titles, *(name[0].upper() + name[1:] for name in found["disks"])], *rows])
+def disk_table(results: Results, titles: list[str], rows: Iterable[list[str]]) -> str:
+    """Format a table with the given columns, followed by one column per disk."""
+    disk_titles = [name[0].upper() + name[1:] for name in results["disks"]]
+    return markdown_table(titles + disk_titles, rows)
 
 
-def markdown(rows: list[list[str]]) -> str:
-    """Write rows as a table; the first is its head."""
-    head, *body = rows
-    return "\n".join("| " + " | ".join(row) + " |" for row in (head, ["---"] * len(head), *body))
+def markdown_table(header: list[str], rows: Iterable[list[str]]) -> str:
+    """Format a Markdown table."""
+    separator = ["---"] * len(header)
+    return "\n".join("| " + " | ".join(row) + " |" for row in (header, separator, *rows))
 
 
-def parts(found: Found, kind: str) -> list[Found]:
-    """Pick what was measured of one kind, a part for each disk."""
-    return [disk[kind] for disk in found["disks"].values()]
+def per_disk(results: Results, section: str) -> list[Results]:
+    """Return one section of the results for each disk."""
+    return [disk[section] for disk in results["disks"].values()]
 
 
-def median(part: Found, name: str) -> str:
-    """Show the median of one thing's ratios."""
-    found = part.get(name)
-    return told_value(found["ratio"]) + TIMES if isinstance(found, dict) else LEFT_OUT
+def format_ratio(disk: Results, name: str) -> str:
+    """Format the median ratio of a measurement, which may have been skipped."""
+    result = disk.get(name)
+    return format_value(result["ratio"]) + TIMES if isinstance(result, dict) else SKIPPED
 
 
-def machine(found: Found) -> str:
-    """Say what the figures were seen on."""
-    about = found["machine"]
+def render_machine(results: Results) -> str:
+    """Describe the machine and its storage."""
+    about = results["machine"]
     rows = [
-        [title, *(told_value(part[key]) + unit for part in parts(found, "about"))]
+        [title, *(format_value(disk[key]) + unit for disk in per_disk(results, "about"))]
         for title, key, unit in (
             ("File system", "file system", ""),
             ("Time per `fsync`", "fsync, microseconds", " µs"),
@@ -98,117 +99,124 @@ def machine(found: Found) -> str:
     return (
         f"The run used Python {about['python']} and SQLite {about['sqlite']} on {about['system']} "
         f"with {about['cores']} cores, and took {about['minutes']} minutes.\n\n"
-        f"{table(found, ['Storage'], rows)}"
+        f"{disk_table(results, ['Storage'], rows)}"
     )
 
 
-def calls(found: Found) -> str:
-    """Compare each call with its floor."""
-    disks = parts(found, "calls")
-    rows = [[name, *(median(part, name) for part in disks)] for name in disks[0]]
-    return table(found, ["Call"], rows)
+def render_calls(results: Results) -> str:
+    """Tabulate the time of each call relative to hand-written SQL."""
+    disks = per_disk(results, "calls")
+    rows = [[name, *(format_ratio(disk, name) for disk in disks)] for name in disks[0]]
+    return disk_table(results, ["Call"], rows)
 
 
-def peers(found: Found) -> str:
-    """Compare each peer that was installed with the library."""
-    disks = parts(found, "peers")
+def render_peers(results: Results) -> str:
+    """Tabulate the time of each installed lock relative to leases.py."""
+    disks = per_disk(results, "peers")
     rows = [
-        [name, DURABILITY[peer["after a power cut"]], *(median(part, name) for part in disks)]
+        [name, DURABILITY[peer["after a power cut"]], *(format_ratio(disk, name) for disk in disks)]
         for name, peer in disks[0].items()
         if isinstance(peer, dict)
     ]
-    return table(found, ["Lock", "Lock state after a power failure"], rows)
+    return disk_table(results, ["Lock", "Lock state after a power failure"], rows)
 
 
-def contention(found: Found) -> str:
+def render_contention(results: Results) -> str:
     """Tabulate throughput and worst latency for both waiting strategies."""
-    disks = parts(found, "contention")
+    disks = per_disk(results, "contention")
     rows = [
         [
             workload,
             metric,
             strategy,
-            *(told_value(part[f"{case}, {waiting}"][key]) + unit for part in disks),
+            *(format_value(disk[f"{workload_key}, {strategy_key}"][key]) + unit for disk in disks),
         ]
-        for case, workload in WORKLOADS.items()
+        for workload_key, workload in WORKLOADS.items()
         for metric, key, unit in (
             ("cycles (higher is better)", "cycles a second", "/s"),
             ("leases granted (higher is better)", "granted a second", "/s"),
             ("slowest call (lower is better)", "worst ms", " ms"),
         )
-        for waiting, strategy in STRATEGIES.items()
+        for strategy_key, strategy in STRATEGIES.items()
     ]
-    return table(found, ["Resources", "Metric", "Waiting strategy"], rows)
+    return disk_table(results, ["Resources", "Metric", "Waiting strategy"], rows)
 
 
-def fairness(found: Found) -> str:
+def render_fairness(results: Results) -> str:
     """Tabulate the ratio of the highest cycle count per process to the lowest."""
-    disks, key = parts(found, "contention"), "most over fewest cycles"
+    disks = per_disk(results, "contention")
+    key = "most over fewest cycles"
     rows = [
         [
             workload,
             strategy,
-            *(told_value(part[f"{case}, {waiting}"][key]) + TIMES for part in disks),
+            *(format_value(disk[f"{workload_key}, {strategy_key}"][key]) + TIMES for disk in disks),
         ]
-        for case, workload in WORKLOADS.items()
-        for waiting, strategy in STRATEGIES.items()
+        for workload_key, workload in WORKLOADS.items()
+        for strategy_key, strategy in STRATEGIES.items()
     ]
-    return table(found, ["Resources", "Waiting strategy"], rows)
+    return disk_table(results, ["Resources", "Waiting strategy"], rows)
 
 
-def heartbeat(found: Found) -> str:
+def render_heartbeat(results: Results) -> str:
     """Tabulate the number of late renewals."""
-    disks = parts(found, "contention")
+    disks = per_disk(results, "contention")
     rows = [
-        [strategy, *(f"{part[f'heartbeat, {waiting}']['late']} late" for part in disks)]
-        for waiting, strategy in STRATEGIES.items()
+        [strategy, *(f"{disk[f'heartbeat, {strategy_key}']['late']} late" for disk in disks)]
+        for strategy_key, strategy in STRATEGIES.items()
     ]
-    return table(found, ["Waiting strategy"], rows)
+    return disk_table(results, ["Waiting strategy"], rows)
 
 
-def growth(found: Found) -> str:
-    """Compare the largest size with the smallest."""
-    smallest, largest = found["sizes"]
-    disks = parts(found, "growth")
+def render_growth(results: Results) -> str:
+    """Tabulate call times in the largest table relative to the smallest."""
+    smallest, largest = results["sizes"]
+    disks = per_disk(results, "growth")
     rows = [
-        [name, kind, *(median(part, f"{kind}, {name} at {largest}") for part in disks)]
-        for kind in ("a few bytes", "3 KB")
+        [
+            name,
+            value_size,
+            *(format_ratio(disk, f"{value_size}, {name} at {largest}") for disk in disks),
+        ]
+        for value_size in ("a few bytes", "3 KB")
         for name in ("claim", "renew", "write")
     ]
     return (
         f"Each value is the time of a call with {largest:,} resources divided by its time with "
-        f"{smallest:,}.\n\n{table(found, ['Call', 'Size of sink values'], rows)}"
+        f"{smallest:,}.\n\n{disk_table(results, ['Call', 'Size of sink values'], rows)}"
     )
 
 
-def startup(found: Found) -> str:
-    """Say what an import costs, which depends on no disk."""
+def render_startup(results: Results) -> str:
+    """Describe the import time, which is measured once for all disks."""
     name = "import leases, relative to import sqlite3"
-    cost = told_value(found["startup"][name]["ratio"])
+    ratio = format_value(results["startup"][name]["ratio"])
     return (
-        f"A process that only runs `import leases` takes {cost} times as long as one that "
+        f"A process that only runs `import leases` takes {ratio} times as long as one that "
         "only runs `import sqlite3`."
     )
 
 
-def size(found: Found) -> str:
-    """Say what a row takes, which depends on no disk."""
-    weights = found["bytes a row"].items()
-    rows = [[*title.split(", "), f"{told_value(weight)} bytes"] for title, weight in weights]
-    return markdown([["Table", "Value size", "Overhead per row"], *rows])
+def render_size(results: Results) -> str:
+    """Tabulate the storage overhead per row, which is the same on all disks."""
+    overheads = results["bytes a row"].items()
+    rows = [
+        [*title.split(", "), f"{format_value(overhead)} bytes"] for title, overhead in overheads
+    ]
+    return markdown_table(["Table", "Value size", "Overhead per row"], rows)
 
 
-MAKERS: Final[dict[str, dict[str, Callable[[Found], str]]]] = {
-    "README.md": {"speed": speed},
+RENDERERS: Final[dict[str, dict[str, Callable[[Results], str]]]] = {
+    "README.md": {"speed": render_speed},
     "benchmarks/README.md": {
-        "machine": machine,
-        "calls": calls,
-        "peers": peers,
-        "contention": contention,
-        "fairness": fairness,
-        "heartbeat": heartbeat,
-        "growth": growth,
-        "import": startup,
-        "size": size,
+        "machine": render_machine,
+        "calls": render_calls,
+        "peers": render_peers,
+        "contention": render_contention,
+        "fairness": render_fairness,
+        "heartbeat": render_heartbeat,
+        "growth": render_growth,
+        "import": render_startup,
+        "size": render_size,
     },
 }
