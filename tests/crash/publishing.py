@@ -44,7 +44,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from leasekit import hold
 from leases import LeaseRow
 from tests.crash import power
-from tests.crash.crashes import (
+from tests.crash.harness import (
     DIRECTORY_LABEL,
     MODIFYING_SYSCALLS,
     TIMEOUT_SECONDS,

@@ -24,6 +24,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from leases import FencedSink, LeaseTable
 from run_experiment import save
 from tests.crash import crashes, power
+from tests.crash.checks import check_contents, check_recovery, check_takeover
 from tests.crash.crash_worker import (
     DATABASE_STEPS,
     NEW_RESULTS,
@@ -32,27 +33,17 @@ from tests.crash.crash_worker import (
     expected_rows,
 )
 from tests.crash.crashes import (
-    DIRECTORY_LABEL,
     ROLLBACK_PLAN,
     SAVE_PLAN,
     WAL_PLAN,
-    CheckFailed,
-    CrashPlan,
-    FaultPoint,
     InjectedError,
-    TracedWorker,
-    check_contents,
     check_errors,
     check_power_cuts,
-    check_recovery,
-    check_takeover,
-    find_fault_points,
     inject_error,
     inject_kill,
     post_commit_sync,
-    strace_skip_reason,
-    workload_directory,
 )
+from tests.crash.harness import DIRECTORY_LABEL, CheckFailed, FaultPoint, strace_skip_reason
 from tests.crash.power import (
     DiskHistory,
     Effect,
@@ -64,6 +55,7 @@ from tests.crash.power import (
     Unlink,
     Write,
 )
+from tests.crash.tracing import CrashPlan, TracedWorker, find_fault_points, workload_directory
 
 DIRECTORY = "/work here"
 SKIP_REASON = strace_skip_reason()
