@@ -11,6 +11,7 @@ from multiprocessing.queues import Queue
 from multiprocessing.synchronize import Barrier
 from pathlib import Path
 from typing import Final, NamedTuple
+from unittest import mock
 
 import leases
 from benchmarks.tables import Results
@@ -99,7 +100,7 @@ def run_worker(
     if run.strategy == "busy handler":
         timeout = 0  # disables the library's retry loop
         # Replace a pragma that runs on every new connection and matters only on macOS.
-        leases.FULL_FSYNC = "PRAGMA busy_timeout = 5000"
+        mock.patch.object(leases, "FULL_FSYNC", "PRAGMA busy_timeout = 5000").start()
     with LeaseTable(run.path, timeout=timeout) as table:
         resource = "one" if run.workload == "one resource" else f"own {index}"
         lease = None

@@ -71,6 +71,10 @@ class MutationsTest(unittest.TestCase):
             self.assertEqual(lines.get(name), line, f"{name} is not among {list(lines)}")
         self.assertLessEqual(set(lines.values()), {1, 4, 5, 6})  # line 1 has a default value
 
+    def test_every_file_to_mutate_exists(self):
+        for file in mutants.FILES:
+            self.assertTrue((PROJECT / file).is_file(), file)
+
     def test_every_sql_mutation_applies_to_the_library(self):
         source = (PROJECT / "leases.py").read_text()
         literals = re.findall(r'"""(?s:.*?)"""|"[^"\n]*"', source)
@@ -88,6 +92,11 @@ class MutationsTest(unittest.TestCase):
 
 
 class ProjectCopyTest(unittest.TestCase):
+    def test_discovery_finds_top_level_and_nested_tests(self):
+        names = ProjectCopy(PROJECT).discover_tests()
+        for prefix in ("test_leases.", "tests.core."):
+            self.assertTrue(any(name.startswith(prefix) for name in names), prefix)
+
     def test_run_retries_a_failure_once_and_then_stops(self):
         with tempfile.TemporaryDirectory() as directory:
             for path in PROJECT.glob("[!.]*"):

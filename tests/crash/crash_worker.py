@@ -213,19 +213,26 @@ def exception_name(error: BaseException) -> str:
     return type(error).__name__
 
 
+def override_setting(name: str, value: object) -> None:
+    """Replace an existing constant of leases.py. unittest.mock would slow every worker's start."""
+    if not hasattr(leases, name):
+        raise AttributeError(f"cannot override leases.{name}: it does not exist")
+    setattr(leases, name, value)
+
+
 def configure_library(journal_mode: str, synchronous: str) -> None:
     """Override the durability and checkpoint settings of leases.py in this process."""
     if journal_mode != DEFAULT:
-        leases.WRITE_AHEAD = SET_JOURNAL_MODE + journal_mode
+        override_setting("WRITE_AHEAD", SET_JOURNAL_MODE + journal_mode)
         # Journal modes other than WAL apply per connection. FULL_FSYNC runs on every connection
         # and matters only on macOS, so it can be replaced.
-        leases.FULL_FSYNC = SET_JOURNAL_MODE + journal_mode
+        override_setting("FULL_FSYNC", SET_JOURNAL_MODE + journal_mode)
     if synchronous != DEFAULT:
-        leases.DURABLE = f"PRAGMA synchronous = {synchronous}"
+        override_setting("DURABLE", f"PRAGMA synchronous = {synchronous}")
     if synchronous == "OFF":
         os.fsync = lambda _: None  # type: ignore[assignment]
-    leases.CHECKPOINT_FRAMES = CHECKPOINT_FRAMES
-    leases.COMMITS_PER_WAL_CHECK = 1
+    override_setting("CHECKPOINT_FRAMES", CHECKPOINT_FRAMES)
+    override_setting("COMMITS_PER_WAL_CHECK", 1)
 
 
 def send(parent: socket.socket, *message: object) -> None:

@@ -72,6 +72,8 @@ def delayed_exchange(*paths):
 
 swap.exchange = delayed_exchange
 if broken == "swap":
+    if not hasattr(swap, "SWAP"):
+        raise AttributeError("cannot override swap.SWAP: it does not exist")
     swap.SWAP = 99  # an invalid flag, which forces the fallback to a plain rename
 sys.exit(main())
 """

@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from leases import FencedSink, LeaseTable
 from run_experiment import save
-from tests.crash import crashes, power
+from tests.crash import crashes, power, tracing
 from tests.crash.checks import check_contents, check_recovery, check_takeover
 from tests.crash.crash_worker import (
     DATABASE_STEPS,
@@ -31,6 +31,7 @@ from tests.crash.crash_worker import (
     OLD_RESULTS,
     CrashWorker,
     expected_rows,
+    override_setting,
 )
 from tests.crash.crashes import (
     ROLLBACK_PLAN,
@@ -212,6 +213,12 @@ class StraceParserTest(unittest.TestCase):
         self.assertEqual(self.parse(self.line("writev", 3, "elsewhere", 1, result="9")), [])
 
 
+class OverrideSettingTest(unittest.TestCase):
+    def test_missing_setting_is_rejected(self) -> None:
+        with self.assertRaisesRegex(AttributeError, "leases.NO_SUCH_SETTING"):
+            override_setting("NO_SUCH_SETTING", 1)
+
+
 class WorkloadTestCase(unittest.TestCase):
     """Base class for tests that run the workload in this process, in a temporary directory."""
 
@@ -390,6 +397,12 @@ class WorkerMessagesTest(WorkloadTestCase):
         messages = [("returned", step.returns) for step in DATABASE_STEPS[:2]]
         with self.assertRaisesRegex(CheckFailed, "after 2 operations, table lease"):
             self.inject(*messages, self.raised())
+
+    def test_incomplete_baseline_run_is_rejected(self) -> None:
+        worker = ScriptedWorker([], log="", on_kill=self.fail)
+        with mock.patch.object(tracing, "TracedWorker", return_value=worker):
+            with self.assertRaisesRegex(CheckFailed, "exited early, after 0 operations"):
+                find_fault_points(self.plan, "fdatasync")
 
     def test_retries_are_limited(self) -> None:
         with self.assertRaisesRegex(CheckFailed, "still raises after 20 retries"):

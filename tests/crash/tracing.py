@@ -167,6 +167,7 @@ def trace_without_faults(plan: CrashPlan, directory: Path, *options: str) -> str
     """Run a workload, and return its strace log."""
     with TracedWorker(plan, directory, *options) as worker:
         worker.wait()
+    worker.check_finished()
     return worker.read_log()
 
 
