@@ -43,7 +43,7 @@ from typing import Final
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from leasekit.cli.exits import ExitStatus
-from leasekit.files.copies import begun_of
+from leasekit.files.copies import base_path
 from leasekit.files.swap import exchange
 
 PROJECT: Final = Path(__file__).resolve().parents[2]
@@ -87,7 +87,7 @@ SHELL_COMMANDS: Final = (
 REQUIRED_OUTCOMES: Final = ("published", "merged", "refused", "in conflict", "killed")
 # `--end` can report a usage error, because a leftover copy is removed as soon as the file contains
 # all of its changes.
-EXPECTED_STATUSES: Final = (0, Status.LOST, Status.WRONG, -SIGKILL)
+EXPECTED_STATUSES: Final = (0, ExitStatus.LOST, ExitStatus.USAGE, -SIGKILL)
 INITIAL_LINES: Final = 20
 EDIT_TIMEOUT_SECONDS: Final = 60.0
 KILL_PROBABILITY: Final = 0.1
@@ -191,7 +191,7 @@ class ConcurrentWriters:
         status, paths = self.run_edit("--", "sh", "-c", script, word, str(line_number))
         if status == 0:
             self.outcomes["published"] += 1
-        elif status == Status.LOST:
+        elif status == ExitStatus.LOST:
             self.outcomes["refused"] += 1
             if not any(word in read_words(path) for path in paths):
                 names = [str(path) for path in paths]
@@ -253,7 +253,7 @@ class ConcurrentWriters:
 
     def merge_base(self, copy: Path) -> Path:
         """Return the path that stores the original content of a working copy."""
-        return begun_of(copy, str(self.file))
+        return base_path(copy, str(self.file))
 
     def new_word(self, writer: str) -> str:
         elapsed_ms = round((time.monotonic() - self.started) * 1000)

@@ -68,7 +68,7 @@ class PublishingChecksTest(unittest.TestCase):
         )
         self.assertTrue(check_takeover(write))
         # Omit the last step, which removes the staging directories of earlier holders.
-        with mock.patch.object(publish, "STEPS", publish.STEPS[:-1]):
+        with mock.patch.object(publish, "STAGING_STEPS", publish.STAGING_STEPS[:-1]):
             self.assertRaisesRegex(CheckFailed, "latest holder", check_takeover, write)
 
 

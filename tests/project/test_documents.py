@@ -34,7 +34,13 @@ SOURCE_DIRECTORIES = (
         for path in HERE.glob(f"{package}/*/__init__.py")
     ),
 )
-PAGE_PATTERNS = ("README.md", "*/README.md", "experiment/*/README.md", "docs/*/*.md")
+PAGE_PATTERNS = (
+    "README.md",
+    "*/README.md",
+    "experiment/*/README.md",
+    "tests/*/README.md",
+    "docs/*/*.md",
+)
 COMMAND = re.compile(r"(?:^ *|`|: )(?:[A-Z_]+=\S+ )*(python3 [^`\n]+)", re.MULTILINE)
 
 
