@@ -4,7 +4,7 @@ import globals from "globals";
 export default [
   js.configs.recommended,
   {
-    files: ["page/*.js", "walk.js"],
+    files: ["web/*.js", "walk.js"],
     languageOptions: { globals: globals.browser },
     rules: {
       complexity: ["error", 12],
