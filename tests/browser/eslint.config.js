@@ -10,7 +10,7 @@ export default [
       complexity: ["error", 12],
       curly: "error",
       eqeqeq: "error",
-      "max-lines": ["error", 300],
+      "max-lines": ["error", { max: 300, skipBlankLines: true, skipComments: true }],
       "max-lines-per-function": ["error", 60],
       "no-var": "error",
       "prefer-const": "error",
