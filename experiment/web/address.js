@@ -1,50 +1,54 @@
 /**
- * Addresses: what stands after the page's `#` names a state, and can be sent to somebody.
+ * The URL fragment, which makes every state of the page shareable.
  *
- *     #night=6&fence=on&wakes=11
- *     #way=fenced&moves=AttBA&aim=window&looks=on&seen=1x2y3z&lang=zh
+ * Walkthrough: `#night=6&fence=on&wakes=11`
  *
- * What a newer page adds, an older one passes over; `seen` tells whether the answers are still
- * those that were seen when the address was made.
+ *     night   the step number
+ *     fence   whether fencing is on
+ *     wakes   the minute at which worker A resumes
+ *
+ * Scheduler: `#way=fenced&moves=AttBA&aim=window&looks=on&seen=1x2y3z`
+ *
+ *     way     the model name (see `Recording` in record.js)
+ *     moves   the moves so far (see `MOVE_PATTERN` in play.js)
+ *     aim     the guarantee to violate
+ *     looks   whether clock reads are offered as separate moves
+ *     seen    a hash of the results, to detect that they have changed since the link was created
+ *
+ * Both accept `lang`. Unknown parameters are ignored, so links from newer pages still open.
  *
  * @import { Frame } from "./record.js"
  */
 
-/**
- * Read the page's address.
- *
- * @returns {URLSearchParams}
- */
-export function address() {
+export function readFragment() {
   return new URLSearchParams(location.hash.slice(1));
 }
 
 /**
- * Put a state into the page's address, as no step of its own in the browser's history; the language
- * that was chosen stays in it.
+ * Replace the fragment without adding a history entry. An existing `lang` parameter is kept.
  *
  * @param {Record<string, string>} state
  */
-export function show(state) {
-  const lang = address().get("lang");
-  const named = new URLSearchParams(lang ? { ...state, lang } : state);
-  history.replaceState(null, "", `#${named}`);
+export function writeFragment(state) {
+  const lang = readFragment().get("lang");
+  const params = new URLSearchParams(lang ? { ...state, lang } : state);
+  history.replaceState(null, "", `#${params}`);
 }
 
 /**
- * Give a short mark of what was answered and what the tables held, which nothing else hardly ever
- * has. What is judged broken is no part of it: there may be more promises one day.
+ * Hash the calls, results and stored rows for the `seen` parameter. Violations are left out so that
+ * adding a guarantee does not invalidate existing links.
  *
  * @param {Frame[]} frames
  */
-export function mark(frames) {
-  const seen = frames.map((frame) => [
+export function hashFrames(frames) {
+  const fields = frames.map((frame) => [
     ...[frame.tick, frame.actor, frame.call, frame.arguments, frame.answer],
     ...[frame.leases, frame.sink],
   ]);
-  let sum = 0;
-  for (const letter of JSON.stringify(seen)) {
-    sum = (Math.imul(sum, 31) + letter.charCodeAt(0)) | 0;
+  let hash = 0;
+  for (const char of JSON.stringify(fields)) {
+    hash = (Math.imul(hash, 31) + char.charCodeAt(0)) | 0;
   }
-  return (sum >>> 0).toString(36);
+  return (hash >>> 0).toString(36);
 }

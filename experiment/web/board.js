@@ -1,282 +1,278 @@
 /**
- * You are the scheduler: the board on which a game is played, by hand or by itself.
+ * The interactive scheduler: its controls, playback and rendering.
  *
- * @import { Archive } from "./record.js"
+ * @import { Recording, Snapshot } from "./record.js"
  */
 
-import { mark, show } from "./address.js";
-import { isStarting } from "./frames.js";
-import { drawLights } from "./lights.js";
-import { Match } from "./match.js";
-import { Panel } from "./panel.js";
-import { isRefused } from "./phrases.js";
-import { draw, tell } from "./picture.js";
-import { make, rich, the } from "./rich.js";
-import { advice, introduction, purpose, verdict } from "./verdict.js";
-import { Ways } from "./ways.js";
-import { filled, joined, time, words } from "./words.js";
+import { hashFrames, writeFragment } from "./address.js";
+import { mustSeal } from "./frames.js";
+import { renderIndicators } from "./lights.js";
+import { Game } from "./match.js";
+import { MovePanel } from "./panel.js";
+import { isRejectedWrite } from "./phrases.js";
+import { renderTimeline, renderTranscript } from "./picture.js";
+import { byId, element, richText } from "./rich.js";
+import { describeGoal, describeRules, hintText, statusText } from "./verdict.js";
+import { StrategyPicker } from "./ways.js";
+import { format, formatTime, joinSentences, messages } from "./words.js";
 
-const PACE = 700; // milliseconds from one move to the next where a game plays by itself
-const ROOM = 7; // calls that the picture has room for from the start
-const AIM = "window";
-const EDGE = 12; // pixels that the picture keeps free around it
+const PLAYBACK_INTERVAL_MS = 700;
+const MIN_COLUMNS = 7;
+const DEFAULT_GOAL = "window";
+const SCENE_PADDING_PX = 12;
 
-export class Board {
-  /** @param {Archive} archive */
-  constructor(archive) {
-    this.archive = archive;
-    this.match = new Match(archive, "unfenced", AIM);
-    this.ways = new Ways((way) => this.begin(way, AIM));
-    this.isAll = false; // all lights are shown
+export class Scheduler {
+  /** @param {Recording} recording */
+  constructor(recording) {
+    this.recording = recording;
+    this.game = new Game(recording, "unfenced", DEFAULT_GOAL);
+    this.picker = new StrategyPicker((strategy) => this.start(strategy, DEFAULT_GOAL));
+    this.showAll = false; // whether every guarantee has an indicator, or only the goal
     this.timer = 0;
-    this.hints = 0;
-    this.notice = "";
-    this.panel = new Panel((move) => this.change(() => this.match.play(move)));
-    this.listen();
+    this.hints = 0; // hints requested since the last move
+    this.notice = ""; // a warning about the link that was opened
+    this.panel = new MovePanel((move) => this.update(() => this.game.play(move)));
+    this.addListeners();
   }
 
-  /** Let the tools do their work. */
-  listen() {
-    the("undo").addEventListener("click", () => this.go(this.match.at - 1));
-    the("redo").addEventListener("click", () => this.go(this.match.at + 1));
-    the("again").addEventListener("click", () => this.go(0));
-    the("hint").addEventListener("click", () => this.hint());
-    the("copy").addEventListener("click", () => this.copy());
-    the("onwards").addEventListener("click", () => this.goOn());
-    the("looks").addEventListener("change", () => this.change(() => {}));
-    the("others").addEventListener("click", () => this.showAll());
-    the("reconcile").addEventListener("change", () => {
-      const [strategy, put] = this.match.name.split(".");
-      const other = put.endsWith("_reconciled") ? put.split("_")[0] : `${put}_reconciled`;
-      this.begin(`${strategy}.${other}`, this.match.aim);
+  addListeners() {
+    byId("undo").addEventListener("click", () => this.goTo(this.game.position - 1));
+    byId("redo").addEventListener("click", () => this.goTo(this.game.position + 1));
+    byId("again").addEventListener("click", () => this.goTo(0));
+    byId("hint").addEventListener("click", () => this.showHint());
+    byId("copy").addEventListener("click", () => this.copyLink());
+    byId("onwards").addEventListener("click", () => this.startNextStrategy());
+    byId("looks").addEventListener("change", () => this.update(() => {}));
+    byId("others").addEventListener("click", () => this.showAllIndicators());
+    byId("reconcile").addEventListener("change", () => {
+      const [strategy, restore] = this.game.name.split(".");
+      const other = restore.endsWith("_reconciled")
+        ? restore.split("_")[0]
+        : `${restore}_reconciled`;
+      this.start(`${strategy}.${other}`, this.game.goal);
     });
   }
 
   /**
-   * Begin a game.
-   *
-   * @param {string} name
-   * @param {string} aim
+   * @param {string} name the model name
+   * @param {string} goal the guarantee to violate
    */
-  begin(name, aim) {
-    this.change(() => {
-      this.match = new Match(this.archive, name, aim);
+  start(name, goal) {
+    this.update(() => {
+      this.game = new Game(this.recording, name, goal);
     });
   }
 
   /**
-   * Change the game, and show it.
+   * Stop any playback and show the result of a user action.
    *
-   * @param {() => void} how
+   * @param {() => void} action
    */
-  change(how) {
+  update(action) {
     window.clearInterval(this.timer);
-    the("verdict").removeAttribute("aria-busy");
-    how();
-    this.settle();
+    byId("verdict").removeAttribute("aria-busy");
+    action();
+    this.refresh();
   }
 
-  /** Show the game as it is now, and let the address name it. */
-  settle() {
-    const { match } = this;
+  /** Bring the hints, the best score, the display and the URL up to date with the game. */
+  refresh() {
+    const { game } = this;
     this.hints = 0;
     this.notice = "";
-    if (match.isWon && match.aim === AIM) {
-      this.ways.note(match);
+    if (game.isWon && game.goal === DEFAULT_GOAL) {
+      this.picker.recordWin(game);
     }
-    this.draw();
-    this.share();
+    this.render();
+    this.updateUrl();
   }
 
-  /** Let the page's address name the game as it is now. */
-  share() {
-    const { name, letters, aim, frames } = this.match;
-    const looks = isOn("looks") ? "on" : "off";
-    show({ way: name, moves: letters, aim, looks, seen: mark(frames) });
+  updateUrl() {
+    const { name, moves, goal, frames } = this.game;
+    const looks = isChecked("looks") ? "on" : "off";
+    writeFragment({ way: name, moves, aim: goal, looks, seen: hashFrames(frames) });
   }
 
   /**
-   * Go back or on, as far as there are steps.
+   * Undo or redo steps. A position that is out of range is ignored.
    *
-   * @param {number} at
+   * @param {number} position
    */
-  go(at) {
-    if (at >= 0 && at <= this.match.steps.length) {
-      this.change(() => {
-        this.match.at = at;
+  goTo(position) {
+    if (position >= 0 && position <= this.game.steps.length) {
+      this.update(() => {
+        this.game.position = position;
       });
     }
   }
 
   /**
-   * Open what an address names, and say so if that is no longer what it was.
+   * Load a game from the URL fragment, with a warning if it cannot be reproduced exactly.
    *
-   * @param {URLSearchParams} named
+   * @param {URLSearchParams} params
    */
-  open(named) {
-    const [name, aim] = [named.get("way") ?? "", named.get("aim") ?? AIM];
-    const say = words();
-    const isKnown = Object.hasOwn(this.archive.games, name) && Object.hasOwn(say.promises, aim);
-    this.match = isKnown
-      ? new Match(this.archive, name, aim, named.get("moves") ?? "")
-      : new Match(this.archive, "unfenced", AIM);
-    /** @type {HTMLInputElement} */ (the("looks")).checked = named.get("looks") === "on";
-    const isOther = named.has("seen") && named.get("seen") !== mark(this.match.frames);
-    this.notice = isOther ? say.changed : "";
-    this.notice = this.match.left ? say.impossible : this.notice;
-    this.notice = isKnown ? this.notice : say.unknown;
-    this.draw();
+  load(params) {
+    const [name, goal] = [params.get("way") ?? "", params.get("aim") ?? DEFAULT_GOAL];
+    const msg = messages();
+    const isKnown = Object.hasOwn(this.recording.games, name) && Object.hasOwn(msg.promises, goal);
+    this.game = isKnown
+      ? new Game(this.recording, name, goal, params.get("moves") ?? "")
+      : new Game(this.recording, "unfenced", DEFAULT_GOAL);
+    /** @type {HTMLInputElement} */ (byId("looks")).checked = params.get("looks") === "on";
+    const isOutdated = params.has("seen") && params.get("seen") !== hashFrames(this.game.frames);
+    this.notice = isOutdated ? msg.linkOutdated : "";
+    this.notice = this.game.unplayed ? msg.linkImpossible : this.notice;
+    this.notice = isKnown ? this.notice : msg.linkUnknown;
+    this.render();
   }
 
-  /** Show the lights of all promises. */
-  showAll() {
-    this.isAll = true;
-    this.draw();
-    the("lights").focus({ preventScroll: true });
+  showAllIndicators() {
+    this.showAll = true;
+    this.render();
+    byId("lights").focus({ preventScroll: true });
   }
 
   /**
-   * Play a shortest way that breaks a promise, or one that shows why it holds.
+   * Play a shortest counterexample to a guarantee, or an example of why it holds.
    *
-   * @param {string} name
-   * @param {string} promise
+   * @param {string} name the model name
+   * @param {string} guarantee
    */
-  demonstrate(name, promise) {
-    this.begin(name, promise);
-    this.match.demonstrate();
-    the("play").scrollIntoView();
-    the("play-name").focus({ preventScroll: true });
+  playDemo(name, guarantee) {
+    this.start(name, guarantee);
+    this.game.loadDemo();
+    byId("play").scrollIntoView();
+    byId("play-name").focus({ preventScroll: true });
     if (matchMedia("(prefers-reduced-motion: reduce)").matches) {
-      this.go(this.match.steps.length);
+      this.goTo(this.game.steps.length);
     } else {
-      this.timer = window.setInterval(() => this.playOn(), PACE);
+      this.timer = window.setInterval(() => this.advanceDemo(), PLAYBACK_INTERVAL_MS);
     }
   }
 
-  /** Show the next step of a game that plays by itself; only its end is announced. */
-  playOn() {
-    this.match.at += 1;
-    const isOver = this.match.at >= this.match.steps.length;
-    the("verdict").setAttribute("aria-busy", String(!isOver));
-    this.settle();
-    if (isOver) {
+  /** Show the demo's next step. Screen readers announce only the last one. */
+  advanceDemo() {
+    this.game.position += 1;
+    const isAtEnd = this.game.position >= this.game.steps.length;
+    byId("verdict").setAttribute("aria-busy", String(!isAtEnd));
+    this.refresh();
+    if (isAtEnd) {
       window.clearInterval(this.timer);
     }
   }
 
-  /** Tell how far it is; asked again, tell the next move too. */
-  hint() {
+  /** The first hint shows the distance to the goal, and the second shows the next move. */
+  showHint() {
     window.clearInterval(this.timer);
     this.hints += 1;
-    this.draw();
+    this.render();
   }
 
-  /** Copy the address, where the browser lets a page do that; it stands in the browser anyway. */
-  async copy() {
-    this.share();
+  /** Copy the URL, or refer to the address bar if the browser denies clipboard access. */
+  async copyLink() {
+    this.updateUrl();
     try {
       await navigator.clipboard.writeText(location.href);
-      the("copy").textContent = words().copyDone;
+      byId("copy").textContent = messages().copyDone;
     } catch {
-      the("copy").textContent = words().copyFailed;
+      byId("copy").textContent = messages().copyFailed;
     }
   }
 
-  /** Begin with the next strategy; its button has the focus, since the one that was pressed goes. */
-  goOn() {
-    this.begin(this.ways.after(this.match.strategy), AIM);
-    the("strategies").scrollIntoView({ block: "nearest" });
+  /** Start the next strategy and focus its button, because the pressed button disappears. */
+  startNextStrategy() {
+    this.start(this.picker.next(this.game.strategy), DEFAULT_GOAL);
+    byId("strategies").scrollIntoView({ block: "nearest" });
     /** @type {HTMLElement | null} */
-    const chosen = document.querySelector(".way[aria-pressed=true]");
-    chosen?.focus({ preventScroll: true });
+    const selected = document.querySelector(".way[aria-pressed=true]");
+    selected?.focus({ preventScroll: true });
   }
 
-  /** Show the game. */
-  draw() {
-    const { match, hints } = this;
-    const { frames, game, state } = match;
-    const plan = hints > 0 && !match.isWon ? match.plan() : null;
-    const scene = {
+  render() {
+    const { game, hints } = this;
+    const { frames, model, state } = game;
+    const solution = hints > 0 && !game.isWon ? game.solve() : null;
+    const timeline = {
       frames,
-      start: /** @type {[any, any]} */ (game.start.map((place) => game.values[place])),
-      size: Math.max(ROOM, frames.length + 1),
+      start: /** @type {[Snapshot, Snapshot]} */ (model.start.map((id) => model.values[id])),
+      columns: Math.max(MIN_COLUMNS, frames.length + 1),
       rows: Math.max(1, frames.length),
       now: state.tick,
-      numbered: game.isNumbered,
-      operator: game.case !== "",
+      showEpochs: model.usesEpochs,
+      hasOperator: model.case !== "",
       beliefs: state.workers
-        .map((place) => game.nodes[place])
-        .map((worker) => believed(game.values[worker.belief], isStarting(game, worker))),
+        .map((id) => model.nodes[id])
+        .map((node) => describeBelief(model.values[node.belief], mustSeal(model, node))),
     };
-    draw(the("play-picture"), scene);
-    tell(the("play-list"), scene);
-    this.follow();
-    the("board").classList.toggle("has-operator", scene.operator);
-    this.panel.draw(match, hints > 1 ? (plan?.[0] ?? "") : "");
-    this.isAll ||= match.isWon;
-    drawLights(frames, match.aim, this.isAll);
-    const told = hints > 0 && !match.isWon ? advice(match, plan, hints > 1) : verdict(match);
-    the("verdict").replaceChildren(...rich(joined(this.notice, told)));
-    the("rule").replaceChildren(...rich(introduction(match)));
-    const [asked, more] = purpose(match);
-    the("purpose").replaceChildren(
-      make("span", "wide", ...rich(asked)),
-      words().gap,
-      ...rich(more),
+    renderTimeline(byId("play-picture"), timeline);
+    renderTranscript(byId("play-list"), timeline);
+    this.scrollToLastCall();
+    byId("board").classList.toggle("has-operator", timeline.hasOperator);
+    this.panel.render(game, hints > 1 ? (solution?.[0] ?? "") : "");
+    this.showAll ||= game.isWon;
+    renderIndicators(frames, game.goal, this.showAll);
+    const text = hints > 0 && !game.isWon ? hintText(game, solution, hints > 1) : statusText(game);
+    byId("verdict").replaceChildren(...richText(joinSentences(this.notice, text)));
+    byId("rule").replaceChildren(...richText(describeRules(game)));
+    const [headline, detail] = describeGoal(game);
+    byId("purpose").replaceChildren(
+      element("span", "wide", ...richText(headline)),
+      messages().sentenceGap,
+      ...richText(detail),
     );
-    this.drawTools();
+    this.renderControls();
   }
 
-  /** Scroll the picture, and not the page, to its last call. */
-  follow() {
-    const scene = the("scene");
+  /** Scroll only the timeline; `scrollIntoView` would also scroll the page. */
+  scrollToLastCall() {
+    const scene = byId("scene");
     const last = /** @type {HTMLElement | null} */ (scene.querySelector(".new"));
     const [right, bottom] = last
       ? [last.offsetLeft + last.offsetWidth, last.offsetTop + last.offsetHeight]
       : [0, 0];
     scene.scrollTo({
-      left: right + EDGE - scene.clientWidth,
-      top: bottom + 2 * EDGE - scene.clientHeight, // below it stands the hour, where it is narrow
+      left: right + SCENE_PADDING_PX - scene.clientWidth,
+      // On narrow screens, the current time appears below the last call.
+      top: bottom + 2 * SCENE_PADDING_PX - scene.clientHeight,
     });
   }
 
-  /** Show which tools are of use. */
-  drawTools() {
-    const { match, ways } = this;
-    const say = words();
-    ways.draw(match.strategy);
-    the("undo").setAttribute("aria-disabled", String(match.at === 0));
-    the("redo").setAttribute("aria-disabled", String(match.at === match.steps.length));
-    the("again").setAttribute("aria-disabled", String(match.at === 0));
-    the("copy").textContent = say.copy;
-    const next = ways.names.indexOf(ways.after(match.strategy)) + 1;
-    the("onwards").textContent = filled(say.onwards, { n: next });
-    const isTried = match.isWon || this.hints > 0 || match.frames.some(isRefused);
-    const isVain = match.cell.verdict === "holds" && isTried;
-    const isLast = next === 1 || match.name.includes(".");
-    the("onwards").classList.toggle("hides", isLast || !(match.isWon || isVain));
-    the("board").classList.toggle("has-looks", isOn("looks") || match.letters.includes("c"));
-    the("reconciles").hidden = !match.name.includes(".");
-    /** @type {HTMLInputElement} */ (the("reconcile")).checked = match.game.mended;
+  renderControls() {
+    const { game, picker } = this;
+    const msg = messages();
+    picker.render(game.strategy);
+    byId("undo").setAttribute("aria-disabled", String(game.position === 0));
+    byId("redo").setAttribute("aria-disabled", String(game.position === game.steps.length));
+    byId("again").setAttribute("aria-disabled", String(game.position === 0));
+    byId("copy").textContent = msg.copy;
+    const next = picker.names.indexOf(picker.next(game.strategy)) + 1;
+    byId("onwards").textContent = format(msg.nextStrategy, { n: next });
+    const hasTried = game.isWon || this.hints > 0 || game.frames.some(isRejectedWrite);
+    const isImpossible = game.cell.verdict === "holds" && hasTried;
+    const isLast = next === 1 || game.name.includes(".");
+    byId("onwards").classList.toggle("hides", isLast || !(game.isWon || isImpossible));
+    byId("board").classList.toggle("has-looks", isChecked("looks") || game.moves.includes("c"));
+    byId("reconciles").hidden = !game.name.includes(".");
+    /** @type {HTMLInputElement} */ (byId("reconcile")).checked = game.model.mended;
   }
 }
 
 /**
- * Say until when a worker believes that the job is its own.
+ * Describe the lease that a worker assumes it holds.
  *
- * @param {[number, number] | null} belief
- * @param {boolean} waits whether it has taken the job and hasn't started
+ * @param {[number, number] | null} belief the lease's epoch and deadline
+ * @param {boolean} isPending whether the worker has yet to seal the sink
  */
-function believed(belief, waits) {
-  const { believes, idle, waits: unstarted } = words();
-  return belief ? filled(believes, { time: time(belief[1]) }) : waits ? unstarted : idle;
+function describeBelief(belief, isPending) {
+  const { assumesLease, noLease, notStarted } = messages();
+  return belief
+    ? format(assumesLease, { time: formatTime(belief[1]) })
+    : isPending
+      ? notStarted
+      : noLease;
 }
 
-/**
- * Tell whether a switch is on.
- *
- * @param {string} id
- */
-function isOn(id) {
-  return /** @type {HTMLInputElement} */ (the(id)).checked;
+/** @param {string} id */
+function isChecked(id) {
+  return /** @type {HTMLInputElement} */ (byId(id)).checked;
 }

@@ -6,6 +6,7 @@
  */
 
 export const ENGLISH = {
+  // Timeline and move buttons
   lanes: {
     A: "Worker A",
     B: "Worker B",
@@ -28,7 +29,7 @@ export const ENGLISH = {
     "copy the file": "backs up sink",
     "put back": "restores backup",
   },
-  did: {
+  actions: {
     claim: "{who} acquires the lease",
     renew: "{who} renews the lease",
     write: "{who} writes",
@@ -37,41 +38,43 @@ export const ENGLISH = {
     complete: "{who} marks job done",
     "put back": "The backup is restored",
   },
-  denied: { claim: "claim denied", complete: "“done” rejected" },
-  passes: "Advance clock to {time}",
-  yes: "granted",
-  no: "denied",
+  rejections: { claim: "claim denied", complete: "“done” rejected" },
+  advanceClock: "Advance clock to {time}",
+  granted: "granted",
+  denied: "denied",
   valid: "valid",
   invalid: "not valid",
   accepted: "accepted",
-  refused: "rejected",
-  noted: "recorded",
+  rejected: "rejected",
+  recorded: "recorded",
   finished: "done",
   reconciled: "reconciled",
-  nothing: "not set",
+  notSet: "not set",
   colon: ": ",
   comma: ", ",
-  stop: ". ",
-  number: "epoch {n}",
+  period: ". ",
+  epoch: "epoch {n}",
   until: "until {time}",
-  asleep: "paused",
+  paused: "paused",
   free: "free",
   expired: "expired at {time}",
-  holds: "{who}, until {time}",
-  done: "done by {who}",
+  heldBy: "{who}, until {time}",
+  doneBy: "done by {who}",
   empty: "empty",
-  knows: "fence {n}",
-  passed: "epoch {n}, fence {seen}",
+  fence: "fence {n}",
+  epochAndFence: "epoch {n}, fence {highest}",
   report: "{who}’s report",
-  earlier: "prior report",
-  old: "A’s stale report",
-  new: "B’s new report",
-  believes: "assumes lease until {time}",
-  waits: "not started",
-  idle: "has no lease",
-  ended: "{who} has exited",
-  night: "Clock limit reached",
-  begins: {
+  priorReport: "prior report",
+  staleReport: "A’s stale report",
+  newReport: "B’s new report",
+  assumesLease: "assumes lease until {time}",
+  notStarted: "not started",
+  noLease: "has no lease",
+  exited: "{who} has exited",
+  clockLimit: "Clock limit reached",
+
+  // Walkthrough
+  introSteps: {
     unfenced: [
       "Workers {A} and {B} can both run a job that writes a report to a store, the **sink**. A **lease table** records which worker may run it.",
       "{A} acquires a **lease** on the job: a lock that expires at 12:10, so that another worker can take over if {A} crashes.",
@@ -81,9 +84,9 @@ export const ENGLISH = {
       "{A} acquires the lease until 12:10. This is the first lease on the job, so its **epoch** is 1.",
     ],
   },
-  freezes:
+  pauseStep:
     "{A} is paused, for example because its virtual machine is suspended. It cannot renew its lease while it is paused.",
-  goesOn: {
+  scenarioSteps: {
     5: {
       unfenced: [
         "At 12:05, {A} resumes and writes its report. Its lease is still valid.",
@@ -129,10 +132,15 @@ export const ENGLISH = {
       ],
     },
   },
-  printed: { unfenced: "The scenario without fencing", fenced: "The same scenario with fencing" },
-  place: "{n} / {all}",
-  moral:
+  printHeadings: {
+    unfenced: "The scenario without fencing",
+    fenced: "The same scenario with fencing",
+  },
+  progress: "{n} / {total}",
+  takeaway:
     'To use fencing in your program, replace `file.write(report)` with `sink.write(job, lease.epoch, report)` from `leases.py`. It checks the epoch and writes atomically, and returns `"stale"` if the epoch is below the fence.',
+
+  // Strategies: [name, description]
   ways: {
     unfenced: [
       "Unfenced write",
@@ -155,16 +163,21 @@ export const ENGLISH = {
       "The lease and the report are in one database. `leases.guard` checks the lease in the write’s transaction.",
     ],
   },
+
+  // Restore cases: [column heading, text for {stores}, short column heading]
   cases: {
     lease: ["Lease table restored", "the lease table", "Table"],
     sink: ["Sink restored", "the sink", "Sink"],
     both: ["Both restored", "the lease table and the sink", "Both"],
   },
-  gap: " ",
-  restored: "While the workers run, an operator backs up {what} and later restores the backup.",
-  mended: "The operator then runs `reconcile` to raise the epochs.",
-  after: "After `reconcile`",
-  unharmed: "same as with no restore",
+  sentenceGap: " ",
+  restoreRule:
+    "While the workers run, an operator backs up {stores} and later restores the backup.",
+  reconcileRule: "The operator then runs `reconcile` to raise the epochs.",
+  afterReconcile: "After `reconcile`",
+  sameAsNoRestore: "same as with no restore",
+
+  // Guarantees: [short name, full statement]
   promises: {
     window: [
       "Stale writes rejected",
@@ -182,8 +195,10 @@ export const ENGLISH = {
     ],
     late: ["No write after expiry", "No write is accepted after its lease has expired"],
   },
-  needless: "No strategy guarantees this, and fencing does not depend on it.",
-  aims: {
+  lateWriteNote: "No strategy guarantees this, and fencing does not depend on it.",
+
+  // Goals and indicators
+  goals: {
     window: "Get a stale write accepted",
     overwrite: "Overwrite a newer report",
     split: "Make the lease table and the sink disagree",
@@ -191,38 +206,40 @@ export const ENGLISH = {
     stuck: "Make a new worker’s first attempt fail",
     late: "Get a write accepted after its lease expires",
   },
-  aim: "**Your goal: get a stale write accepted.**",
-  isOld:
+  defaultGoal: "**Your goal: get a stale write accepted.**",
+  defaultGoalDetail:
     "A write is stale once a newer lease holder has started. Strategies 1 to 3 can accept a stale write. Try those first, then strategy 4.",
-  otherAim: "Try to violate this guarantee: **{promise}.**",
-  notYet: "goal not reached yet",
-  reached: "goal reached: {did}, {time}",
-  by: "{did}, {time}",
+  otherGoal: "Try to violate this guarantee: **{guarantee}.**",
+  goalPending: "goal not reached yet",
+  goalReachedBy: "goal reached: {action}, {time}",
+  violatedBy: "{action}, {time}",
+
+  // The scheduler's status line
   harm: {
     window: "{who}’s stale write was accepted after {other} had started.",
     overwrite: "{who}’s stale report overwrote {other}’s newer one.",
-    split: "{did}: the lease table and the sink now disagree, and the mismatch is not reported.",
+    split: "{action}: the lease table and the sink now disagree, and the mismatch is not reported.",
     twice:
-      "{did} with an epoch that was already issued, so the sink cannot distinguish the two workers.",
+      "{action} with an epoch that was already issued, so the sink cannot distinguish the two workers.",
     stuck:
-      "{did}: the lease table is now behind the sink, so the first attempt of a new worker, C, fails.",
+      "{action}: the lease table is now behind the sink, so the first attempt of a new worker, C, fails.",
     late: "{who} wrote after its lease had expired.",
   },
-  because: {
+  causes: {
     check_then_write: "{who} lost the lease between the check and the write.",
     fenced:
       "The sink had not seen {other}’s epoch yet. Readers get the stale report until {other} writes its own.",
   },
-  cure: {
+  remedies: {
     fenced: "**Strategy 3** would have prevented this: the sink checks the epoch of every write.",
     sealed: "**Strategy 4** would have prevented this: {other} seals the sink before it starts.",
     reconcile: "Running `reconcile` would have prevented this.",
     both: "**Strategy 4** with `reconcile` would have prevented this.",
     none: "Late writes cannot be prevented, but fencing keeps them from overwriting newer data.",
   },
-  already: "This happens even without a restore.",
-  lateToo: "The write also came after lease expiry, which by itself cannot be prevented.",
-  worse: "It gets worse if {B} now marks the job done.",
+  alsoWithoutRestore: "This happens even without a restore.",
+  alsoLate: "The write also came after lease expiry, which by itself cannot be prevented.",
+  mismatchWarning: "It gets worse if {B} now marks the job done.",
   why: {
     window: "**Rejected.** The new holder raised the fence before it started.",
     overwrite: "**Rejected.** This write has a lower epoch than the report in the sink.",
@@ -231,45 +248,54 @@ export const ENGLISH = {
     stuck: "{A} never resumes. Its lease expires, and the next worker completes the job.",
     late: "The write arrived before the lease expired.",
   },
-  guarded: {
-    overtaken:
-      "**{n} < {seen}: rejected.** The write’s transaction checks the lease table and finds that {other} has taken over with epoch {seen}.",
-    late: "**Rejected.** The write’s transaction checks the lease table and finds that {who}’s lease has expired.",
+  guardRejection: {
+    superseded:
+      "**{n} < {highest}: rejected.** The write’s transaction checks the lease table and finds that {other} has taken over with epoch {highest}.",
+    expired:
+      "**Rejected.** The write’s transaction checks the lease table and finds that {who}’s lease has expired.",
   },
-  tried:
-    "All **{all}** interleavings were checked against `leases.py`, and none violates this guarantee.",
-  states:
-    "All **{all}** states with an unfinished job were checked against `leases.py`, and a new worker completes the job in each.",
-  count: "The guarantee is violated in {n} of {all} interleavings.",
-  countStates: "The guarantee is violated in {n} of {all} states with an unfinished job.",
-  won: "**Goal reached in {n} steps.**",
-  best: "{n} steps",
-  vain: "**The goal is impossible with this strategy.** All **{all}** interleavings were checked against `leases.py`, and none has an accepted stale write.",
-  overtaken: "**{n} < {seen}: rejected.** {who}’s epoch is {n}, and the sink’s fence is {seen}.",
-  starts: "{who} holds the lease. It must seal the sink before it starts work.",
-  early:
+  checkedInterleavings:
+    "All **{total}** interleavings were checked against `leases.py`, and none violates this guarantee.",
+  checkedStates:
+    "All **{total}** states with an unfinished job were checked against `leases.py`, and a new worker completes the job in each.",
+  violatingInterleavings: "The guarantee is violated in {n} of {total} interleavings.",
+  violatingStates: "The guarantee is violated in {n} of {total} states with an unfinished job.",
+  goalReachedIn: "**Goal reached in {n} steps.**",
+  bestScore: "{n} steps",
+  goalImpossible:
+    "**The goal is impossible with this strategy.** All **{total}** interleavings were checked against `leases.py`, and none has an accepted stale write.",
+  fenceRejection:
+    "**{n} < {highest}: rejected.** {who}’s epoch is {n}, and the sink’s fence is {highest}.",
+  mustSeal: "{who} holds the lease. It must seal the sink before it starts work.",
+  writeBeforeSeal:
     "**{other} holds the lease but has not started**, because it has not sealed the sink yet. {who}’s write is therefore not stale: {other} will see it when it starts.",
-  hint: "The goal is {n} steps away. Press **Hint** again to see the next step.",
-  hintOne: "The goal is one step away. Press **Hint** again to see that step.",
-  lost: "The goal is no longer reachable. Undo a few steps.",
-  order:
+  stepsLeft: "The goal is {n} steps away. Press **Hint** again to see the next step.",
+  oneStepLeft: "The goal is one step away. Press **Hint** again to see that step.",
+  goalUnreachable: "The goal is no longer reachable. Undo a few steps.",
+  requiredOrder:
     "The first worker must write after the second has acquired the lease, but before the second writes.",
-  next: "Next step: {move}.",
-  start: "Start by letting a worker claim the lease. Here, a lease lasts two minutes.",
-  mine: "{who} holds the lease until {time}. To simulate a pause in {who}, advance the clock.",
-  over: "{who}’s lease has expired, but {who} has not noticed. Another worker can now claim the lease.",
-  both: "**Both** workers now assume that they hold the lease: {who} is not notified that it has lost it.",
+  nextStep: "Next step: {move}.",
+  firstStep: "Start by letting a worker claim the lease. Here, a lease lasts two minutes.",
+  leaseHeld: "{who} holds the lease until {time}. To simulate a pause in {who}, advance the clock.",
+  leaseExpired:
+    "{who}’s lease has expired, but {who} has not noticed. Another worker can now claim the lease.",
+  bothAssumeLease:
+    "**Both** workers now assume that they hold the lease: {who} is not notified that it has lost it.",
+
+  // Toolbar and guarantee tables
   copy: "Copy link",
   copyDone: "Copied",
   copyFailed: "Copy from address bar",
-  onwards: "Try strategy {n}",
-  broken: "violated",
-  kept: "holds",
-  promise: "Guarantee",
-  changed:
+  nextStrategy: "Try strategy {n}",
+  violated: "violated",
+  holds: "holds",
+  guarantee: "Guarantee",
+
+  // Errors
+  linkOutdated:
     "This link was created with a library version that returned different results. The current results are shown.",
-  impossible: "This link contains a step that is not possible. The replay stops early.",
-  unknown:
+  linkImpossible: "This link contains a step that is not possible. The replay stops early.",
+  linkUnknown:
     "This link names an unknown strategy or guarantee. It may come from a newer version of this page.",
-  trouble: "Cannot load the recorded results ({error}). Try an up-to-date browser.",
+  loadError: "Cannot load the recorded results ({error}). Try an up-to-date browser.",
 };

@@ -1,86 +1,80 @@
 /**
- * What a state of a game shows: the call that led to it, the tables after it, what is broken.
+ * Expand the model's compact steps into frames for display.
  *
- * @import { Frame, Place } from "./record.js"
- * @import { Game, State, Step } from "./play.js"
+ * @import { Frame, WorkerNode } from "./record.js"
+ * @import { Model, State, Step } from "./play.js"
  */
 
 /**
- * Name the promises that are broken in a state.
+ * Return the guarantees that are violated in a state.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} state
  * @returns {string[]}
  */
-export function broken(game, state) {
-  const stuck = game.stuck.has(`${state.leases},${state.sink}`) ? ["stuck"] : [];
-  return [...game.pasts[state.past], ...stuck];
+export function violationsIn(model, state) {
+  const stuck = model.stuck.has(`${state.leases},${state.sink}`) ? ["stuck"] : [];
+  return [...model.pasts[state.history], ...stuck];
 }
 
 /**
- * Name the promises that a call has broken, and none before it.
+ * Return the guarantees that are violated in a frame but not in the previous one.
  *
  * @param {Frame[]} frames
- * @param {number} at the call's place
+ * @param {number} index
  */
-export function newlyBroken(frames, at) {
-  const before = frames[at - 1]?.broken ?? [];
-  return frames[at].broken.filter((name) => !before.includes(name));
+export function newViolations(frames, index) {
+  const before = frames[index - 1]?.broken ?? [];
+  return frames[index].broken.filter((name) => !before.includes(name));
 }
 
 /**
- * Give a step as the picture shows it.
- *
- * @param {Game} game
- * @param {Step} made
+ * @param {Model} model
+ * @param {Step} step
  * @returns {Frame}
  */
-export function framed(game, made) {
-  const { state, tick, actor } = made;
-  const call = typeof made.call === "number" ? game.values[made.call] : { name: made.call };
-  const worker = game.nodes[state.workers["AB".indexOf(actor)]];
+export function toFrame(model, step) {
+  const { state, tick, actor } = step;
+  const call = typeof step.call === "number" ? model.values[step.call] : { name: step.call };
+  const node = model.nodes[state.workers["AB".indexOf(actor)]];
   return {
     tick,
     actor,
     call: call.name,
     arguments: call.arguments ?? {},
-    answer: game.values[made.answer],
-    leases: game.values[state.leases],
-    sink: game.values[state.sink],
-    broken: broken(game, state),
-    ended: worker && isOver(worker),
-    waits: waiting(game, state),
+    answer: model.values[step.result],
+    leases: model.values[state.leases],
+    sink: model.values[state.sink],
+    broken: violationsIn(model, state),
+    exited: node && hasExited(node),
+    pendingHolder: findPendingHolder(model, state),
   };
 }
 
-/**
- * Tell whether a worker makes no more calls.
- *
- * @param {Place} worker
- */
-function isOver(worker) {
-  return Object.keys({ ...worker.calls, ...worker.clock }).length === 0;
+/** @param {WorkerNode} node */
+function hasExited(node) {
+  return Object.keys({ ...node.calls, ...node.clock }).length === 0;
 }
 
 /**
- * Name the worker that has the job by the list, and hasn't started: it has not been told yet.
+ * Return the lease holder if its `take_over` has not returned yet, and "" otherwise.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} state
  */
-function waiting(game, state) {
-  const [row] = game.values[state.leases];
-  const worker = game.nodes[state.workers["AB".indexOf(row?.owner)]];
+function findPendingHolder(model, state) {
+  const [row] = model.values[state.leases];
+  const node = model.nodes[state.workers["AB".indexOf(row?.owner)]];
   const isHeld = row?.deadline > state.tick;
-  return isHeld && worker && isStarting(game, worker) ? row.owner : "";
+  return isHeld && node && mustSeal(model, node) ? row.owner : "";
 }
 
 /**
- * Tell whether a worker has taken the job, and shows the file its number before it starts.
+ * Return whether a worker has claimed the lease but has yet to seal the sink.
  *
- * @param {Game} game
- * @param {Place} worker
+ * @param {Model} model
+ * @param {WorkerNode} node
  */
-export function isStarting(game, worker) {
-  return Object.keys(worker.calls).some((call) => game.values[Number(call)].name === "seal");
+export function mustSeal(model, node) {
+  return Object.keys(node.calls).some((call) => model.values[Number(call)].name === "seal");
 }

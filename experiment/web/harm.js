@@ -1,92 +1,98 @@
 /**
- * Which call has broken a promise, and what would have stopped it.
+ * Explain how a call violated a guarantee, and what would have prevented it.
  *
  * @import { Frame } from "./record.js"
- * @import { Match } from "./match.js"
+ * @import { Game } from "./match.js"
  */
 
-import { newlyBroken } from "./frames.js";
-import { does, isAccepted, phrase } from "./phrases.js";
-import { filled, joined, words } from "./words.js";
+import { newViolations } from "./frames.js";
+import { actionLabel, describeCall, isAcceptedWrite } from "./phrases.js";
+import { format, joinSentences, messages } from "./words.js";
 
-/** What a call is blamed for, if it has broken several promises. */
-const WORST = ["split", "overwrite", "window", "twice", "stuck"];
+/** When a call violates several of these guarantees, only the first is explained. */
+const BY_SEVERITY = ["split", "overwrite", "window", "twice", "stuck"];
 
 /**
- * Say which harm a call has done, and what would have stopped it.
- *
- * @param {Match} match
- * @param {number} at the call's place
+ * @param {Game} game
+ * @param {number} index the frame of the offending call
  */
-export function harmed(match, at) {
-  const { aim, frames, game, isShown, state, wonAt } = match;
-  const say = words();
-  const frame = frames[at];
-  const fresh = newlyBroken(frames, at);
-  const order = ["window", "late"].includes(aim) ? WORST : [aim, ...WORST];
-  const worst = order.find((name) => fresh.includes(name));
-  const late = worst ? say.lateToo : joined(filled(say.harm.late, who(frame)), say.cure.none);
-  return joined(
-    fresh.includes(aim) && !isShown ? filled(say.won, { n: wonAt }) : "",
-    worst ? joined(harm(match, worst, frame), cure(match, worst, frame)) : "",
-    fresh.includes("late") ? late : "",
-    worst && game.case && !state.restored ? say.already : "",
+export function explainViolation(game, index) {
+  const { goal, frames, model, isDemo, state, wonAt } = game;
+  const msg = messages();
+  const frame = frames[index];
+  const violated = newViolations(frames, index);
+  const order = ["window", "late"].includes(goal) ? BY_SEVERITY : [goal, ...BY_SEVERITY];
+  const worst = order.find((name) => violated.includes(name));
+  const late = worst
+    ? msg.alsoLate
+    : joinSentences(format(msg.harm.late, placeholders(frame)), msg.remedies.none);
+  return joinSentences(
+    violated.includes(goal) && !isDemo ? format(msg.goalReachedIn, { n: wonAt }) : "",
+    worst
+      ? joinSentences(describeEffect(game, worst, frame), describeRemedy(game, worst, frame))
+      : "",
+    violated.includes("late") ? late : "",
+    worst && model.case && !state.restored ? msg.alsoWithoutRestore : "",
   );
 }
 
 /**
- * Say which harm a call has done.
- *
- * @param {Match} match
- * @param {string} promise
+ * @param {Game} game
+ * @param {string} guarantee
  * @param {Frame} frame
  */
-function harm(match, promise, frame) {
-  const say = words().harm;
-  const told = filled(say[/** @type {keyof typeof say} */ (promise)], who(frame));
-  return joined(`!!${told}!!`, promise === "stuck" ? alone(match, frame) : "");
+function describeEffect(game, guarantee, frame) {
+  const templates = messages().harm;
+  const text = format(
+    templates[/** @type {keyof typeof templates} */ (guarantee)],
+    placeholders(frame),
+  );
+  return joinSentences(`!!${text}!!`, guarantee === "stuck" ? describeStuck(game, frame) : "");
 }
 
 /**
- * Say what a newcomer tried alone, and what it was answered.
+ * List the calls and results of a new worker, C, that runs alone and fails to complete the job.
  *
- * @param {Match} match
+ * @param {Game} game
  * @param {Frame} frame
  */
-function alone({ game, state }, frame) {
-  const { colon, comma, stop } = words();
-  const tries = game.stuck.get(`${state.leases},${state.sink}`) ?? [];
-  const told = tries.map(([call, given]) => {
-    const made = { ...frame, call: game.values[call], answer: game.values[given] };
-    const { asked, answer } = phrase(made, true);
-    return `${asked}${colon}${answer}`;
+function describeStuck({ model, state }, frame) {
+  const { colon, comma, period } = messages();
+  const calls = model.stuck.get(`${state.leases},${state.sink}`) ?? [];
+  const parts = calls.map(([callId, resultId]) => {
+    const attempt = { ...frame, call: model.values[callId], answer: model.values[resultId] };
+    const { label, result } = describeCall(attempt, true);
+    return `${label}${colon}${result}`;
   });
-  return `{C}${colon}${told.join(comma)}${stop}`.trim();
+  return `{C}${colon}${parts.join(comma)}${period}`.trim();
 }
 
 /**
- * Say why it was possible, and which way of working would have prevented it: by the tables.
+ * State the cause, and look up a strategy that prevents it in the recorded verdicts.
  *
- * @param {Match} match
- * @param {string} promise
+ * @param {Game} game
+ * @param {string} guarantee
  * @param {Frame} frame
  */
-function cure({ cells, game, name, strategy }, promise, frame) {
-  const { because, cure: say } = words();
-  const holds = (/** @type {string} */ way) => cells[way]?.[promise].verdict === "holds";
-  if (game.case && !game.mended) {
-    return holds(`${name}_reconciled`) ? say.reconcile : say.both;
+function describeRemedy({ cells, model, name, strategy }, guarantee, frame) {
+  const { causes, remedies } = messages();
+  const holdsIn = (/** @type {string} */ other) => cells[other]?.[guarantee].verdict === "holds";
+  if (model.case && !model.mended) {
+    return holdsIn(`${name}_reconciled`) ? remedies.reconcile : remedies.both;
   }
-  const reason = isAccepted(frame) && because[/** @type {keyof typeof because} */ (strategy)];
-  return filled(joined(reason || "", holds("fenced") ? say.fenced : say.sealed), who(frame));
+  const cause = isAcceptedWrite(frame) && causes[/** @type {keyof typeof causes} */ (strategy)];
+  return format(
+    joinSentences(cause || "", holdsIn("fenced") ? remedies.fenced : remedies.sealed),
+    placeholders(frame),
+  );
 }
 
 /**
- * Name who made a call, the other worker, and what was done.
+ * Return the placeholder values for a message about a call.
  *
  * @param {Frame} frame
  */
-function who(frame) {
-  const [actor, other] = frame.actor === "A" ? ["{A}", "{B}"] : ["{B}", "{A}"];
-  return { who: actor, other, did: does(frame, actor) };
+function placeholders(frame) {
+  const [who, other] = frame.actor === "A" ? ["{A}", "{B}"] : ["{B}", "{A}"];
+  return { who, other, action: actionLabel(frame, who) };
 }

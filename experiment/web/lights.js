@@ -1,49 +1,52 @@
 /**
- * A light for each promise, the first for the one that is to be broken. One that goes out says by
- * which call.
+ * One indicator per guarantee, with the goal first. Each names the call that violated it, if any.
  *
  * @import { Frame } from "./record.js"
  */
 
-import { does } from "./phrases.js";
-import { make, the } from "./rich.js";
-import { filled, time, words } from "./words.js";
+import { actionLabel } from "./phrases.js";
+import { byId, element } from "./rich.js";
+import { format, formatTime, messages } from "./words.js";
 
 /**
- * Draw the lights.
- *
  * @param {Frame[]} frames
- * @param {string} aim the promise that is to be broken
- * @param {boolean} isAll whether the others are shown, too
+ * @param {string} goal the guarantee to violate
+ * @param {boolean} showAll whether to show the other guarantees too
  */
-export function drawLights(frames, aim, isAll) {
-  const { aims, notYet, promises, reached } = words();
-  const lights = Object.entries(promises).map(([promise, [short, long]]) => {
-    const out = frames.find((frame) => frame.broken.includes(promise));
-    const isAim = promise === aim;
-    const text = isAim ? aims[/** @type {keyof typeof aims} */ (promise)] : short;
-    const sign = make("b", "", isAim ? (out ? "●" : "○") : out ? "✗" : "✓");
-    sign.setAttribute("aria-hidden", "true");
-    const light = make("li", `light ${promise} ${out ? "out" : ""} ${isAim ? "aim" : ""}`, sign);
-    const told = out ? by(out, isAim ? reached : words().by) : isAim ? notYet : "";
-    light.append(make("span", "", text), make("small", "", told));
-    light.title = long;
-    return light;
+export function renderIndicators(frames, goal, showAll) {
+  const msg = messages();
+  const indicators = Object.entries(msg.promises).map(([guarantee, [short, long]]) => {
+    const violation = frames.find((frame) => frame.broken.includes(guarantee));
+    const isGoal = guarantee === goal;
+    const label = isGoal ? msg.goals[/** @type {keyof typeof msg.goals} */ (guarantee)] : short;
+    const icon = element("b", "", isGoal ? (violation ? "●" : "○") : violation ? "✗" : "✓");
+    icon.setAttribute("aria-hidden", "true");
+    const item = element(
+      "li",
+      `light ${guarantee} ${violation ? "out" : ""} ${isGoal ? "aim" : ""}`,
+      icon,
+    );
+    const detail = violation
+      ? formatCause(violation, isGoal ? msg.goalReachedBy : msg.violatedBy)
+      : isGoal
+        ? msg.goalPending
+        : "";
+    item.append(element("span", "", label), element("small", "", detail));
+    item.title = long;
+    return item;
   });
-  const place = Object.keys(promises).indexOf(aim);
-  the("aim").replaceChildren(...lights.splice(place, 1));
-  the("lights").replaceChildren(...lights);
-  the("lights").hidden = !isAll;
-  the("others").hidden = isAll;
+  const goalIndex = Object.keys(msg.promises).indexOf(goal);
+  byId("aim").replaceChildren(...indicators.splice(goalIndex, 1));
+  byId("lights").replaceChildren(...indicators);
+  byId("lights").hidden = !showAll;
+  byId("others").hidden = showAll;
 }
 
 /**
- * Say by which call, and when.
- *
- * @param {Frame} frame
- * @param {string} text
+ * @param {Frame} frame the offending call
+ * @param {string} template
  */
-function by(frame, text) {
-  const did = does(frame, frame.actor);
-  return filled(text, { did, time: time(frame.tick) });
+function formatCause(frame, template) {
+  const action = actionLabel(frame, frame.actor);
+  return format(template, { action, time: formatTime(frame.tick) });
 }

@@ -1,99 +1,90 @@
 /**
- * The page: unpacks what was recorded, and lets the story, the board and the tables show it.
+ * Entry point: decode the recording, then set up the walkthrough, the scheduler and the tables.
  *
- * @import { Archive } from "./record.js"
+ * @import { Recording } from "./record.js"
  */
 
-import { address, show } from "./address.js";
-import { Board } from "./board.js";
-import { unpacked } from "./record.js";
-import { the } from "./rich.js";
-import { Story } from "./story.js";
-import { drawTables } from "./table.js";
-import { filled, words } from "./words.js";
+import { readFragment, writeFragment } from "./address.js";
+import { Scheduler } from "./board.js";
+import { decodeRecording } from "./record.js";
+import { byId } from "./rich.js";
+import { Walkthrough } from "./story.js";
+import { renderTables } from "./table.js";
+import { format, messages } from "./words.js";
 
-/**
- * Begin.
- *
- * @param {Archive} archive
- */
-function begin(archive) {
-  const story = new Story(archive.story);
-  const board = new Board(archive);
+/** @param {Recording} recording */
+function main(recording) {
+  const walkthrough = new Walkthrough(recording.story);
+  const scheduler = new Scheduler(recording);
   /** @type {NodeListOf<HTMLElement>} */
   const buttons = document.querySelectorAll("[data-language]");
 
-  /** Show what the address names. */
-  function open() {
-    const named = address();
-    speak(named.get("lang") ?? navigator.language);
-    if (named.has("way")) {
-      board.open(named);
-      the("play").scrollIntoView();
+  function loadFragment() {
+    const params = readFragment();
+    setLanguage(params.get("lang") ?? navigator.language);
+    if (params.has("way")) {
+      scheduler.load(params);
+      byId("play").scrollIntoView();
     } else {
-      story.open(named);
+      walkthrough.load(params);
       window.scrollTo({ top: 0 });
     }
   }
 
-  /**
-   * Speak a language.
-   *
-   * @param {string} language
-   */
-  function speak(language) {
+  /** @param {string} language a language tag, such as "zh-CN" */
+  function setLanguage(language) {
     const lang = language.startsWith("zh") ? "zh" : "en";
     document.documentElement.lang = lang;
     document.title = document.querySelector("h1")?.innerText ?? "";
     for (const button of buttons) {
-      const isOn = button.dataset.language === lang;
-      button.setAttribute("aria-pressed", String(isOn));
+      const isSelected = button.dataset.language === lang;
+      button.setAttribute("aria-pressed", String(isSelected));
     }
-    story.draw();
-    story.drawPaper();
-    board.draw();
-    drawTables(archive.cells, (name, promise) => board.demonstrate(name, promise));
+    walkthrough.render();
+    walkthrough.renderForPrint();
+    scheduler.render();
+    renderTables(recording.cells, (name, guarantee) => scheduler.playDemo(name, guarantee));
   }
 
   for (const button of buttons) {
     const { language: lang = "en" } = button.dataset;
     button.addEventListener("click", () => {
-      show({ ...Object.fromEntries(address()), lang });
-      speak(lang);
+      writeFragment({ ...Object.fromEntries(readFragment()), lang });
+      setLanguage(lang);
     });
   }
-  window.addEventListener("hashchange", open);
-  document.addEventListener("keydown", (event) => steer(event, story, board));
+  window.addEventListener("hashchange", loadFragment);
+  document.addEventListener("keydown", (event) => handleArrowKey(event, walkthrough, scheduler));
   document.querySelector("main")?.removeAttribute("hidden");
-  open();
+  loadFragment();
 }
 
 /**
- * Let the arrow keys step: the board where it has the focus, and else the story. A control that
- * uses them itself keeps them.
+ * Step through the scheduler if it has focus, and through the walkthrough otherwise. Radio buttons
+ * and the scrollable tables handle arrow keys themselves.
  *
  * @param {KeyboardEvent} event
- * @param {Story} story
- * @param {Board} board
+ * @param {Walkthrough} walkthrough
+ * @param {Scheduler} scheduler
  */
-function steer(event, story, board) {
-  const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
-  const isOther = event.altKey || event.ctrlKey || event.metaKey || event.shiftKey;
-  const inside = /** @type {Element} */ (event.target);
-  if (!by || isOther || inside.closest("#promises, [type=radio]")) {
+function handleArrowKey(event, walkthrough, scheduler) {
+  const delta = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+  const hasModifier = event.altKey || event.ctrlKey || event.metaKey || event.shiftKey;
+  const target = /** @type {Element} */ (event.target);
+  if (!delta || hasModifier || target.closest("#promises, [type=radio]")) {
     return;
   }
   event.preventDefault();
-  if (inside.closest("#play")) {
-    board.go(board.match.at + by);
+  if (target.closest("#play")) {
+    scheduler.goTo(scheduler.game.position + delta);
   } else {
-    story.go(story.step + by);
+    walkthrough.goTo(walkthrough.step + delta);
   }
 }
 
-unpacked(the("record").textContent ?? "")
-  .then(begin)
+decodeRecording(byId("record").textContent ?? "")
+  .then(main)
   .catch((error) => {
-    the("trouble").textContent = filled(words().trouble, { error });
-    the("trouble").hidden = false;
+    byId("trouble").textContent = format(messages().loadError, { error });
+    byId("trouble").hidden = false;
   });

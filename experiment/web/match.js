@@ -1,155 +1,157 @@
 /**
- * One game as it stands: which way of working, which promise is to be broken, and the steps so far.
+ * A game in the scheduler: a model, a guarantee to violate, and the steps taken so far.
  *
- * @import { Archive, Cell, Frame } from "./record.js"
- * @import { Game, State, Step } from "./play.js"
+ * @import { Cell, Frame, Recording } from "./record.js"
+ * @import { Model, State, Step } from "./play.js"
  */
 
-import { broken, framed } from "./frames.js";
-import { isRefused } from "./phrases.js";
-import { begun, moves, opened, replayed } from "./play.js";
-import { way } from "./seek.js";
+import { toFrame, violationsIn } from "./frames.js";
+import { isRejectedWrite } from "./phrases.js";
+import { initialState, loadModel, nextSteps, replay } from "./play.js";
+import { shortestPath } from "./seek.js";
 
-export class Match {
+export class Game {
   /**
-   * @param {Archive} archive
-   * @param {string} name a strategy, and after a point what is put back
-   * @param {string} aim the promise that is to be broken
-   * @param {string} [letters] the moves so far
+   * @param {Recording} recording
+   * @param {string} name the model name, such as `fenced` or `fenced.sink`
+   * @param {string} goal the guarantee to violate
+   * @param {string} [moves] moves to replay, in URL notation
    */
-  constructor(archive, name, aim, letters = "") {
+  constructor(recording, name, goal, moves = "") {
     this.name = name;
-    this.aim = aim;
-    this.game = opened(archive.games[name]);
-    this.cells = archive.cells;
+    this.goal = goal;
+    this.model = loadModel(recording.games[name]);
+    this.cells = recording.cells;
     /** @type {Cell} */
-    this.cell = this.cells[name][aim];
-    const { steps, left } = replayed(this.game, letters);
-    this.left = left; // what was not possible
+    this.cell = this.cells[name][goal];
+    const { steps, unplayed } = replay(this.model, moves);
+    this.unplayed = unplayed; // the part of `moves` that could not be replayed
     this.steps = steps;
-    this.at = steps.length; // how many of the steps count; the others can be done again
-    this.isShown = false; // it is played by itself, to show what is behind a verdict
+    this.position = steps.length; // the number of applied steps; the rest can be redone
+    this.isDemo = false; // whether the steps come from loadDemo() instead of the user
   }
 
-  /** The strategy, without what is put back. */
   get strategy() {
     return this.name.split(".")[0];
   }
 
   /** @returns {State} */
   get state() {
-    return this.at > 0 ? this.steps[this.at - 1].state : begun(this.game);
+    return this.position > 0 ? this.steps[this.position - 1].state : initialState(this.model);
   }
 
-  /** The moves so far, as addresses have them. */
-  get letters() {
-    return this.done.map((made) => made.move).join("");
+  /** The applied steps in URL notation. */
+  get moves() {
+    return this.applied.map((step) => step.move).join("");
   }
 
-  /** The steps that count. */
-  get done() {
-    return this.steps.slice(0, this.at);
+  get applied() {
+    return this.steps.slice(0, this.position);
   }
 
   /**
-   * The calls so far; the clock makes none.
+   * One frame for each applied step, except clock ticks.
    *
    * @returns {Frame[]}
    */
   get frames() {
-    return this.done.filter((made) => made.move !== "t").map((made) => framed(this.game, made));
+    return this.applied
+      .filter((step) => step.move !== "t")
+      .map((step) => toFrame(this.model, step));
   }
 
-  /** How many moves it took to break the promise; 0 if it is whole. */
+  /** The number of steps it took to reach the goal, or 0 if it has not been reached. */
   get wonAt() {
-    const { aim, game } = this;
-    return this.done.findIndex((made) => broken(game, made.state).includes(aim)) + 1;
+    const { goal, model } = this;
+    return this.applied.findIndex((step) => violationsIn(model, step.state).includes(goal)) + 1;
   }
 
-  /** Whether the promise is broken. */
   get isWon() {
     return this.wonAt > 0;
   }
 
   /**
-   * Make a move, if it is possible.
+   * Apply a move and discard the redo history. An impossible move is ignored.
    *
    * @param {string} move
    */
   play(move) {
-    const made = moves(this.game, this.state).find((one) => one.move === move);
-    if (made) {
-      this.steps = [...this.done, made];
-      this.at += 1;
-      this.isShown = false;
+    const next = nextSteps(this.model, this.state).find((step) => step.move === move);
+    if (next) {
+      this.steps = [...this.applied, next];
+      this.position += 1;
+      this.isDemo = false;
     }
   }
 
   /**
-   * Find a shortest way on that breaks the promise; null if there is none.
+   * Return a shortest list of moves from the current state to the goal, or null if there is none.
    *
    * @returns {string[] | null}
    */
-  plan() {
-    const { game, aim, cell } = this;
-    const isBroken = (/** @type {Step} */ made) => broken(game, made.state).includes(aim);
-    return cell.verdict === "holds" ? null : way(game, this.state, isBroken);
+  solve() {
+    const { model, goal, cell } = this;
+    const violates = (/** @type {Step} */ step) => violationsIn(model, step.state).includes(goal);
+    return cell.verdict === "holds" ? null : shortestPath(model, this.state, violates);
   }
 
-  /** Lay out a shortest game that breaks the promise, or one that shows why it holds. */
-  demonstrate() {
-    const { game, aim } = this;
-    this.isShown = true;
-    const isKept = this.cell.verdict === "holds";
-    const found = isKept ? way(game, begun(game), (made) => shows(game, made, aim)) : this.plan();
-    this.steps = replayed(game, (found ?? []).join("")).steps;
+  /** Load a shortest counterexample, or an example of why the guarantee holds, into a new game. */
+  loadDemo() {
+    const { model, goal } = this;
+    this.isDemo = true;
+    const holds = this.cell.verdict === "holds";
+    const path = holds
+      ? shortestPath(model, initialState(model), (step) => illustrates(model, step, goal))
+      : this.solve();
+    this.steps = replay(model, (path ?? []).join("")).steps;
   }
 }
 
 /**
- * What shows that a promise holds: the older report comes, and is refused; the next number is
- * another; somebody else does the work. `first` is the first number of the night.
+ * For each guarantee, a predicate for a call that shows why it holds: a stale write is rejected,
+ * the next claim gets a higher epoch, or a later holder completes the job.
  *
- * @type {Record<string, (frame: Frame, first: number) => boolean>}
+ * @type {Record<string, (frame: Frame, firstEpoch: number) => boolean>}
  */
-const SHOWN = {
-  window: (frame) => isRefused(frame) && rival(frame) !== "",
-  overwrite: (frame) => isRefused(frame) && rival(frame) === kept(frame),
-  split: (frame) => isRefused(frame) && frame.leases[0].result === (kept(frame) ?? ""),
-  twice: ({ call, answer }, first) => call === "claim" && answer?.epoch > first,
-  stuck: ({ call, answer, leases }, first) =>
-    call === "complete" && answer && leases[0].epoch > first,
+const ILLUSTRATIONS = {
+  window: (frame) => isRejectedWrite(frame) && rivalReport(frame) !== "",
+  overwrite: (frame) => isRejectedWrite(frame) && rivalReport(frame) === storedReport(frame),
+  split: (frame) =>
+    isRejectedWrite(frame) && frame.leases[0].result === (storedReport(frame) ?? ""),
+  twice: ({ call, answer }, firstEpoch) => call === "claim" && answer?.epoch > firstEpoch,
+  stuck: ({ call, answer, leases }, firstEpoch) =>
+    call === "complete" && answer && leases[0].epoch > firstEpoch,
 };
 
 /**
- * Give the report that the other worker would write, if it has the job now.
+ * Return the value that the other worker writes if it owns the lease, and "" otherwise.
  *
  * @param {Frame} frame
  */
-function rival({ actor, leases: [row] }) {
+function rivalReport({ actor, leases: [row] }) {
   return ["A", "B"].includes(row.owner) && row.owner !== actor ? row.owner.toLowerCase() : "";
 }
 
 /**
- * Give the report that the file holds.
+ * Return the report in the sink or, for the guarded strategy, in the lease database.
  *
  * @param {Frame} frame
  * @returns {string | null}
  */
-function kept({ leases: [, document], sink: [row] }) {
+function storedReport({ leases: [, document], sink: [row] }) {
   return row?.value ?? document;
 }
 
 /**
- * Tell whether a move shows why a promise holds.
+ * Return whether a step shows why a guarantee holds. In a restore case, it must follow the restore.
  *
- * @param {Game} game
- * @param {Step} made
- * @param {string} promise
+ * @param {Model} model
+ * @param {Step} step
+ * @param {string} guarantee
  */
-function shows(game, made, promise) {
-  if (typeof made.call !== "number" || (game.case && !made.state.restored)) {
+function illustrates(model, step, guarantee) {
+  if (typeof step.call !== "number" || (model.case && !step.state.restored)) {
     return false;
   }
-  return SHOWN[promise](framed(game, made), game.case ? 2 : 1);
+  return ILLUSTRATIONS[guarantee](toFrame(model, step), model.case ? 2 : 1);
 }

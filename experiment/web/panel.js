@@ -1,63 +1,59 @@
 /**
- * The buttons of what can happen next; the answer comes with the move. They stay where they are: a
- * move that isn't possible now leaves its button empty.
+ * The buttons for the next move. Their labels do not reveal the result. An unavailable move keeps
+ * an empty button, so that the layout does not shift.
  *
- * @import { Game, Step } from "./play.js"
- * @import { Match } from "./match.js"
+ * @import { Model, Step } from "./play.js"
+ * @import { Game } from "./match.js"
  */
 
-import { framed } from "./frames.js";
-import { asks } from "./phrases.js";
-import { moves } from "./play.js";
-import { make, the } from "./rich.js";
-import { filled, time, words } from "./words.js";
+import { toFrame } from "./frames.js";
+import { callLabel } from "./phrases.js";
+import { nextSteps } from "./play.js";
+import { byId, element } from "./rich.js";
+import { format, formatTime, messages } from "./words.js";
 
-/** Each lane's moves, as addresses write them: the main one, then smaller ones. */
-const LANES = {
+/** Each lane's moves in URL notation, with the primary move first. */
+const LANE_MOVES = {
   A: ["A", "Ar", "Ac"],
   B: ["B", "Br", "Bc"],
   operator: ["l", "f", "p"],
   clock: ["t"],
 };
 
-export class Panel {
-  /** @param {(move: string) => void} play */
-  constructor(play) {
+export class MovePanel {
+  /** @param {(move: string) => void} onMove */
+  constructor(onMove) {
     /** @type {Map<string, HTMLButtonElement>} */
     this.buttons = new Map();
-    for (const [lane, names] of Object.entries(LANES)) {
-      const buttons = names.map((move) => this.button(move, play));
-      the("panel").append(make("div", `moves is-${lane}`, ...buttons));
+    for (const [lane, moves] of Object.entries(LANE_MOVES)) {
+      const buttons = moves.map((move) => this.addButton(move, onMove));
+      byId("panel").append(element("div", `moves is-${lane}`, ...buttons));
     }
   }
 
   /**
-   * Make a move's button.
-   *
    * @param {string} move
-   * @param {(move: string) => void} play
+   * @param {(move: string) => void} onMove
    */
-  button(move, play) {
-    const button = make("button", `move ${move.length > 1 ? "small" : ""}`);
+  addButton(move, onMove) {
+    const button = element("button", `move ${move.length > 1 ? "small" : ""}`);
     button.type = "button";
     button.dataset.move = move;
-    button.addEventListener("click", () => play(move));
+    button.addEventListener("click", () => onMove(move));
     this.buttons.set(move, button);
     return button;
   }
 
   /**
-   * Show what can happen next.
-   *
-   * @param {Match} match
-   * @param {string} hinted the move to point at
+   * @param {Game} game
+   * @param {string} hinted the move to highlight, or ""
    */
-  draw({ game, state }, hinted) {
-    const possible = new Map(moves(game, state).map((made) => [made.move, made]));
+  render({ model, state }, hinted) {
+    const possible = new Map(nextSteps(model, state).map((step) => [step.move, step]));
     for (const [move, button] of this.buttons) {
-      const made = possible.get(move);
-      button.textContent = made ? labelled(game, made) : idle(possible, move);
-      button.setAttribute("aria-disabled", String(!made));
+      const step = possible.get(move);
+      button.textContent = step ? stepLabel(model, step) : disabledLabel(possible, move);
+      button.setAttribute("aria-disabled", String(!step));
       button.classList.toggle("empty", !button.textContent);
       button.classList.toggle("hinted", move === hinted);
     }
@@ -65,28 +61,26 @@ export class Panel {
 }
 
 /**
- * Say what a move is.
- *
- * @param {Game} game
- * @param {Step} made
+ * @param {Model} model
+ * @param {Step} step
  */
-export function labelled(game, made) {
-  if (made.move === "t") {
-    return filled(words().passes, { time: time(made.state.tick) });
+export function stepLabel(model, step) {
+  if (step.move === "t") {
+    return format(messages().advanceClock, { time: formatTime(step.state.tick) });
   }
-  return asks(framed(game, made), made.actor === "operator" ? "" : made.actor);
+  return callLabel(toFrame(model, step), step.actor === "operator" ? "" : step.actor);
 }
 
 /**
- * Say why a main button has no move.
+ * Explain why the clock's or a worker's primary button is disabled. Return "" for other buttons.
  *
  * @param {Map<string, Step>} possible
  * @param {string} move
  */
-function idle(possible, move) {
+function disabledLabel(possible, move) {
   if (move === "t") {
-    return words().night;
+    return messages().clockLimit;
   }
-  const isOver = ![...possible.keys()].some((other) => other.startsWith(move));
-  return (move === "A" || move === "B") && isOver ? filled(words().ended, { who: move }) : "";
+  const exited = ![...possible.keys()].some((other) => other.startsWith(move));
+  return (move === "A" || move === "B") && exited ? format(messages().exited, { who: move }) : "";
 }

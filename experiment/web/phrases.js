@@ -1,13 +1,13 @@
 /**
- * Recorded calls and rows in everyday words.
+ * Labels for recorded calls, results and rows.
  *
- * @import { Frame, Half } from "./record.js"
- * @typedef {{ text: string, more: string, whose: string }} Told
+ * @import { Frame, Snapshot } from "./record.js"
+ * @typedef {{ text: string, detail: string, owner: string }} StoreLabel `owner` selects the color
  */
 
-import { filled, time, words } from "./words.js";
+import { format, formatTime, messages } from "./words.js";
 
-/** Whose work a value is. */
+/** The worker that writes each value. The walkthrough uses "old" and "new". */
 const AUTHORS = /** @type {Record<string, string>} */ ({
   a: "A",
   b: "B",
@@ -16,160 +16,151 @@ const AUTHORS = /** @type {Record<string, string>} */ ({
   new: "B",
 });
 
-/**
- * How the answer to each call reads.
- *
- * @type {Record<string, (frame: Frame, numbered: boolean) => string>}
- */
-const ANSWERS = {
-  claim: ({ answer }, numbered) => {
-    const granted = numbered ? filled(words().number, { n: answer?.epoch }) : words().yes;
-    return answer ? granted : words().no;
+/** @type {Record<string, (frame: Frame, showEpochs: boolean) => string>} */
+const RESULT_LABELS = {
+  claim: ({ answer }, showEpochs) => {
+    const granted = showEpochs
+      ? format(messages().epoch, { n: answer?.epoch })
+      : messages().granted;
+    return answer ? granted : messages().denied;
   },
   renew: ({ answer }) =>
-    answer ? filled(words().until, { time: time(answer.deadline) }) : words().no,
-  check: ({ ended }) => (ended ? words().invalid : words().valid),
-  fence: ({ answer }) => (answer ? filled(words().number, { n: answer.fence }) : words().nothing),
-  clock: ({ tick }) => time(tick),
-  write: (frame) => (isAccepted(frame) ? words().accepted : words().refused),
-  guard: (frame) => (isAccepted(frame) ? words().accepted : words().refused),
-  seal: ({ answer }) => (answer === "sealed" ? words().noted : words().refused),
-  complete: ({ answer }) => (answer ? words().noted : words().refused),
-  release: ({ answer }) => (answer ? words().noted : words().refused),
-  "put back": ({ answer }) => (answer ? words().reconciled : words().finished),
+    answer ? format(messages().until, { time: formatTime(answer.deadline) }) : messages().denied,
+  check: ({ exited }) => (exited ? messages().invalid : messages().valid),
+  fence: ({ answer }) =>
+    answer ? format(messages().epoch, { n: answer.fence }) : messages().notSet,
+  clock: ({ tick }) => formatTime(tick),
+  write: (frame) => (isAcceptedWrite(frame) ? messages().accepted : messages().rejected),
+  guard: (frame) => (isAcceptedWrite(frame) ? messages().accepted : messages().rejected),
+  seal: ({ answer }) => (answer === "sealed" ? messages().recorded : messages().rejected),
+  complete: ({ answer }) => (answer ? messages().recorded : messages().rejected),
+  release: ({ answer }) => (answer ? messages().recorded : messages().rejected),
+  "put back": ({ answer }) => (answer ? messages().reconciled : messages().finished),
 };
 
 /**
- * Say what was asked, which numbers were compared, what the answer was, and whether it was a no.
+ * Return the parts of a call's description, such as "writes its report", "1 < 2" and "rejected".
  *
  * @param {Frame} frame
- * @param {boolean} numbered whether the number on a lease matters
- * @param {Half} [sink] what the file held before the call
- * @returns {{ asked: string, numbers: string, answer: string, refused: boolean }}
+ * @param {boolean} showEpochs
+ * @param {Snapshot} [sink] the sink before the call
+ * @returns {{ label: string, comparison: string, result: string, rejected: boolean }}
  */
-export function phrase(frame, numbered, sink = frame.sink) {
-  const say = words();
-  const answer = ANSWERS[kind(frame)]?.(frame, numbered) ?? say.finished;
-  const found = numbered ? compared(frame, sink) : null;
-  const numbers = found ? `${found.n} ${found.sign} ${found.seen}` : "";
-  const refused = [say.no, say.invalid, say.refused].includes(answer);
-  return { asked: asks(frame, ""), numbers, answer, refused };
+export function describeCall(frame, showEpochs, sink = frame.sink) {
+  const msg = messages();
+  const result = RESULT_LABELS[callKind(frame)]?.(frame, showEpochs) ?? msg.finished;
+  const epochs = showEpochs ? compareEpochs(frame, sink) : null;
+  const comparison = epochs ? `${epochs.n} ${epochs.sign} ${epochs.highest}` : "";
+  const rejected = [msg.denied, msg.invalid, msg.rejected].includes(result);
+  return { label: callLabel(frame, ""), comparison, result, rejected };
 }
 
 /**
- * Say what somebody asks for.
+ * Label a call without implying its result, as in "A claims the lease".
  *
  * @param {Frame} frame
- * @param {string} who empty where it is seen who asks
+ * @param {string} who the subject, or "" if the lane already identifies it
  */
-export function asks(frame, who) {
-  const { calls } = words();
-  return filled(calls[/** @type {keyof typeof calls} */ (kind(frame))], { who }).trim();
+export function callLabel(frame, who) {
+  const { calls } = messages();
+  return format(calls[/** @type {keyof typeof calls} */ (callKind(frame))], { who }).trim();
 }
 
 /**
- * Say what somebody did.
+ * Label a successful call, as in "A acquires the lease".
  *
  * @param {Frame} frame
- * @param {string} who empty where it is seen who did it
+ * @param {string} who the subject, or "" if the lane already identifies it
  */
-export function does(frame, who) {
-  const { did } = words();
-  return filled(did[/** @type {keyof typeof did} */ (frame.call)], { who }).trim();
+export function actionLabel(frame, who) {
+  const { actions } = messages();
+  return format(actions[/** @type {keyof typeof actions} */ (frame.call)], { who }).trim();
 }
 
 /**
- * Tell the looks apart: at the list, and at the file's number.
+ * Return a call's message key. `get` is "check" on the lease table and "fence" on the sink.
  *
  * @param {Frame} frame
  */
-function kind({ call, answer }) {
+function callKind({ call, answer }) {
   return call === "get" ? (answer?.owner ? "check" : "fence") : call;
 }
 
 /**
- * Give the two numbers that a call's answer hangs on: the worker's, and the highest that the file
- * has seen before, or that the list has; null where none is compared.
+ * Compare the caller's epoch, `n`, with the sink's fence or, for `guard`, the lease table's epoch.
+ * Return null if the call involves no such comparison.
  *
  * @param {Frame} frame
- * @param {Half} sink what the file held before the call
+ * @param {Snapshot} sink the sink before the call
  */
-export function compared({ call, arguments: asked, leases }, sink) {
-  const isFile = call === "write" || call === "seal";
-  const seen = isFile ? sink[0]?.fence : call === "guard" ? leases[0].epoch : 0;
-  const n = asked.epoch ?? asked.lease?.epoch;
-  return seen ? { n, seen, sign: n < seen ? "<" : n > seen ? ">" : "=" } : null;
+export function compareEpochs({ call, arguments: args, leases }, sink) {
+  const isSink = call === "write" || call === "seal";
+  const highest = isSink ? sink[0]?.fence : call === "guard" ? leases[0].epoch : 0;
+  const n = args.epoch ?? args.lease?.epoch;
+  return highest ? { n, highest, sign: n < highest ? "<" : n > highest ? ">" : "=" } : null;
 }
 
-/**
- * Tell whether a call was a write that was accepted.
- *
- * @param {Frame} frame
- */
-export function isAccepted(frame) {
+/** @param {Frame} frame */
+export function isAcceptedWrite(frame) {
   return frame.answer === "written" || frame.answer === "committed";
 }
 
-/**
- * Tell whether a call was a write that was refused.
- *
- * @param {Frame} frame
- */
-export function isRefused(frame) {
-  return (frame.call === "write" || frame.call === "guard") && !isAccepted(frame);
+/** @param {Frame} frame */
+export function isRejectedWrite(frame) {
+  return (frame.call === "write" || frame.call === "guard") && !isAcceptedWrite(frame);
 }
 
 /**
- * Say what the job list holds, and whose colour it has.
- *
  * @param {Frame} frame
- * @returns {Told}
+ * @returns {StoreLabel}
  */
-export function inList({ leases: [row], tick, waits }) {
-  const say = words();
+export function leaseLabel({ leases: [row], tick, pendingHolder }) {
+  const msg = messages();
   if (row?.result) {
     const who = AUTHORS[row.result];
-    return { text: filled(say.done, { who }), more: "", whose: who };
+    return { text: format(msg.doneBy, { who }), detail: "", owner: who };
   }
   if (!row?.deadline) {
-    return { text: say.free, more: "", whose: "" };
+    return { text: msg.free, detail: "", owner: "" };
   }
-  const known = { who: row.owner, time: time(row.deadline) };
+  const values = { who: row.owner, time: formatTime(row.deadline) };
   if (row.deadline <= tick) {
-    return { text: filled(say.expired, known), more: "", whose: "" };
+    return { text: format(msg.expired, values), detail: "", owner: "" };
   }
-  return { text: filled(say.holds, known), more: waits ? say.waits : "", whose: row.owner };
+  return {
+    text: format(msg.heldBy, values),
+    detail: pendingHolder ? msg.notStarted : "",
+    owner: row.owner,
+  };
 }
 
 /**
- * Say what the file holds, and whose colour it has.
- *
  * @param {Frame} frame
- * @returns {Told}
+ * @returns {StoreLabel}
  */
-export function inFile({ leases: [, document], sink: [row], broken }) {
-  const say = words();
+export function sinkLabel({ leases: [, document], sink: [row], broken }) {
+  const msg = messages();
   const value = row?.value ?? document;
-  const more = row?.fence ? stamped(row) : "";
+  const detail = row?.fence ? fenceLabel(row) : "";
   if (!value) {
-    return { text: say.empty, more, whose: "" };
+    return { text: msg.empty, detail, owner: "" };
   }
-  const whose = AUTHORS[value] ?? "";
+  const owner = AUTHORS[value] ?? "";
   if (value === "new" || (value === "old" && broken.includes("overwrite"))) {
-    return { text: value === "old" ? say.old : say.new, more, whose };
+    return { text: value === "old" ? msg.staleReport : msg.newReport, detail, owner };
   }
-  return { text: whose ? filled(say.report, { who: whose }) : say.earlier, more, whose };
+  return { text: owner ? format(msg.report, { who: owner }) : msg.priorReport, detail, owner };
 }
 
 /**
- * Say which numbers the file keeps: the report's, and a higher one that it has seen.
+ * Label the stored report's epoch, and the fence if it is higher.
  *
  * @param {{ fence: number, epoch: number }} row
  */
-function stamped({ fence, epoch }) {
-  const say = words();
+function fenceLabel({ fence, epoch }) {
+  const msg = messages();
   if (epoch === fence) {
-    return filled(say.number, { n: epoch });
+    return format(msg.epoch, { n: epoch });
   }
-  return filled(epoch ? say.passed : say.knows, { n: epoch || fence, seen: fence });
+  return format(epoch ? msg.epochAndFence : msg.fence, { n: epoch || fence, highest: fence });
 }

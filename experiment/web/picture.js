@@ -1,196 +1,223 @@
 /**
- * The picture: time runs right, or down where it is narrow; each worker, the job list and the file
- * has a lane of its own.
+ * The timeline: a CSS grid with one lane for each actor and store. Time runs from left to right,
+ * or from top to bottom on narrow screens.
  *
- * @import { Frame, Half } from "./record.js"
- * @import { Told } from "./phrases.js"
- * @typedef {{ frames: Frame[], start: [Half, Half], size: number, now: number, numbered: boolean,
- *   operator: boolean, beliefs: string[], rows?: number, small?: boolean }} Scene `size` is how many
- *   calls there is room for, `rows` the same where time runs down
+ * @import { Frame, Snapshot } from "./record.js"
+ * @import { StoreLabel } from "./phrases.js"
  */
-
-import { newlyBroken } from "./frames.js";
-import { does, inFile, inList, phrase } from "./phrases.js";
-import { make } from "./rich.js";
-import { time, words } from "./words.js";
-
-/** A frame in which nothing has happened. */
-const NOTHING = { tick: 0, actor: "", call: "", arguments: {}, answer: null, broken: [] };
 
 /**
- * Draw a scene.
- *
- * @param {HTMLElement} place
- * @param {Scene} scene
+ * @typedef {object} Timeline
+ * @property {Frame[]} frames
+ * @property {[Snapshot, Snapshot]} start the lease table and the sink before the first call
+ * @property {number} columns the number of calls to leave space for
+ * @property {number} [rows] the same for narrow screens (default: `columns`)
+ * @property {number} now the current tick
+ * @property {boolean} showEpochs
+ * @property {boolean} hasOperator
+ * @property {string[]} beliefs a caption for each worker's lane
+ * @property {boolean} [compact] whether to use short labels, for the overview
  */
-export function draw(place, scene) {
-  const lanes = ["A", "B", ...(scene.operator ? ["operator"] : []), "leases", "sink"];
-  const pieces = [
-    ...lanes.map((lane, at) => head(lane, at, scene.beliefs[at] ?? "")),
-    ...hours(scene),
-    ...scene.frames.map((frame, at) => box(scene, frame, at, lanes.indexOf(frame.actor))),
-    ...bars(scene, lanes.indexOf("leases"), inList),
-    ...bars(scene, lanes.indexOf("sink"), inFile),
+
+import { newViolations } from "./frames.js";
+import { actionLabel, describeCall, leaseLabel, sinkLabel } from "./phrases.js";
+import { element } from "./rich.js";
+import { formatTime, messages } from "./words.js";
+
+const EMPTY_FRAME = { tick: 0, actor: "", call: "", arguments: {}, answer: null, broken: [] };
+
+/**
+ * @param {HTMLElement} grid
+ * @param {Timeline} timeline
+ */
+export function renderTimeline(grid, timeline) {
+  const lanes = ["A", "B", ...(timeline.hasOperator ? ["operator"] : []), "leases", "sink"];
+  const items = [
+    ...lanes.map((name, lane) => laneHeader(name, lane, timeline.beliefs[lane] ?? "")),
+    ...timeMarkers(timeline),
+    ...timeline.frames.map((frame, i) => callBox(timeline, frame, i, lanes.indexOf(frame.actor))),
+    ...storeBars(timeline, lanes.indexOf("leases"), leaseLabel),
+    ...storeBars(timeline, lanes.indexOf("sink"), sinkLabel),
   ];
-  place.style.setProperty("--size", String(scene.size));
-  place.style.setProperty("--rows", String(scene.rows ?? scene.size));
-  place.classList.toggle("has-operator", scene.operator);
-  place.classList.toggle("is-small", Boolean(scene.small));
-  place.replaceChildren(...pieces);
+  grid.style.setProperty("--size", String(timeline.columns));
+  grid.style.setProperty("--rows", String(timeline.rows ?? timeline.columns));
+  grid.classList.toggle("has-operator", timeline.hasOperator);
+  grid.classList.toggle("is-small", Boolean(timeline.compact));
+  grid.replaceChildren(...items);
 }
 
 /**
- * Put something into the picture: from which call on, for how many, and in which lane.
+ * Set an item's position in the grid, and return the item.
  *
- * @param {HTMLElement} element
- * @param {number} from
- * @param {number} span
+ * @param {HTMLElement} item
+ * @param {number} from the index of the first frame that it covers
+ * @param {number} span the number of frames that it covers
  * @param {number} lane
  */
-function put(element, from, span, lane) {
-  element.style.setProperty("--from", String(from + 2));
-  element.style.setProperty("--span", String(span));
-  element.style.setProperty("--lane", String(lane + 2));
-  return element;
+function place(item, from, span, lane) {
+  item.style.setProperty("--from", String(from + 2));
+  item.style.setProperty("--span", String(span));
+  item.style.setProperty("--lane", String(lane + 2));
+  return item;
 }
 
 /**
- * Name a lane, and what its worker believes.
- *
- * @param {string} lane
- * @param {number} at
+ * @param {string} name
+ * @param {number} lane
  * @param {string} belief
  */
-function head(lane, at, belief) {
-  const name = words().lanes[/** @type {keyof ReturnType<typeof words>["lanes"]} */ (lane)];
-  const more = belief ? [make("small", "", belief)] : [];
-  return put(make("div", `head is-${lane}`, make("b", "", name), ...more), -1, 1, at);
+function laneHeader(name, lane, belief) {
+  const title = messages().lanes[/** @type {keyof ReturnType<typeof messages>["lanes"]} */ (name)];
+  const caption = belief ? [element("small", "", belief)] : [];
+  return place(element("div", `head is-${name}`, element("b", "", title), ...caption), -1, 1, lane);
 }
 
 /**
- * Mark when the clock has moved on.
+ * Create a marker wherever the time changes.
  *
- * @param {Scene} scene
+ * @param {Timeline} timeline
  */
-function hours({ frames, now, size }) {
-  const ticks = [...frames.map((frame) => frame.tick), now].slice(0, size);
-  const changes = ticks.flatMap((tick, at) => (tick === ticks[at - 1] ? [] : [at]));
-  return changes.map((at, place) =>
-    put(
-      make("div", "hour", make("span", "", time(ticks[at]))),
-      at,
-      (changes[place + 1] ?? size) - at,
+function timeMarkers({ frames, now, columns }) {
+  const ticks = [...frames.map((frame) => frame.tick), now].slice(0, columns);
+  const starts = ticks.flatMap((tick, i) => (tick === ticks[i - 1] ? [] : [i]));
+  return starts.map((from, i) =>
+    place(
+      element("div", "hour", element("span", "", formatTime(ticks[from]))),
+      from,
+      (starts[i + 1] ?? columns) - from,
       -1,
     ),
   );
 }
 
 /**
- * Draw a call and its answer; one that the worker sleeps through is a band.
+ * Create the box for a call and its result. A pause extends to the worker's next call.
  *
- * @param {Scene} scene
+ * @param {Timeline} timeline
  * @param {Frame} frame
- * @param {number} at
+ * @param {number} index
  * @param {number} lane
  */
-function box(scene, frame, at, lane) {
-  if (frame.call === "asleep") {
-    const wakes = scene.frames.findIndex((one, later) => later > at && one.actor === frame.actor);
-    const until = wakes < 0 ? scene.frames.length : wakes;
-    return put(make("div", "asleep", words().asleep), at, until - at, lane);
+function callBox(timeline, frame, index, lane) {
+  if (frame.call === "pause") {
+    const resume = timeline.frames.findIndex(
+      (other, i) => i > index && other.actor === frame.actor,
+    );
+    const end = resume < 0 ? timeline.frames.length : resume;
+    return place(element("div", "asleep", messages().paused), index, end - index, lane);
   }
-  const { asked, numbers, answer, refused } = phrase(frame, scene.numbered, fileBefore(scene, at));
-  const style = isHarm(scene.frames, at) ? "harm" : refused ? "refused" : "";
-  const last = at === scene.frames.length - 1 && !scene.small ? "new" : "";
-  const compared = numbers ? [make("span", "numbers", numbers), words().colon] : [];
-  const inside = scene.small
-    ? [make("b", "", ...(numbers && refused ? [...compared, answer] : [glance(frame, refused)]))]
-    : [make("span", "", asked), " ", make("b", "", ...compared, answer)];
-  return put(make("div", `box is-${frame.actor} ${style} ${last}`, ...inside), at, 1, lane);
+  const { label, comparison, result, rejected } = describeCall(
+    frame,
+    timeline.showEpochs,
+    sinkBefore(timeline, index),
+  );
+  const style = isHarmful(timeline.frames, index) ? "harm" : rejected ? "refused" : "";
+  const last = index === timeline.frames.length - 1 && !timeline.compact ? "new" : "";
+  const epochs = comparison ? [element("span", "numbers", comparison), messages().colon] : [];
+  const children = timeline.compact
+    ? [
+        element(
+          "b",
+          "",
+          ...(comparison && rejected ? [...epochs, result] : [compactLabel(frame, rejected)]),
+        ),
+      ]
+    : [element("span", "", label), " ", element("b", "", ...epochs, result)];
+  return place(
+    element("div", `box is-${frame.actor} ${style} ${last}`, ...children),
+    index,
+    1,
+    lane,
+  );
 }
 
 /**
- * Say in a word or two what somebody did, or did not get.
- *
  * @param {Frame} frame
- * @param {boolean} refused
+ * @param {boolean} rejected
  */
-function glance(frame, refused) {
-  const { denied } = words();
-  return refused ? denied[/** @type {keyof typeof denied} */ (frame.call)] : does(frame, "");
+function compactLabel(frame, rejected) {
+  const { rejections } = messages();
+  return rejected
+    ? rejections[/** @type {keyof typeof rejections} */ (frame.call)]
+    : actionLabel(frame, "");
 }
 
 /**
- * Give what the file held before a call.
- *
- * @param {Scene} scene
- * @param {number} at
+ * @param {Timeline} timeline
+ * @param {number} index
  */
-function fileBefore({ frames, start }, at) {
-  return frames[at - 1]?.sink ?? start[1];
+function sinkBefore({ frames, start }, index) {
+  return frames[index - 1]?.sink ?? start[1];
 }
 
 /**
- * Tell whether a call has broken a promise that matters: being late alone does no harm.
+ * Return whether a call violated a guarantee other than `late`, which is harmless by itself.
  *
  * @param {Frame[]} frames
- * @param {number} at
+ * @param {number} index
  */
-export function isHarm(frames, at) {
-  return newlyBroken(frames, at).some((name) => name !== "late");
+function isHarmful(frames, index) {
+  return newViolations(frames, index).some((name) => name !== "late");
 }
 
 /**
- * Draw what the list or the file holds, as bars that last until it changes.
+ * Create one bar for each run of frames in which a store's label stays the same.
  *
- * @param {Scene} scene
+ * @param {Timeline} timeline
  * @param {number} lane
- * @param {(frame: Frame) => Told} read
+ * @param {(frame: Frame) => StoreLabel} labelOf
  */
-function bars(scene, lane, read) {
-  const { frames, start } = scene;
+function storeBars(timeline, lane, labelOf) {
+  const { frames, start } = timeline;
   const [leases, sink] = start;
-  const told = frames.length > 0 ? frames.map(read) : [read({ ...NOTHING, leases, sink })];
-  const same = (/** @type {number} */ at) =>
-    told[at].text === told[at - 1]?.text && told[at].more === told[at - 1].more;
-  const starts = [...told.keys()].filter((at) => !same(at));
-  return starts.map((at, place) => {
-    const { text, more, whose } = told[at];
-    const isSpoilt = read === inFile && at > 0 && isHarm(frames, at);
-    const inside = more ? [text, make("small", "", more)] : [text];
-    const style = `bar is-${whose || "nobody"} ${isSpoilt ? "harm" : ""}`;
-    const bar = make("div", style, make("span", "", ...inside));
-    return put(bar, at, (starts[place + 1] ?? told.length) - at, lane);
+  const labels =
+    frames.length > 0 ? frames.map(labelOf) : [labelOf({ ...EMPTY_FRAME, leases, sink })];
+  const isUnchanged = (/** @type {number} */ i) =>
+    labels[i].text === labels[i - 1]?.text && labels[i].detail === labels[i - 1].detail;
+  const starts = [...labels.keys()].filter((i) => !isUnchanged(i));
+  return starts.map((from, i) => {
+    const { text, detail, owner } = labels[from];
+    const isViolation = labelOf === sinkLabel && from > 0 && isHarmful(frames, from);
+    const children = detail ? [text, element("small", "", detail)] : [text];
+    const className = `bar is-${owner || "nobody"} ${isViolation ? "harm" : ""}`;
+    const bar = element("div", className, element("span", "", ...children));
+    return place(bar, from, (starts[i + 1] ?? labels.length) - from, lane);
   });
 }
 
 /**
- * Say in a list what the picture shows, for whoever does not see it.
+ * Render the timeline as a list for screen readers.
  *
- * @param {HTMLElement} place
- * @param {Scene} scene
+ * @param {HTMLElement} list
+ * @param {Timeline} timeline
  */
-export function tell(place, scene) {
-  const { colon, comma, lanes, stop } = words();
-  const items = scene.frames.map((frame, at) => {
-    const name = lanes[/** @type {keyof typeof lanes} */ (frame.actor)];
-    const told = frame.call === "asleep" ? words().asleep : spoken(scene, frame, at);
-    const held = inFile(frame);
-    const file = [held.text, held.more].filter(Boolean).join(comma);
-    const tables = `${lanes.leases}${colon}${inList(frame).text}${stop}${lanes.sink}${colon}${file}${stop}`;
-    return make("li", "", `${time(frame.tick)}${comma}${name}${colon}${told}${stop}${tables}`);
+export function renderTranscript(list, timeline) {
+  const { colon, comma, lanes, period } = messages();
+  const items = timeline.frames.map((frame, index) => {
+    const actor = lanes[/** @type {keyof typeof lanes} */ (frame.actor)];
+    const call = frame.call === "pause" ? messages().paused : callText(timeline, frame, index);
+    const label = sinkLabel(frame);
+    const sink = [label.text, label.detail].filter(Boolean).join(comma);
+    const stores = `${lanes.leases}${colon}${leaseLabel(frame).text}${period}${lanes.sink}${colon}${sink}${period}`;
+    return element(
+      "li",
+      "",
+      `${formatTime(frame.tick)}${comma}${actor}${colon}${call}${period}${stores}`,
+    );
   });
-  place.replaceChildren(...items);
+  list.replaceChildren(...items);
 }
 
 /**
- * Say what was asked, and what was answered.
- *
- * @param {Scene} scene
+ * @param {Timeline} timeline
  * @param {Frame} frame
- * @param {number} at
+ * @param {number} index
  */
-function spoken(scene, frame, at) {
-  const { asked, numbers, answer } = phrase(frame, scene.numbered, fileBefore(scene, at));
-  return [asked, numbers, answer].filter(Boolean).join(words().colon);
+function callText(timeline, frame, index) {
+  const { label, comparison, result } = describeCall(
+    frame,
+    timeline.showEpochs,
+    sinkBefore(timeline, index),
+  );
+  return [label, comparison, result].filter(Boolean).join(messages().colon);
 }

@@ -1,248 +1,282 @@
 /**
- * A game is played by putting recorded answers together. Nothing here decides what a lease table
- * or a sink would say.
+ * The state machine behind the scheduler. It looks up every result in the recording and contains no
+ * lease or fence logic. Calls, results and snapshots are indexes into `model.values`.
  *
- * @import { Call, Entries } from "./record.js"
- *
- * @typedef {Omit<Entries, "made" | "restored" | "judged" | "stuck"> & {
- *   made: Map<string, number[]>, restored: Map<string, number[]>, judged: Map<string, number[]>,
- *   stuck: Map<string, [number, number][]>, nothing: number, operator: number,
- *   isNumbered: boolean }} Game `isNumbered`: numbers are compared
- * @typedef {{ tick: number, leases: number, sink: number, workers: number[], past: number,
- *   saved: (number | null)[], restored: boolean }} State
- * @typedef {{ move: string, state: State, tick: number, actor: string, call: number | string,
- *   answer: number }} Step `call` is a recorded one by its number, or what isn't one by its name
+ * @import { Call, RecordedModel } from "./record.js"
  */
-
-/** How a move is written: the clock's, a worker's, or one of whoever puts backups back. */
-const MOVE = /t|[AB][cr]?|[lfp]/g;
 
 /**
- * Make a game of its entries.
+ * A recorded model, with its tables indexed by their comma-separated key columns.
  *
- * @param {Entries} entries
- * @returns {Game}
+ * @typedef {Omit<RecordedModel, "stuck"> & {
+ *   callTable: Map<string, number[]>,
+ *   reconcileTable: Map<string, number[]>,
+ *   historyTable: Map<string, number[]>,
+ *   stuck: Map<string, [number, number][]>,
+ *   nullId: number,
+ *   operatorId: number,
+ *   usesEpochs: boolean,
+ * }} Model
  */
-export function opened(entries) {
-  const stuck = new Map(entries.stuck.map(([leases, sink, calls]) => [`${leases},${sink}`, calls]));
+
+/**
+ * @typedef {object} State
+ * @property {number} tick
+ * @property {number} leases
+ * @property {number} sink
+ * @property {number[]} workers each worker's index into `model.nodes`
+ * @property {number} history an index into `model.pasts`
+ * @property {(number | null)[]} backups the saved snapshots of the lease table and the sink
+ * @property {boolean} restored whether the operator has restored the backups
+ */
+
+/**
+ * @typedef {object} Step
+ * @property {string} move the step in URL notation
+ * @property {State} state the state after the step
+ * @property {number} tick
+ * @property {string} actor
+ * @property {number | string} call a recorded call, or the name of a clock or operator action
+ * @property {number} result
+ */
+
+/**
+ * The URL notation for moves.
+ *
+ *     t        the clock advances by one tick
+ *     A, B     the worker makes its next call
+ *     Ar, Br   the worker renews its lease
+ *     Ac, Bc   the worker only reads the clock or the fence
+ *     l, f     the operator backs up the lease table (l) or the sink (f)
+ *     p        the operator restores the backups
+ */
+const MOVE_PATTERN = /t|[AB][cr]?|[lfp]/g;
+
+/**
+ * @param {RecordedModel} data
+ * @returns {Model}
+ */
+export function loadModel(data) {
+  const stuck = new Map(data.stuck.map(([leases, sink, calls]) => [`${leases},${sink}`, calls]));
   return {
-    ...entries,
-    made: keyed(entries.made, 2),
-    restored: keyed(entries.restored, 2),
-    judged: keyed(entries.judged, 7),
+    ...data,
+    callTable: indexTable(data.made, 2),
+    reconcileTable: indexTable(data.restored, 2),
+    historyTable: indexTable(data.judged, 7),
     stuck,
-    nothing: entries.values.indexOf(null),
-    operator: entries.values.indexOf("operator"),
-    isNumbered: entries.values.some((value) => value?.name === "guard" || value?.[0]?.fence > 0),
+    nullId: data.values.indexOf(null),
+    operatorId: data.values.indexOf("operator"),
+    usesEpochs: data.values.some((value) => value?.name === "guard" || value?.[0]?.fence > 0),
   };
 }
 
 /**
- * Turn columns into a map from the first ones to the others.
+ * Build a map from a table's first `keyColumns` columns to its remaining columns.
  *
  * @param {number[][]} columns
- * @param {number} keys
+ * @param {number} keyColumns
  * @returns {Map<string, number[]>}
  */
-function keyed(columns, keys) {
-  const rows = (columns[0] ?? []).map((_, place) => columns.map((column) => column[place]));
-  return new Map(rows.map((row) => [row.slice(0, keys).join(), row.slice(keys)]));
+function indexTable(columns, keyColumns) {
+  const rows = (columns[0] ?? []).map((_, i) => columns.map((column) => column[i]));
+  return new Map(rows.map((row) => [row.slice(0, keyColumns).join(), row.slice(keyColumns)]));
 }
 
 /**
- * Give the state in which a game begins.
- *
- * @param {Game} game
+ * @param {Model} model
  * @returns {State}
  */
-export function begun(game) {
-  const [leases, sink] = game.start;
-  const none = { past: 0, saved: [null, null], restored: false };
-  return { tick: 0, leases, sink, workers: game.workers, ...none };
+export function initialState(model) {
+  const [leases, sink] = model.start;
+  const empty = { history: 0, backups: [null, null], restored: false };
+  return { tick: 0, leases, sink, workers: model.workers, ...empty };
 }
 
 /**
- * Give everything that can happen next.
+ * Return every step that is possible in a state.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} state
  * @returns {Step[]}
  */
-export function moves(game, state) {
-  const found = state.workers.flatMap((_, place) => {
-    const look = looked(game, state, place);
-    return [...calls(game, state, place), ...(look ? [look] : [])];
+export function nextSteps(model, state) {
+  const steps = state.workers.flatMap((_, worker) => {
+    const read = readStep(model, state, worker);
+    return [...callSteps(model, state, worker), ...(read ? [read] : [])];
   });
-  if (state.tick < game.last) {
+  if (state.tick < model.last) {
     const after = { ...state, tick: state.tick + 1 };
-    found.push(step("t", after, "", "tick", game.nothing));
+    steps.push(makeStep("t", after, "", "tick", model.nullId));
   }
-  return [...found, ...(game.case && !state.restored ? restores(game, state) : [])];
+  return [...steps, ...(model.case && !state.restored ? operatorSteps(model, state) : [])];
 }
 
 /**
- * Give the calls that a worker can make next; it looks at the clock and at the fence on the way.
+ * Return the calls that a worker can make next. Each includes the clock and fence reads before it.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} state
- * @param {number} place
+ * @param {number} worker an index into `state.workers`
  * @returns {Step[]}
  */
-function calls(game, state, place) {
-  const look = looked(game, state, place);
-  const known = Object.keys(game.nodes[state.workers[place]].calls).map(Number);
-  const made = known
-    .filter((call) => !isLook(game.values[call]))
-    .map((call) => called(game, state, place, call));
-  return look ? [...made, ...calls(game, look.state, place)] : made;
+function callSteps(model, state, worker) {
+  const read = readStep(model, state, worker);
+  const calls = Object.keys(model.nodes[state.workers[worker]].calls).map(Number);
+  const steps = calls
+    .filter((call) => !isFenceRead(model.values[call]))
+    .map((call) => applyCall(model, state, worker, call));
+  return read ? [...steps, ...callSteps(model, read.state, worker)] : steps;
 }
 
 /**
- * Let a worker look at the clock, or at the sink's fence, and do no more.
+ * Return the step in which a worker only reads the clock or the fence, or null if no read is next.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} state
- * @param {number} place
+ * @param {number} worker an index into `state.workers`
  * @returns {Step | null}
  */
-function looked(game, state, place) {
-  const worker = game.nodes[state.workers[place]];
-  const read = worker.clock[state.tick];
-  const name = "AB"[place];
-  if (read !== undefined) {
-    const after = { ...state, workers: state.workers.with(place, read) };
-    return step(`${name}c`, after, name, "clock", game.nothing);
+function readStep(model, state, worker) {
+  const node = model.nodes[state.workers[worker]];
+  const next = node.clock[state.tick];
+  const actor = "AB"[worker];
+  if (next !== undefined) {
+    const after = { ...state, workers: state.workers.with(worker, next) };
+    return makeStep(`${actor}c`, after, actor, "clock", model.nullId);
   }
-  const look = Object.keys(worker.calls).find((call) => isLook(game.values[Number(call)]));
-  return look ? { ...called(game, state, place, Number(look)), move: `${name}c` } : null;
+  const read = Object.keys(node.calls).find((call) => isFenceRead(model.values[Number(call)]));
+  return read ? { ...applyCall(model, state, worker, Number(read)), move: `${actor}c` } : null;
 }
 
 /**
- * Tell whether a call is `take_over`'s look at the fence, which is no move of its own.
+ * Return whether a call is the fence read in `take_over`, which is treated like a clock read.
  *
  * @param {Call} call
  */
-function isLook(call) {
+function isFenceRead(call) {
   return call.name === "get" && call.store === "sink";
 }
 
 /**
- * Make a call: look its answer up, and what follows from that.
+ * Look up a call's result and the state that follows.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} state
- * @param {number} place
+ * @param {number} worker an index into `state.workers`
  * @param {number} call
  * @returns {Step}
  */
-function called(game, state, place, call) {
-  const { store, name } = game.values[call];
-  const half = store === "sink" ? state.sink : state.leases;
-  const [answer, left] = entry(game.made, [half, call]);
-  const worker = game.nodes[state.workers[place]];
-  const next = worker.calls[call][answer];
+function applyCall(model, state, worker, call) {
+  const { store, name } = model.values[call];
+  const snapshot = store === "sink" ? state.sink : state.leases;
+  const [result, newSnapshot] = lookUp(model.callTable, [snapshot, call]);
+  const node = model.nodes[state.workers[worker]];
+  const next = node.calls[call][result];
   const after = {
     ...state,
-    [store]: left,
-    workers: state.workers.with(place, next),
+    [store]: newSnapshot,
+    workers: state.workers.with(worker, next),
   };
-  const beliefs = [worker.belief, game.nodes[next].belief];
-  const move = "AB"[place] + (name === "renew" ? "r" : "");
-  return step(move, judged(game, state, after, beliefs, answer), "AB"[place], call, answer);
+  const beliefs = [node.belief, model.nodes[next].belief];
+  const move = "AB"[worker] + (name === "renew" ? "r" : "");
+  return makeStep(
+    move,
+    withHistory(model, state, after, beliefs, result),
+    "AB"[worker],
+    call,
+    result,
+  );
 }
 
 /**
- * Give what whoever restores can do next: copy what will be put back, then put it back.
+ * Return the operator's possible steps: the backups that are still missing, or else the restore.
+ * The call names are hashed into URLs and must not change.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} state
  * @returns {Step[]}
  */
-function restores(game, state) {
-  const wanted = ["lease", "sink"].map((name) => game.case === name || game.case === "both");
-  const missing = [0, 1].filter((place) => wanted[place] && state.saved[place] === null);
+function operatorSteps(model, state) {
+  const needed = ["lease", "sink"].map((name) => model.case === name || model.case === "both");
+  const missing = [0, 1].filter((i) => needed[i] && state.backups[i] === null);
   if (missing.length > 0) {
-    return missing.map((place) => {
-      const saved = state.saved.with(place, [state.leases, state.sink][place]);
-      const call = ["copy the list", "copy the file"][place];
-      return step("lf"[place], { ...state, saved }, "operator", call, game.nothing);
+    return missing.map((i) => {
+      const backups = state.backups.with(i, [state.leases, state.sink][i]);
+      const call = ["copy the list", "copy the file"][i];
+      return makeStep("lf"[i], { ...state, backups }, "operator", call, model.nullId);
     });
   }
-  let [leases, sink] = [state.saved[0] ?? state.leases, state.saved[1] ?? state.sink];
-  let answer = game.nothing;
-  if (game.mended) {
-    [answer, leases, sink] = entry(game.restored, [leases, sink]);
+  let [leases, sink] = [state.backups[0] ?? state.leases, state.backups[1] ?? state.sink];
+  let result = model.nullId;
+  if (model.mended) {
+    [result, leases, sink] = lookUp(model.reconcileTable, [leases, sink]);
   }
-  const after = { ...state, leases, sink, saved: [null, null], restored: true };
-  const left = judged(game, state, after, [game.operator, game.nothing], answer);
-  return [step("p", left, "operator", "put back", answer)];
+  const after = { ...state, leases, sink, backups: [null, null], restored: true };
+  const next = withHistory(model, state, after, [model.operatorId, model.nullId], result);
+  return [makeStep("p", next, "operator", "put back", result)];
 }
 
 /**
- * Look up what a move has broken.
+ * Return `after` with its history updated to include any violations that the step caused.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {State} before
  * @param {State} after
- * @param {number[]} beliefs
- * @param {number} answer
+ * @param {number[]} beliefs the actor's belief before and after the step
+ * @param {number} result
  * @returns {State}
  */
-function judged(game, before, after, beliefs, answer) {
-  const key = [before.past, before.tick, ...beliefs, answer, after.leases, after.sink];
-  return { ...after, past: game.judged.get(key.join())?.[0] ?? before.past };
+function withHistory(model, before, after, beliefs, result) {
+  const key = [before.history, before.tick, ...beliefs, result, after.leases, after.sink];
+  return { ...after, history: model.historyTable.get(key.join())?.[0] ?? before.history };
 }
 
 /**
- * Look an entry up that must be there.
- *
- * @param {Map<string, number[]>} entries
+ * @param {Map<string, number[]>} table
  * @param {number[]} key
  * @returns {number[]}
  */
-function entry(entries, key) {
-  const found = entries.get(key.join());
-  if (!found) {
+function lookUp(table, key) {
+  const entry = table.get(key.join());
+  if (!entry) {
     throw new Error(`no recorded result for key ${key}`);
   }
-  return found;
+  return entry;
 }
 
 /**
- * Put a step together.
- *
  * @param {string} move
  * @param {State} state
  * @param {string} actor
  * @param {number | string} call
- * @param {number} answer
+ * @param {number} result
  * @returns {Step}
  */
-function step(move, state, actor, call, answer) {
-  return { move, state, tick: state.tick, actor, call, answer };
+function makeStep(move, state, actor, call, result) {
+  return { move, state, tick: state.tick, actor, call, result };
 }
 
 /**
- * Play moves as an address has them, as far as they are possible.
+ * Replay moves in URL notation up to the first impossible one. Malformed text replays nothing.
  *
- * @param {Game} game
+ * @param {Model} model
  * @param {string} text
- * @returns {{ steps: Step[], left: string }}
+ * @returns {{ steps: Step[], unplayed: string }}
  */
-export function replayed(game, text) {
+export function replay(model, text) {
   /** @type {Step[]} */
   const steps = [];
-  const wanted = text.match(MOVE) ?? [];
-  if (wanted.join("") !== text) {
-    return { steps, left: text };
+  const moves = text.match(MOVE_PATTERN) ?? [];
+  if (moves.join("") !== text) {
+    return { steps, unplayed: text };
   }
-  for (const move of wanted) {
-    const state = steps.at(-1)?.state ?? begun(game);
-    const found = moves(game, state).find((one) => one.move === move);
-    if (!found) {
-      return { steps, left: wanted.slice(steps.length).join("") };
+  for (const move of moves) {
+    const state = steps.at(-1)?.state ?? initialState(model);
+    const next = nextSteps(model, state).find((step) => step.move === move);
+    if (!next) {
+      return { steps, unplayed: moves.slice(steps.length).join("") };
     }
-    steps.push(found);
+    steps.push(next);
   }
-  return { steps, left: "" };
+  return { steps, unplayed: "" };
 }

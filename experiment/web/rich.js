@@ -1,60 +1,60 @@
-/** Elements, and text with a few marks in it: whatever it holds, it never becomes markup. */
+/** DOM helpers. Strings always become text nodes and are never parsed as HTML. */
 
-/** What stands between marks, and what becomes of it. */
-const MARKS = /\*\*(.+?)\*\*|!!(.+?)!!|`(.+?)`|\{([ABCP])\}/g;
+/** The inline markup described in english.js: bold, violation, code and worker name. */
+const MARKUP = /\*\*(.+?)\*\*|!!(.+?)!!|`(.+?)`|\{([ABCP])\}/g;
 
 /**
- * Make an element.
+ * Create an element.
  *
- * @template {keyof HTMLElementTagNameMap} Name
- * @param {Name} name
- * @param {string} [style] its classes
- * @param {...(Node | string)} inside
- * @returns {HTMLElementTagNameMap[Name]}
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Tag} tag
+ * @param {string} [className]
+ * @param {...(Node | string)} children
+ * @returns {HTMLElementTagNameMap[Tag]}
  */
-export function make(name, style = "", ...inside) {
-  const element = document.createElement(name);
-  if (style) {
-    element.className = style;
+export function element(tag, className = "", ...children) {
+  const node = document.createElement(tag);
+  if (className) {
+    node.className = className;
   }
-  element.append(...inside);
-  return element;
+  node.append(...children);
+  return node;
 }
 
 /**
- * Turn text with marks into nodes.
+ * Convert text with inline markup to nodes.
  *
  * @param {string} text
  * @returns {(Node | string)[]}
  */
-export function rich(text) {
+export function richText(text) {
   const nodes = [];
-  let done = 0;
-  for (const found of text.matchAll(MARKS)) {
-    const [whole, bold, harm, code, worker] = found;
-    nodes.push(text.slice(done, found.index));
-    done = found.index + whole.length;
+  let offset = 0;
+  for (const match of text.matchAll(MARKUP)) {
+    const [whole, bold, violation, code, worker] = match;
+    nodes.push(text.slice(offset, match.index));
+    offset = match.index + whole.length;
     if (worker) {
-      nodes.push(make("b", `is-${worker}`, worker));
+      nodes.push(element("b", `is-${worker}`, worker));
     } else if (code) {
-      nodes.push(make("code", "", code));
+      nodes.push(element("code", "", code));
     } else {
-      nodes.push(make("strong", harm ? "harm" : "", ...rich(bold ?? harm)));
+      nodes.push(element("strong", violation ? "harm" : "", ...richText(bold ?? violation)));
     }
   }
-  return [...nodes, text.slice(done)];
+  return [...nodes, text.slice(offset)];
 }
 
 /**
- * Give the element that has this id.
+ * Return the element with an ID, or throw if there is none.
  *
  * @param {string} id
  * @returns {HTMLElement}
  */
-export function the(id) {
-  const found = document.getElementById(id);
-  if (!found) {
+export function byId(id) {
+  const node = document.getElementById(id);
+  if (!node) {
     throw new Error(`the page has no element with id ${id}`);
   }
-  return found;
+  return node;
 }

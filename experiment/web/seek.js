@@ -1,51 +1,49 @@
 /**
- * The search for a way on, by playing everything that can follow.
+ * Breadth-first search over a model's states, for hints and demos.
  *
- * @import { Game, State, Step } from "./play.js"
- * @typedef {{ state: State, move: string, before: Trail | null }} Trail
+ * @import { Model, State, Step } from "./play.js"
+ * @typedef {{ state: State, move: string, parent: SearchNode | null }} SearchNode
  */
 
-import { moves } from "./play.js";
+import { nextSteps } from "./play.js";
 
 /**
- * Find a shortest way on to what is looked for, by trying everything; null if there is none.
+ * Return a shortest list of moves whose last step satisfies `isTarget`, or null if there is none.
  *
- * @param {Game} game
- * @param {State} from
- * @param {(after: Step, before: State) => boolean} isFound
+ * @param {Model} model
+ * @param {State} start
+ * @param {(step: Step, before: State) => boolean} isTarget
  * @returns {string[] | null}
  */
-export function way(game, from, isFound) {
-  const seen = new Set([JSON.stringify(from)]);
-  /** @type {Trail[]} */
-  let front = [{ state: from, move: "", before: null }];
-  while (front.length > 0) {
-    /** @type {Trail[]} */
+export function shortestPath(model, start, isTarget) {
+  const seen = new Set([JSON.stringify(start)]);
+  /** @type {SearchNode[]} */
+  let frontier = [{ state: start, move: "", parent: null }];
+  while (frontier.length > 0) {
+    /** @type {SearchNode[]} */
     const next = [];
-    for (const trail of front) {
-      for (const made of moves(game, trail.state)) {
-        const after = { state: made.state, move: made.move, before: trail };
-        if (isFound(made, trail.state)) {
-          return walked(after);
+    for (const node of frontier) {
+      for (const step of nextSteps(model, node.state)) {
+        const child = { state: step.state, move: step.move, parent: node };
+        if (isTarget(step, node.state)) {
+          return pathTo(child);
         }
-        const key = JSON.stringify(made.state);
+        const key = JSON.stringify(step.state);
         if (!seen.has(key)) {
           seen.add(key);
-          next.push(after);
+          next.push(child);
         }
       }
     }
-    front = next;
+    frontier = next;
   }
   return null;
 }
 
 /**
- * Give the moves of a trail.
- *
- * @param {Trail} trail
+ * @param {SearchNode} node
  * @returns {string[]}
  */
-function walked(trail) {
-  return trail.before ? [...walked(trail.before), trail.move] : [];
+function pathTo(node) {
+  return node.parent ? [...pathTo(node.parent), node.move] : [];
 }

@@ -1,149 +1,152 @@
 /**
- * The story: one night, gone through step by step, without the fence and with it. Who reads it
- * chooses when A wakes; before its first step, it shows how the night ends.
+ * The step-by-step walkthrough. The reader chooses when worker A resumes and whether fencing is on.
+ * Step 0 is an overview of the whole scenario.
  *
- * @import { Archive, Frame, Half, Night } from "./record.js"
+ * @import { Frame, Recording, Scenario, Snapshot } from "./record.js"
  */
 
-import { show } from "./address.js";
-import { draw, tell } from "./picture.js";
-import { make, rich, the } from "./rich.js";
-import { filled, words } from "./words.js";
+import { writeFragment } from "./address.js";
+import { renderTimeline, renderTranscript } from "./picture.js";
+import { byId, element, richText } from "./rich.js";
+import { format, messages } from "./words.js";
 
-const LONGEST = 7; // steps, and calls that the picture has room for
-const START = /** @type {[Half, Half]} */ ([
+const MAX_STEPS = 7; // six calls and the pause
+const EMPTY_STORES = /** @type {[Snapshot, Snapshot]} */ ([
   [null, null],
   [null, null],
 ]);
 
-/** The night that the story is about, in minutes after 12:00. */
-const WAKES = "11";
+/** A scenario's key is the minute after 12:00 at which worker A resumes. */
+const DEFAULT_SCENARIO = "11";
 
-export class Story {
-  /** @param {Archive["story"]} nights */
-  constructor(nights) {
-    this.nights = nights;
+export class Walkthrough {
+  /** @param {Recording["story"]} scenarios */
+  constructor(scenarios) {
+    this.scenarios = scenarios;
     this.step = 0;
-    this.fence = /** @type {HTMLInputElement} */ (the("fence"));
-    this.choices = /** @type {HTMLInputElement[]} */ ([...the("wakes").querySelectorAll("input")]);
-    this.fence.addEventListener("change", () => this.go(this.step));
-    the("wakes").addEventListener("change", () => this.go(this.isOver ? this.last : this.step));
-    the("back").addEventListener("click", () => this.go(this.step - 1));
-    the("next").addEventListener("click", () => this.go(this.step + 1));
+    this.fence = /** @type {HTMLInputElement} */ (byId("fence"));
+    this.radios = /** @type {HTMLInputElement[]} */ ([...byId("wakes").querySelectorAll("input")]);
+    this.fence.addEventListener("change", () => this.goTo(this.step));
+    byId("wakes").addEventListener("change", () =>
+      this.goTo(this.isAtEnd ? this.lastStep : this.step),
+    );
+    byId("back").addEventListener("click", () => this.goTo(this.step - 1));
+    byId("next").addEventListener("click", () => this.goTo(this.step + 1));
   }
 
-  /** When A wakes. */
-  get wakes() {
-    return this.choices.find((one) => one.checked)?.value ?? WAKES;
+  /** The key of the selected scenario. */
+  get scenario() {
+    return this.radios.find((radio) => radio.checked)?.value ?? DEFAULT_SCENARIO;
   }
 
-  /** Whether numbers are compared. */
-  get way() {
-    return /** @type {keyof Night} */ (this.fence.checked ? "fenced" : "unfenced");
+  get strategy() {
+    return /** @type {keyof Scenario} */ (this.fence.checked ? "fenced" : "unfenced");
   }
 
-  /** What happens in the night that was chosen. */
   get frames() {
-    return slept(this.nights[this.wakes][this.way]);
+    return withPause(this.scenarios[this.scenario][this.strategy]);
   }
 
-  /** The last step. */
-  get last() {
+  get lastStep() {
     return this.frames.length;
   }
 
   /**
-   * Open what an address names.
+   * Load the state from the URL fragment, using defaults for invalid values.
    *
-   * @param {URLSearchParams} named
+   * @param {URLSearchParams} params
    */
-  open(named) {
-    const wakes = named.get("wakes") ?? WAKES;
-    const isKnown = Object.hasOwn(this.nights, wakes);
-    for (const choice of this.choices) {
-      choice.checked = choice.value === (isKnown ? wakes : WAKES);
+  load(params) {
+    const scenario = params.get("wakes") ?? DEFAULT_SCENARIO;
+    const isKnown = Object.hasOwn(this.scenarios, scenario);
+    for (const radio of this.radios) {
+      radio.checked = radio.value === (isKnown ? scenario : DEFAULT_SCENARIO);
     }
-    this.fence.checked = named.get("fence") === "on";
-    this.step = Math.max(0, Math.min(this.last, Math.trunc(Number(named.get("night"))) || 0));
-    this.isOver = this.step === this.last;
-    this.draw();
+    this.fence.checked = params.get("fence") === "on";
+    this.step = Math.max(0, Math.min(this.lastStep, Math.trunc(Number(params.get("night"))) || 0));
+    this.isAtEnd = this.step === this.lastStep;
+    this.render();
   }
 
-  /**
-   * Go to a step, if there is one.
-   *
-   * @param {number} step
-   */
-  go(step) {
+  /** @param {number} step ignored if negative, and limited to the last step */
+  goTo(step) {
     if (step >= 0) {
-      this.step = Math.min(step, this.last);
-      this.isOver = this.step === this.last;
-      this.draw();
+      this.step = Math.min(step, this.lastStep);
+      this.isAtEnd = this.step === this.lastStep;
+      this.render();
       document.querySelector("#story-picture .new")?.scrollIntoView({ block: "nearest" });
       const fence = this.fence.checked ? "on" : "off";
-      show({ night: String(this.step), fence, wakes: this.wakes });
+      writeFragment({ night: String(this.step), fence, wakes: this.scenario });
     }
   }
 
-  /** Show the step. */
-  draw() {
-    const say = words();
-    const { step, last, frames, way } = this;
-    const isSmall = step === 0; // how it ends
-    const scene = scened(isSmall ? frames : frames.slice(0, step), way, isSmall);
-    draw(the("story-picture"), scene);
-    tell(the("story-list"), scene);
-    the("story-says").replaceChildren(...rich(told(this.wakes, way)[step]));
-    the("story-place").textContent = filled(say.place, { n: step, all: last });
-    the("ending").hidden = !isSmall;
-    the("back").setAttribute("aria-disabled", String(isSmall));
-    the("next").setAttribute("aria-disabled", String(step === last));
-    the("moral").replaceChildren(...rich(say.moral));
-    the("moral").classList.toggle("hides", step < last);
+  render() {
+    const msg = messages();
+    const { step, lastStep, frames, strategy } = this;
+    const isOverview = step === 0;
+    const timeline = toTimeline(isOverview ? frames : frames.slice(0, step), strategy, isOverview);
+    renderTimeline(byId("story-picture"), timeline);
+    renderTranscript(byId("story-list"), timeline);
+    byId("story-says").replaceChildren(...richText(captions(this.scenario, strategy)[step]));
+    byId("story-place").textContent = format(msg.progress, { n: step, total: lastStep });
+    byId("ending").hidden = !isOverview;
+    byId("back").setAttribute("aria-disabled", String(isOverview));
+    byId("next").setAttribute("aria-disabled", String(step === lastStep));
+    byId("moral").replaceChildren(...richText(msg.takeaway));
+    byId("moral").classList.toggle("hides", step < lastStep);
   }
 
-  /** Draw the two nights that are printed, each whole. */
-  drawPaper() {
-    const nights = /** @type {(keyof Night)[]} */ (["unfenced", "fenced"]).flatMap((way) => {
-      const picture = make("div", "picture");
-      draw(picture, scened(slept(this.nights[WAKES][way]), way, false));
-      const text = make("p", "", ...rich(told(WAKES, way)[LONGEST - 1]));
-      return [make("h2", "", words().printed[way]), text, picture];
+  /** Render the whole default scenario, without and with fencing, in the print-only section. */
+  renderForPrint() {
+    const nodes = /** @type {(keyof Scenario)[]} */ (["unfenced", "fenced"]).flatMap((strategy) => {
+      const grid = element("div", "picture");
+      renderTimeline(
+        grid,
+        toTimeline(withPause(this.scenarios[DEFAULT_SCENARIO][strategy]), strategy, false),
+      );
+      const text = element(
+        "p",
+        "",
+        ...richText(captions(DEFAULT_SCENARIO, strategy)[MAX_STEPS - 1]),
+      );
+      return [element("h2", "", messages().printHeadings[strategy]), text, grid];
     });
-    the("paper").replaceChildren(...nights, make("p", "", ...rich(words().moral)));
+    byId("paper").replaceChildren(...nodes, element("p", "", ...richText(messages().takeaway)));
   }
 }
 
 /**
- * Give what is told of a night, step by step.
+ * Return a scenario's captions, indexed by step.
  *
- * @param {string} wakes
- * @param {keyof Night} way
+ * @param {string} scenario
+ * @param {keyof Scenario} strategy
  */
-function told(wakes, way) {
-  const { begins, freezes, goesOn } = words();
-  return [...begins[way], freezes, ...goesOn[/** @type {"5" | "10" | "11"} */ (wakes)][way]];
+function captions(scenario, strategy) {
+  const { introSteps, pauseStep, scenarioSteps } = messages();
+  return [
+    ...introSteps[strategy],
+    pauseStep,
+    ...scenarioSteps[/** @type {"5" | "10" | "11"} */ (scenario)][strategy],
+  ];
 }
 
 /**
- * Put a scene together.
- *
  * @param {Frame[]} frames
- * @param {keyof Night} way
- * @param {boolean} small
+ * @param {keyof Scenario} strategy
+ * @param {boolean} compact
  */
-function scened(frames, way, small) {
+function toTimeline(frames, strategy, compact) {
   const now = frames.at(-1)?.tick ?? 0;
-  const known = { frames, start: START, size: LONGEST, now, beliefs: [], small };
-  return { ...known, numbered: way === "fenced", operator: false };
+  const common = { frames, start: EMPTY_STORES, columns: MAX_STEPS, now, beliefs: [], compact };
+  return { ...common, showEpochs: strategy === "fenced", hasOperator: false };
 }
 
 /**
- * Put A's sleep, in which it makes no call, after its first one.
+ * Insert worker A's pause after its first call. The recording contains only calls.
  *
  * @param {Frame[]} frames
  */
-function slept(frames) {
-  const [first, ...others] = frames;
-  return [first, { ...first, call: "asleep" }, ...others];
+function withPause(frames) {
+  const [first, ...rest] = frames;
+  return [first, { ...first, call: "pause" }, ...rest];
 }

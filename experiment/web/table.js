@@ -1,128 +1,142 @@
 /**
- * The tables of promises: each cell is a button that plays what is behind it.
+ * The guarantee tables. Each cell is a button that plays a demo of its verdict in the scheduler.
  *
- * @import { Archive, Cell } from "./record.js"
- * @typedef {(way: string, promise: string) => void} Play
+ * @import { Cell, Recording } from "./record.js"
+ * @typedef {(name: string, guarantee: string) => void} PlayDemo
  */
 
-import { make, rich, the } from "./rich.js";
-import { words } from "./words.js";
+import { byId, element, richText } from "./rich.js";
+import { messages } from "./words.js";
 
 /**
- * Draw both tables.
+ * Render the table of strategies and the table of restore cases.
  *
- * @param {Archive["cells"]} cells
- * @param {Play} play
+ * @param {Recording["cells"]} cells
+ * @param {PlayDemo} playDemo
  */
-export function drawTables(cells, play) {
-  const say = words();
-  const ways = Object.entries(say.ways);
-  const names = ways.map(([way, [name]], at) => ({
-    way,
-    name: `${at + 1}. ${name}`,
-    short: String(at + 1),
+export function renderTables(cells, playDemo) {
+  const msg = messages();
+  const strategies = Object.entries(msg.ways);
+  const columns = strategies.map(([name, [title]], i) => ({
+    name,
+    title: `${i + 1}. ${title}`,
+    short: String(i + 1),
   }));
-  const first = table([], names, cells, play);
-  const groups = ways.flatMap(([way, [name]], at) =>
-    `${way}.sink` in cells ? [{ name, short: String(at + 1) }] : [],
+  const strategyTable = createTable([], columns, cells, playDemo);
+  const groups = strategies.flatMap(([name, [title]], i) =>
+    `${name}.sink` in cells ? [{ title, short: String(i + 1) }] : [],
   );
-  const restored = ["fenced", "sealed"].flatMap((way) =>
-    Object.entries(say.cases).map(([put, [name, , short]]) => ({
-      way: `${way}.${put}`,
-      name,
+  const restoreColumns = ["fenced", "sealed"].flatMap((strategy) =>
+    Object.entries(msg.cases).map(([restoreCase, [title, , short]]) => ({
+      name: `${strategy}.${restoreCase}`,
+      title,
       short,
     })),
   );
-  const second = table(groups, restored, cells, play);
-  const mended = make("tr", "mended", make("th", "", ...rich(say.after)));
-  mended.append(
-    ...restored.map(({ way }) => {
-      const told = make("button", "cell", make("span", "wide", say.unharmed), sign("✓", "narrow"));
-      told.type = "button";
-      told.addEventListener("click", () => play(`${way}_reconciled`, mendedPromise(cells[way])));
-      return make("td", "", told);
+  const restoreTable = createTable(groups, restoreColumns, cells, playDemo);
+  const reconciledRow = element("tr", "mended", element("th", "", ...richText(msg.afterReconcile)));
+  reconciledRow.append(
+    ...restoreColumns.map(({ name }) => {
+      const button = element(
+        "button",
+        "cell",
+        element("span", "wide", msg.sameAsNoRestore),
+        createIcon("✓", "narrow"),
+      );
+      button.type = "button";
+      button.addEventListener("click", () =>
+        playDemo(`${name}_reconciled`, reconcileGoal(cells[name])),
+      );
+      return element("td", "", button);
     }),
   );
-  second.tBodies[0].append(mended);
-  const legend = make(
+  restoreTable.tBodies[0].append(reconciledRow);
+  const legend = element(
     "p",
     "narrow quiet",
-    ways.map(([, [name]], at) => `${at + 1}\u00a0${name}`).join(" · "),
+    strategies.map(([, [title]], i) => `${i + 1}\u00a0${title}`).join(" · "),
   );
-  the("guarantees").replaceChildren(legend, first);
-  the("restores").replaceChildren(second);
+  byId("guarantees").replaceChildren(legend, strategyTable);
+  byId("restores").replaceChildren(restoreTable);
 }
 
 /**
- * Choose what is worth showing after `reconcile`: the first promise that is broken without it.
+ * Choose the guarantee for a demo of `reconcile`: one that is violated without it.
  *
- * @param {Record<string, Cell>} cells
+ * @param {Record<string, Cell>} cells the verdicts without `reconcile`
  */
-function mendedPromise(cells) {
-  const names = Object.keys(words().promises).filter((name) => cells[name].verdict === "broken");
-  return ["overwrite", "split", ...names].find((name) => names.includes(name)) ?? "window";
+function reconcileGoal(cells) {
+  const violated = Object.keys(messages().promises).filter(
+    (name) => cells[name].verdict === "broken",
+  );
+  return ["overwrite", "split", ...violated].find((name) => violated.includes(name)) ?? "window";
 }
 
 /**
- * Make a table with a line for each promise.
+ * Create a table with a row for each guarantee and a column for each model.
  *
- * @param {{ name: string, short: string }[]} groups
- * @param {{ way: string, name: string, short: string }[]} ways
- * @param {Archive["cells"]} cells
- * @param {Play} play
+ * @param {{ title: string, short: string }[]} groups headings that divide the columns evenly
+ * @param {{ name: string, title: string, short: string }[]} columns
+ * @param {Recording["cells"]} cells
+ * @param {PlayDemo} playDemo
  */
-function table(groups, ways, cells, play) {
-  const say = words();
-  const corner = make("th", "", say.promise);
-  const heads = ways.map(({ name, short }) => {
-    const head = make("th", "", make("span", "wide", name), make("span", "narrow", short));
-    head.scope = "col";
-    return head;
+function createTable(groups, columns, cells, playDemo) {
+  const msg = messages();
+  const corner = element("th", "", msg.guarantee);
+  const headers = columns.map(({ title, short }) => {
+    const th = element("th", "", element("span", "wide", title), element("span", "narrow", short));
+    th.scope = "col";
+    return th;
   });
-  const lines = Object.entries(say.promises).map(([promise, [short, long]]) => {
-    const head = make("th", "", make("span", "wide", long), make("span", "narrow", short));
-    head.scope = "row";
-    if (promise === "late") {
-      head.append(make("small", "wide", say.needless));
+  const rows = Object.entries(msg.promises).map(([guarantee, [short, long]]) => {
+    const th = element("th", "", element("span", "wide", long), element("span", "narrow", short));
+    th.scope = "row";
+    if (guarantee === "late") {
+      th.append(element("small", "wide", msg.lateWriteNote));
     }
-    const buttons = ways.map(({ way }) => cell(cells[way][promise], () => play(way, promise)));
-    return make("tr", promise, head, ...buttons);
+    const buttons = columns.map(({ name }) =>
+      createCell(cells[name][guarantee], () => playDemo(name, guarantee)),
+    );
+    return element("tr", guarantee, th, ...buttons);
   });
-  const over = groups.map(({ name, short }) => {
-    const head = make("th", "", `${short}. ${name}`);
-    head.colSpan = ways.length / groups.length;
-    return head;
+  const groupHeaders = groups.map(({ title, short }) => {
+    const th = element("th", "", `${short}. ${title}`);
+    th.colSpan = columns.length / groups.length;
+    return th;
   });
-  const top = over.length > 0 ? [make("tr", "", make("td"), ...over)] : [];
-  const made = make("table", "", make("thead", "", ...top, make("tr", "", corner, ...heads)));
-  made.append(make("tbody", "", ...lines));
-  return made;
+  const groupRow =
+    groupHeaders.length > 0 ? [element("tr", "", element("td"), ...groupHeaders)] : [];
+  const table = element(
+    "table",
+    "",
+    element("thead", "", ...groupRow, element("tr", "", corner, ...headers)),
+  );
+  table.append(element("tbody", "", ...rows));
+  return table;
 }
 
 /**
- * Make a cell.
- *
- * @param {Cell} found
- * @param {() => void} play
+ * @param {Cell} cell
+ * @param {() => void} onClick
  */
-function cell(found, play) {
-  const isBroken = found.verdict === "broken";
-  const told = make("span", "wide", isBroken ? words().broken : words().kept);
-  const style = `cell ${isBroken ? "broken" : ""}`;
-  const button = make("button", style, sign(isBroken ? "✗" : "✓"), " ", told);
+function createCell(cell, onClick) {
+  const isViolated = cell.verdict === "broken";
+  const label = element("span", "wide", isViolated ? messages().violated : messages().holds);
+  const className = `cell ${isViolated ? "broken" : ""}`;
+  const button = element("button", className, createIcon(isViolated ? "✗" : "✓"), " ", label);
   button.type = "button";
-  button.addEventListener("click", play);
-  return make("td", "", button);
+  button.addEventListener("click", onClick);
+  return element("td", "", button);
 }
 
 /**
- * Make a sign, which the words beside it say too.
+ * Create an icon that screen readers skip, because the adjacent label says the same.
  *
- * @param {string} text
- * @param {string} [style]
+ * @param {string} symbol
+ * @param {string} [className]
  */
-function sign(text, style) {
-  const made = make("span", style, text);
-  made.setAttribute("aria-hidden", "true");
-  return made;
+function createIcon(symbol, className) {
+  const icon = element("span", className, symbol);
+  icon.setAttribute("aria-hidden", "true");
+  return icon;
 }

@@ -1,233 +1,250 @@
 /**
- * What a game is about and what it has come to, in words.
+ * The scheduler's explanatory text: rules, goal, status line and hints. A function whose sentence
+ * does not apply returns "".
  *
  * @import { Frame } from "./record.js"
- * @import { Match } from "./match.js"
+ * @import { Game } from "./match.js"
  */
 
-import { broken, isStarting, newlyBroken } from "./frames.js";
-import { harmed } from "./harm.js";
-import { labelled } from "./panel.js";
-import { compared, isAccepted, isRefused } from "./phrases.js";
-import { moves } from "./play.js";
-import { counted, filled, joined, time, words } from "./words.js";
+import { mustSeal, newViolations, violationsIn } from "./frames.js";
+import { explainViolation } from "./harm.js";
+import { stepLabel } from "./panel.js";
+import { compareEpochs, isAcceptedWrite, isRejectedWrite } from "./phrases.js";
+import { nextSteps } from "./play.js";
+import { format, formatNumber, formatTime, joinSentences, messages } from "./words.js";
 
 /**
- * Say by which rules a game is played.
+ * Describe the restore case if there is one, and the strategy otherwise.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-export function introduction({ strategy, game }) {
-  const say = words();
-  const [, rule] = say.ways[/** @type {keyof typeof say.ways} */ (strategy)];
-  if (!game.case) {
+export function describeRules({ strategy, model }) {
+  const msg = messages();
+  const [, rule] = msg.ways[/** @type {keyof typeof msg.ways} */ (strategy)];
+  if (!model.case) {
     return rule;
   }
-  const [, what] = say.cases[/** @type {keyof typeof say.cases} */ (game.case)];
-  return joined(filled(say.restored, { what }), game.mended ? say.mended : "");
+  const [, stores] = msg.cases[/** @type {keyof typeof msg.cases} */ (model.case)];
+  return joinSentences(format(msg.restoreRule, { stores }), model.mended ? msg.reconcileRule : "");
 }
 
 /**
- * Say which promise is to be broken: in one sentence that the aim's light says too, and in one more.
+ * Return [headline, detail]. The goal's indicator repeats the headline, so narrow screens omit it.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-export function purpose({ aim }) {
-  const say = words();
-  const [, promise] = say.promises[/** @type {keyof typeof say.promises} */ (aim)];
-  return aim === "window" ? [say.aim, say.isOld] : ["", filled(say.otherAim, { promise })];
+export function describeGoal({ goal }) {
+  const msg = messages();
+  const [, guarantee] = msg.promises[/** @type {keyof typeof msg.promises} */ (goal)];
+  return goal === "window"
+    ? [msg.defaultGoal, msg.defaultGoalDetail]
+    : ["", format(msg.otherGoal, { guarantee })];
 }
 
-/**
- * Say what a game has come to.
- *
- * @param {Match} match
- */
-export function verdict(match) {
-  const { frames, at, isShown, steps } = match;
+/** @param {Game} game */
+export function statusText(game) {
+  const { frames, position, isDemo, steps } = game;
   const last = frames.at(-1);
   if (!last) {
-    return words().start;
+    return messages().firstStep;
   }
-  const call = blamed(match);
-  if (call >= 0) {
-    return joined(early(last), harmed(match, call), worse(match), count(match));
+  const index = findViolation(game);
+  if (index >= 0) {
+    return joinSentences(
+      explainEarlyWrite(last),
+      explainViolation(game, index),
+      mismatchWarning(game),
+      violationCountText(game),
+    );
   }
-  if (isShown && at === steps.length) {
-    return joined(why(match, last), tried(match));
+  if (isDemo && position === steps.length) {
+    return joinSentences(explainGuarantee(game, last), coverageText(game));
   }
-  if (isRefused(last)) {
-    return joined(refusal(last), lower(last) ? vain(match) : "");
+  if (isRejectedWrite(last)) {
+    return joinSentences(explainRejection(last), staleComparison(last) ? impossibleText(game) : "");
   }
-  return early(last) || (isLost(match) ? lost(match) : situation(match));
+  return explainEarlyWrite(last) || (isDeadEnd(game) ? deadEndText(game) : describeHolder(game));
 }
 
 /**
- * Give the place of the call that there is something to say about: the last one, if it has broken a
- * promise, and else the one that has reached the aim; or -1.
+ * Return the index of the frame to explain: the last one if it violated a guarantee, otherwise the
+ * one that reached the goal, otherwise -1.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-function blamed({ aim, frames }) {
+function findViolation({ goal, frames }) {
   const last = frames.length - 1;
-  const isNew = newlyBroken(frames, last).length > 0;
-  return isNew ? last : frames.findIndex((frame) => frame.broken.includes(aim));
+  const isNew = newViolations(frames, last).length > 0;
+  return isNew ? last : frames.findIndex((frame) => frame.broken.includes(goal));
 }
 
 /**
- * Tell whether the aim can't be reached any more, where that is quickly found.
+ * Return whether the goal has become unreachable. Restore cases are too slow to search after every
+ * move, so they always return false.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-function isLost(match) {
-  return !match.game.case && match.cell.verdict === "broken" && !match.plan();
+function isDeadEnd(game) {
+  return !game.model.case && game.cell.verdict === "broken" && !game.solve();
+}
+
+/** @param {Game} game */
+function deadEndText({ goal, model }) {
+  const msg = messages();
+  return joinSentences(
+    msg.goalUnreachable,
+    goal === "window" && !model.case ? msg.requiredOrder : "",
+  );
 }
 
 /**
- * Say that the aim can't be reached any more, and by which order it could have been.
+ * At the end of a demo, state how many interleavings violate the guarantee.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-function lost({ aim, game }) {
-  const say = words();
-  return joined(say.lost, aim === "window" && !game.case ? say.order : "");
+function violationCountText({ goal, cell, isDemo, isWon }) {
+  const msg = messages();
+  const values = { n: formatNumber(cell.broken), total: formatNumber(cell.schedules) };
+  return isDemo && isWon
+    ? format(goal === "stuck" ? msg.violatingStates : msg.violatingInterleavings, values)
+    : "";
 }
 
 /**
- * Say how often a promise is broken, where the game was played to show that.
+ * After an overwrite, name the worker whose completion would make the two stores disagree.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-function count({ aim, cell, isShown, isWon }) {
-  const say = words();
-  const known = { n: counted(cell.broken), all: counted(cell.schedules) };
-  return isShown && isWon ? filled(aim === "stuck" ? say.countStates : say.count, known) : "";
-}
-
-/**
- * Say who can make an overwritten report worse by saying that the job is done, if somebody can.
- *
- * @param {Match} match
- */
-function worse({ game, state }) {
-  const now = broken(game, state);
-  if (!now.includes("overwrite") || now.includes("split")) {
+function mismatchWarning({ model, state }) {
+  const violated = violationsIn(model, state);
+  if (!violated.includes("overwrite") || violated.includes("split")) {
     return "";
   }
-  const next = moves(game, state).find((made) => broken(game, made.state).includes("split"));
-  return next ? filled(words().worse, { B: `{${next.actor}}` }) : "";
+  const next = nextSteps(model, state).find((step) =>
+    violationsIn(model, step.state).includes("split"),
+  );
+  return next ? format(messages().mismatchWarning, { B: `{${next.actor}}` }) : "";
 }
 
 /**
- * Say how much was tried where a promise holds.
+ * State how many interleavings were checked for a guarantee that holds.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-function tried({ aim, cell }) {
-  const say = words();
-  return filled(aim === "stuck" ? say.states : say.tried, { all: counted(cell.schedules) });
+function coverageText({ goal, cell }) {
+  const msg = messages();
+  return format(goal === "stuck" ? msg.checkedStates : msg.checkedInterleavings, {
+    total: formatNumber(cell.schedules),
+  });
 }
 
 /**
- * Say that it can't be done, where that is so.
+ * State that no interleaving reaches the goal, if that is the case.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-function vain(match) {
-  if (match.cell.verdict !== "holds") {
+function impossibleText(game) {
+  if (game.cell.verdict !== "holds") {
     return "";
   }
-  const all = counted(match.cell.schedules);
-  return match.aim === "window" ? filled(words().vain, { all }) : tried(match);
+  const total = formatNumber(game.cell.schedules);
+  return game.goal === "window" ? format(messages().goalImpossible, { total }) : coverageText(game);
 }
 
 /**
- * Say who has the job, whether it has started, and who only believes that the job is its own.
+ * Describe which worker holds the lease, or wrongly assumes that it does.
  *
- * @param {Match} match
+ * @param {Game} game
  */
-function situation({ game, state }) {
-  const say = words();
-  const [row] = game.values[state.leases];
-  const workers = state.workers.map((place) => game.nodes[place]);
-  const beliefs = workers.map((worker) => game.values[worker.belief]);
+function describeHolder({ model, state }) {
+  const msg = messages();
+  const [row] = model.values[state.leases];
+  const nodes = state.workers.map((id) => model.nodes[id]);
+  const beliefs = nodes.map((node) => model.values[node.belief]);
   if (!row || row.result || !row.deadline) {
     return "";
   }
   const holder = "AB".indexOf(row.owner);
-  const waits = holder >= 0 && isStarting(game, workers[holder]);
+  const isPending = holder >= 0 && mustSeal(model, nodes[holder]);
   const isBoth = beliefs.every(Boolean);
   const who = `{${"AB"[isBoth ? 1 - holder : holder]}}`;
-  const mine = waits ? say.starts : say.mine;
-  const text = isBoth ? say.both : state.tick < row.deadline ? mine : say.over;
-  return beliefs[holder] || waits ? filled(text, { who, time: time(row.deadline) }) : "";
+  const held = isPending ? msg.mustSeal : msg.leaseHeld;
+  const template = isBoth
+    ? msg.bothAssumeLease
+    : state.tick < row.deadline
+      ? held
+      : msg.leaseExpired;
+  return beliefs[holder] || isPending
+    ? format(template, { who, time: formatTime(row.deadline) })
+    : "";
 }
 
 /**
- * Say how far it is to the aim, or which move is next.
- *
- * @param {Match} match
- * @param {string[] | null} plan
- * @param {boolean} isNext
+ * @param {Game} game
+ * @param {string[] | null} solution the result of `game.solve()`
+ * @param {boolean} revealMove whether to name the next move instead of the distance to the goal
  */
-export function advice(match, plan, isNext) {
-  const { cell, game, state } = match;
-  const say = words();
+export function hintText(game, solution, revealMove) {
+  const { cell, model, state } = game;
+  const msg = messages();
   if (cell.verdict === "holds") {
-    return vain(match);
+    return impossibleText(game);
   }
-  if (!plan) {
-    return lost(match);
+  if (!solution) {
+    return deadEndText(game);
   }
-  const next = moves(game, state).find((made) => made.move === plan[0]);
-  if (isNext && next) {
-    return filled(say.next, { move: labelled(game, next) });
+  const next = nextSteps(model, state).find((step) => step.move === solution[0]);
+  if (revealMove && next) {
+    return format(msg.nextStep, { move: stepLabel(model, next) });
   }
-  return plan.length === 1 ? say.hintOne : filled(say.hint, { n: plan.length });
+  return solution.length === 1 ? msg.oneStepLeft : format(msg.stepsLeft, { n: solution.length });
 }
 
 /**
- * Say why a promise holds, as the game has just shown.
+ * At the end of a demo, explain why the guarantee holds.
  *
- * @param {Match} match
+ * @param {Game} game
  * @param {Frame} last
  */
-function why({ aim }, last) {
-  const say = words().why;
-  return last.call === "guard" ? refusal(last) : say[/** @type {keyof typeof say} */ (aim)];
+function explainGuarantee({ goal }, last) {
+  const reasons = messages().why;
+  return last.call === "guard"
+    ? explainRejection(last)
+    : reasons[/** @type {keyof typeof reasons} */ (goal)];
 }
 
 /**
- * Give the numbers by which a report was refused, if it was because of them.
+ * Return the epoch comparison of a rejected write if its epoch was too low, and null otherwise.
  *
  * @param {Frame} frame
  */
-function lower(frame) {
-  const found = compared(frame, frame.sink);
-  return found?.sign === "<" ? found : null;
+function staleComparison(frame) {
+  const epochs = compareEpochs(frame, frame.sink);
+  return epochs?.sign === "<" ? epochs : null;
+}
+
+/** @param {Frame} frame a rejected write */
+function explainRejection(frame) {
+  const { guardRejection, fenceRejection } = messages();
+  const workers = { who: `{${frame.actor}}`, other: `{${frame.leases[0].owner}}` };
+  const epochs = staleComparison(frame);
+  const template =
+    frame.call === "write"
+      ? fenceRejection
+      : epochs
+        ? guardRejection.superseded
+        : guardRejection.expired;
+  return format(template, { ...workers, ...epochs });
 }
 
 /**
- * Say why a report was refused.
+ * Explain that a write between the new holder's claim and its seal is not stale.
  *
  * @param {Frame} frame
  */
-function refusal(frame) {
-  const { guarded, overtaken } = words();
-  const known = { who: `{${frame.actor}}`, other: `{${frame.leases[0].owner}}` };
-  const found = lower(frame);
-  const text = frame.call === "write" ? overtaken : found ? guarded.overtaken : guarded.late;
-  return filled(text, { ...known, ...found });
-}
-
-/**
- * Explain a report that looks old and isn't: who has the job has not started yet.
- *
- * @param {Frame} frame
- */
-function early(frame) {
-  const { actor, waits } = frame;
-  return isAccepted(frame) && waits
-    ? filled(words().early, { who: `{${actor}}`, other: `{${waits}}` })
+function explainEarlyWrite(frame) {
+  const { actor, pendingHolder } = frame;
+  return isAcceptedWrite(frame) && pendingHolder
+    ? format(messages().writeBeforeSeal, { who: `{${actor}}`, other: `{${pendingHolder}}` })
     : "";
 }

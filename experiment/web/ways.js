@@ -1,64 +1,56 @@
 /**
- * The ways of working: a button for each, with the fewest moves in which its aim was reached.
+ * The strategy buttons. Each shows the fewest steps in which the user has reached the goal.
  *
- * @import { Match } from "./match.js"
+ * @import { Game } from "./match.js"
  */
 
-import { make, the } from "./rich.js";
-import { filled, words } from "./words.js";
+import { byId, element } from "./rich.js";
+import { format, messages } from "./words.js";
 
-export class Ways {
-  /** @param {(way: string) => void} choose */
-  constructor(choose) {
-    /** @type {Map<string, number>} in how many moves the aim was reached, by strategy */
-    this.won = new Map();
-    const buttons = this.names.map((way) => {
-      const button = make("button", "way");
+export class StrategyPicker {
+  /** @param {(strategy: string) => void} onSelect */
+  constructor(onSelect) {
+    /** @type {Map<string, number>} the fewest steps to the goal, by model name */
+    this.bestScores = new Map();
+    const buttons = this.names.map((strategy) => {
+      const button = element("button", "way");
       button.type = "button";
-      button.dataset.way = way;
-      button.addEventListener("click", () => choose(way));
+      button.dataset.way = strategy;
+      button.addEventListener("click", () => onSelect(strategy));
       return button;
     });
-    the("strategies").replaceChildren(...buttons);
+    byId("strategies").replaceChildren(...buttons);
   }
 
-  /** The strategies, in their order. */
+  /** The strategies in display order. */
   get names() {
-    return Object.keys(words().ways);
+    return Object.keys(messages().ways);
+  }
+
+  /** @param {Game} game */
+  recordWin({ name, wonAt }) {
+    this.bestScores.set(name, Math.min(wonAt, this.bestScores.get(name) ?? Infinity));
   }
 
   /**
-   * Remember a game that was won.
+   * Return the following strategy, wrapping around after the last.
    *
-   * @param {Match} match
+   * @param {string} strategy
    */
-  note({ name, wonAt }) {
-    this.won.set(name, Math.min(wonAt, this.won.get(name) ?? Infinity));
+  next(strategy) {
+    return this.names[this.names.indexOf(strategy) + 1] ?? this.names[0];
   }
 
-  /**
-   * Name the strategy after this one; the first after the last.
-   *
-   * @param {string} way
-   */
-  after(way) {
-    return this.names[this.names.indexOf(way) + 1] ?? this.names[0];
-  }
-
-  /**
-   * Show which one is played.
-   *
-   * @param {string} chosen
-   */
-  draw(chosen) {
-    const { best: say, ways } = words();
-    for (const [at, button] of [...the("strategies").children].entries()) {
-      const way = this.names[at];
-      const [name] = ways[/** @type {keyof typeof ways} */ (way)];
-      const least = this.won.get(way);
-      const best = least ? [" · ", make("b", "", filled(say, { n: least }))] : [];
-      button.replaceChildren(`${at + 1}. ${name}`, ...best);
-      button.setAttribute("aria-pressed", String(way === chosen));
+  /** @param {string} selected */
+  render(selected) {
+    const msg = messages();
+    for (const [index, button] of [...byId("strategies").children].entries()) {
+      const strategy = this.names[index];
+      const [title] = msg.ways[/** @type {keyof typeof msg.ways} */ (strategy)];
+      const best = this.bestScores.get(strategy);
+      const score = best ? [" · ", element("b", "", format(msg.bestScore, { n: best }))] : [];
+      button.replaceChildren(`${index + 1}. ${title}`, ...score);
+      button.setAttribute("aria-pressed", String(strategy === selected));
     }
   }
 }

@@ -1,55 +1,40 @@
-/** The words of the page's language, and how numbers and times read in it. */
+/** Message lookup and formatting in the page's current language. */
 
 import { CHINESE } from "./chinese.js";
 import { ENGLISH } from "./english.js";
 
-/** @typedef {typeof ENGLISH} Words */
-/** @typedef {Record<string, string | number>} Known what is filled in */
-
-/**
- * Give the words of the page's language.
- *
- * @returns {Words}
- */
-export function words() {
+/** @returns {typeof ENGLISH} */
+export function messages() {
   return document.documentElement.lang === "zh" ? CHINESE : ENGLISH;
 }
 
 /**
- * Fill in what is known.
+ * Substitute `{name}` placeholders. Those without a value, such as `{A}`, are left for `richText`.
  *
- * @param {string} text
- * @param {Known} known
+ * @param {string} template
+ * @param {Record<string, string | number>} values
  * @returns {string}
  */
-export function filled(text, known) {
-  return text.replace(/\{(\w+)\}/g, (whole, name) => String(known[name] ?? whole));
+export function format(template, values) {
+  return template.replace(/\{(\w+)\}/g, (whole, name) => String(values[name] ?? whole));
 }
 
-/**
- * Write a number as the page's language does.
- *
- * @param {number} number
- */
-export function counted(number) {
+/** @param {number} number */
+export function formatNumber(number) {
   return number.toLocaleString(document.documentElement.lang);
 }
 
-/**
- * Write a tick as a time of that night.
- *
- * @param {number} tick
- */
-export function time(tick) {
+/** @param {number} tick minutes after 12:00 */
+export function formatTime(tick) {
   const minutes = String(tick % 60).padStart(2, "0");
   return `${12 + Math.floor(tick / 60)}:${minutes}`;
 }
 
 /**
- * Join sentences, as the language does.
+ * Join the non-empty sentences. Chinese puts no space between them.
  *
  * @param {...string} sentences
  */
-export function joined(...sentences) {
-  return sentences.filter(Boolean).join(words().gap);
+export function joinSentences(...sentences) {
+  return sentences.filter(Boolean).join(messages().sentenceGap);
 }
