@@ -43,8 +43,13 @@ export function writeFragment(state) {
  */
 export function hashFrames(frames) {
   const fields = frames.map((frame) => [
-    ...[frame.tick, frame.actor, frame.call, frame.arguments, frame.answer],
-    ...[frame.leases, frame.sink],
+    frame.tick,
+    frame.actor,
+    frame.call,
+    frame.arguments,
+    frame.answer,
+    frame.leases,
+    frame.sink,
   ]);
   let hash = 0;
   for (const char of JSON.stringify(fields)) {

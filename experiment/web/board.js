@@ -31,7 +31,10 @@ export class Scheduler {
     this.timer = 0;
     this.hints = 0; // hints requested since the last move
     this.notice = ""; // a warning about the link that was opened
-    this.panel = new MovePanel((move) => this.update(() => this.game.play(move)));
+    this.panel = new MovePanel((move) => {
+      this.game.play(move);
+      this.update();
+    });
     this.addListeners();
   }
 
@@ -42,14 +45,12 @@ export class Scheduler {
     byId("hint").addEventListener("click", () => this.showHint());
     byId("copy").addEventListener("click", () => this.copyLink());
     byId("onwards").addEventListener("click", () => this.startNextStrategy());
-    byId("looks").addEventListener("change", () => this.update(() => {}));
+    byId("looks").addEventListener("change", () => this.update());
     byId("others").addEventListener("click", () => this.showAllIndicators());
     byId("reconcile").addEventListener("change", () => {
-      const [strategy, restore] = this.game.name.split(".");
-      const other = restore.endsWith("_reconciled")
-        ? restore.split("_")[0]
-        : `${restore}_reconciled`;
-      this.start(`${strategy}.${other}`, this.game.goal);
+      const { strategy, model, goal } = this.game;
+      const suffix = model.mended ? "" : "_reconciled";
+      this.start(`${strategy}.${model.case}${suffix}`, goal);
     });
   }
 
@@ -58,20 +59,14 @@ export class Scheduler {
    * @param {string} goal the guarantee to violate
    */
   start(name, goal) {
-    this.update(() => {
-      this.game = new Game(this.recording, name, goal);
-    });
+    this.game = new Game(this.recording, name, goal);
+    this.update();
   }
 
-  /**
-   * Stop any playback and show the result of a user action.
-   *
-   * @param {() => void} action
-   */
-  update(action) {
+  /** Stop any playback and show the result of a user action. */
+  update() {
     window.clearInterval(this.timer);
     byId("verdict").removeAttribute("aria-busy");
-    action();
     this.refresh();
   }
 
@@ -100,9 +95,8 @@ export class Scheduler {
    */
   goTo(position) {
     if (position >= 0 && position <= this.game.steps.length) {
-      this.update(() => {
-        this.game.position = position;
-      });
+      this.game.position = position;
+      this.update();
     }
   }
 
@@ -112,7 +106,8 @@ export class Scheduler {
    * @param {URLSearchParams} params
    */
   load(params) {
-    const [name, goal] = [params.get("way") ?? "", params.get("aim") ?? DEFAULT_GOAL];
+    const name = params.get("way") ?? "";
+    const goal = params.get("aim") ?? DEFAULT_GOAL;
     const msg = messages();
     const isKnown = Object.hasOwn(this.recording.games, name) && Object.hasOwn(msg.promises, goal);
     this.game = isKnown
@@ -120,9 +115,13 @@ export class Scheduler {
       : new Game(this.recording, "unfenced", DEFAULT_GOAL);
     /** @type {HTMLInputElement} */ (byId("looks")).checked = params.get("looks") === "on";
     const isOutdated = params.has("seen") && params.get("seen") !== hashFrames(this.game.frames);
-    this.notice = isOutdated ? msg.linkOutdated : "";
-    this.notice = this.game.unplayed ? msg.linkImpossible : this.notice;
-    this.notice = isKnown ? this.notice : msg.linkUnknown;
+    if (!isKnown) {
+      this.notice = msg.linkUnknown;
+    } else if (this.game.unplayed) {
+      this.notice = msg.linkImpossible;
+    } else {
+      this.notice = isOutdated ? msg.linkOutdated : "";
+    }
     this.render();
   }
 
@@ -227,9 +226,8 @@ export class Scheduler {
   scrollToLastCall() {
     const scene = byId("scene");
     const last = /** @type {HTMLElement | null} */ (scene.querySelector(".new"));
-    const [right, bottom] = last
-      ? [last.offsetLeft + last.offsetWidth, last.offsetTop + last.offsetHeight]
-      : [0, 0];
+    const right = last ? last.offsetLeft + last.offsetWidth : 0;
+    const bottom = last ? last.offsetTop + last.offsetHeight : 0;
     scene.scrollTo({
       left: right + SCENE_PADDING_PX - scene.clientWidth,
       // On narrow screens, the current time appears below the last call.
@@ -249,10 +247,11 @@ export class Scheduler {
     byId("onwards").textContent = format(msg.nextStrategy, { n: next });
     const hasTried = game.isWon || this.hints > 0 || game.frames.some(isRejectedWrite);
     const isImpossible = game.cell.verdict === "holds" && hasTried;
-    const isLast = next === 1 || game.name.includes(".");
+    const isRestore = game.model.case !== "";
+    const isLast = next === 1 || isRestore;
     byId("onwards").classList.toggle("hides", isLast || !(game.isWon || isImpossible));
     byId("board").classList.toggle("has-looks", isChecked("looks") || game.moves.includes("c"));
-    byId("reconciles").hidden = !game.name.includes(".");
+    byId("reconciles").hidden = !isRestore;
     /** @type {HTMLInputElement} */ (byId("reconcile")).checked = game.model.mended;
   }
 }
@@ -265,11 +264,11 @@ export class Scheduler {
  */
 function describeBelief(belief, isPending) {
   const { assumesLease, noLease, notStarted } = messages();
-  return belief
-    ? format(assumesLease, { time: formatTime(belief[1]) })
-    : isPending
-      ? notStarted
-      : noLease;
+  if (belief) {
+    const [, deadline] = belief;
+    return format(assumesLease, { time: formatTime(deadline) });
+  }
+  return isPending ? notStarted : noLease;
 }
 
 /** @param {string} id */

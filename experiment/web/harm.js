@@ -80,11 +80,9 @@ function describeRemedy({ cells, model, name, strategy }, guarantee, frame) {
   if (model.case && !model.mended) {
     return holdsIn(`${name}_reconciled`) ? remedies.reconcile : remedies.both;
   }
-  const cause = isAcceptedWrite(frame) && causes[/** @type {keyof typeof causes} */ (strategy)];
-  return format(
-    joinSentences(cause || "", holdsIn("fenced") ? remedies.fenced : remedies.sealed),
-    placeholders(frame),
-  );
+  const cause = isAcceptedWrite(frame) ? causes[/** @type {keyof typeof causes} */ (strategy)] : "";
+  const remedy = holdsIn("fenced") ? remedies.fenced : remedies.sealed;
+  return format(joinSentences(cause ?? "", remedy), placeholders(frame));
 }
 
 /**

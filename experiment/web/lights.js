@@ -19,18 +19,18 @@ export function renderIndicators(frames, goal, showAll) {
     const violation = frames.find((frame) => frame.broken.includes(guarantee));
     const isGoal = guarantee === goal;
     const label = isGoal ? msg.goals[/** @type {keyof typeof msg.goals} */ (guarantee)] : short;
-    const icon = element("b", "", isGoal ? (violation ? "●" : "○") : violation ? "✗" : "✓");
+    const [intactIcon, violatedIcon] = isGoal ? ["○", "●"] : ["✓", "✗"];
+    const icon = element("b", "", violation ? violatedIcon : intactIcon);
     icon.setAttribute("aria-hidden", "true");
     const item = element(
       "li",
       `light ${guarantee} ${violation ? "out" : ""} ${isGoal ? "aim" : ""}`,
       icon,
     );
-    const detail = violation
-      ? formatCause(violation, isGoal ? msg.goalReachedBy : msg.violatedBy)
-      : isGoal
-        ? msg.goalPending
-        : "";
+    let detail = isGoal ? msg.goalPending : "";
+    if (violation) {
+      detail = formatCause(violation, isGoal ? msg.goalReachedBy : msg.violatedBy);
+    }
     item.append(element("span", "", label), element("small", "", detail));
     item.title = long;
     return item;

@@ -153,5 +153,6 @@ function illustrates(model, step, guarantee) {
   if (typeof step.call !== "number" || (model.case && !step.state.restored)) {
     return false;
   }
-  return ILLUSTRATIONS[guarantee](toFrame(model, step), model.case ? 2 : 1);
+  const firstEpoch = model.case ? 2 : 1; // restore cases start after an earlier lease
+  return ILLUSTRATIONS[guarantee](toFrame(model, step), firstEpoch);
 }

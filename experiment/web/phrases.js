@@ -83,7 +83,10 @@ export function actionLabel(frame, who) {
  * @param {Frame} frame
  */
 function callKind({ call, answer }) {
-  return call === "get" ? (answer?.owner ? "check" : "fence") : call;
+  if (call !== "get") {
+    return call;
+  }
+  return answer?.owner ? "check" : "fence";
 }
 
 /**
@@ -94,10 +97,20 @@ function callKind({ call, answer }) {
  * @param {Snapshot} sink the sink before the call
  */
 export function compareEpochs({ call, arguments: args, leases }, sink) {
-  const isSink = call === "write" || call === "seal";
-  const highest = isSink ? sink[0]?.fence : call === "guard" ? leases[0].epoch : 0;
+  let highest = 0;
+  if (call === "write" || call === "seal") {
+    highest = sink[0]?.fence;
+  } else if (call === "guard") {
+    highest = leases[0].epoch;
+  }
+  if (!highest) {
+    return null;
+  }
   const n = args.epoch ?? args.lease?.epoch;
-  return highest ? { n, highest, sign: n < highest ? "<" : n > highest ? ">" : "=" } : null;
+  if (n < highest) {
+    return { n, highest, sign: "<" };
+  }
+  return { n, highest, sign: n > highest ? ">" : "=" };
 }
 
 /** @param {Frame} frame */
@@ -162,5 +175,7 @@ function fenceLabel({ fence, epoch }) {
   if (epoch === fence) {
     return format(msg.epoch, { n: epoch });
   }
-  return format(epoch ? msg.epochAndFence : msg.fence, { n: epoch || fence, highest: fence });
+  return epoch
+    ? format(msg.epochAndFence, { n: epoch, highest: fence })
+    : format(msg.fence, { n: fence });
 }

@@ -24,6 +24,8 @@ import { actionLabel, describeCall, leaseLabel, sinkLabel } from "./phrases.js";
 import { element } from "./rich.js";
 import { formatTime, messages } from "./words.js";
 
+const HEADER = -1; // the index of the header row or column, for place()
+const GRID_OFFSET = 2; // CSS grid lines start at 1, and the header comes first
 const EMPTY_FRAME = { tick: 0, actor: "", call: "", arguments: {}, answer: null, broken: [] };
 
 /**
@@ -55,9 +57,9 @@ export function renderTimeline(grid, timeline) {
  * @param {number} lane
  */
 function place(item, from, span, lane) {
-  item.style.setProperty("--from", String(from + 2));
+  item.style.setProperty("--from", String(from + GRID_OFFSET));
   item.style.setProperty("--span", String(span));
-  item.style.setProperty("--lane", String(lane + 2));
+  item.style.setProperty("--lane", String(lane + GRID_OFFSET));
   return item;
 }
 
@@ -69,7 +71,8 @@ function place(item, from, span, lane) {
 function laneHeader(name, lane, belief) {
   const title = messages().lanes[/** @type {keyof ReturnType<typeof messages>["lanes"]} */ (name)];
   const caption = belief ? [element("small", "", belief)] : [];
-  return place(element("div", `head is-${name}`, element("b", "", title), ...caption), -1, 1, lane);
+  const header = element("div", `head is-${name}`, element("b", "", title), ...caption);
+  return place(header, HEADER, 1, lane);
 }
 
 /**
@@ -80,14 +83,11 @@ function laneHeader(name, lane, belief) {
 function timeMarkers({ frames, now, columns }) {
   const ticks = [...frames.map((frame) => frame.tick), now].slice(0, columns);
   const starts = ticks.flatMap((tick, i) => (tick === ticks[i - 1] ? [] : [i]));
-  return starts.map((from, i) =>
-    place(
-      element("div", "hour", element("span", "", formatTime(ticks[from]))),
-      from,
-      (starts[i + 1] ?? columns) - from,
-      -1,
-    ),
-  );
+  return starts.map((from, i) => {
+    const marker = element("div", "hour", element("span", "", formatTime(ticks[from])));
+    const end = starts[i + 1] ?? columns;
+    return place(marker, from, end - from, HEADER);
+  });
 }
 
 /**
@@ -99,36 +99,29 @@ function timeMarkers({ frames, now, columns }) {
  * @param {number} lane
  */
 function callBox(timeline, frame, index, lane) {
+  const { frames, showEpochs, compact } = timeline;
   if (frame.call === "pause") {
-    const resume = timeline.frames.findIndex(
-      (other, i) => i > index && other.actor === frame.actor,
-    );
-    const end = resume < 0 ? timeline.frames.length : resume;
+    const resume = frames.findIndex((other, i) => i > index && other.actor === frame.actor);
+    const end = resume < 0 ? frames.length : resume;
     return place(element("div", "asleep", messages().paused), index, end - index, lane);
   }
-  const { label, comparison, result, rejected } = describeCall(
-    frame,
-    timeline.showEpochs,
-    sinkBefore(timeline, index),
-  );
-  const style = isHarmful(timeline.frames, index) ? "harm" : rejected ? "refused" : "";
-  const last = index === timeline.frames.length - 1 && !timeline.compact ? "new" : "";
+  const sink = sinkBefore(timeline, index);
+  const { label, comparison, result, rejected } = describeCall(frame, showEpochs, sink);
+  const box = element("div", `box is-${frame.actor}`);
+  if (isHarmful(frames, index)) {
+    box.classList.add("harm");
+  } else if (rejected) {
+    box.classList.add("refused");
+  }
+  box.classList.toggle("new", index === frames.length - 1 && !compact);
   const epochs = comparison ? [element("span", "numbers", comparison), messages().colon] : [];
-  const children = timeline.compact
-    ? [
-        element(
-          "b",
-          "",
-          ...(comparison && rejected ? [...epochs, result] : [compactLabel(frame, rejected)]),
-        ),
-      ]
-    : [element("span", "", label), " ", element("b", "", ...epochs, result)];
-  return place(
-    element("div", `box is-${frame.actor} ${style} ${last}`, ...children),
-    index,
-    1,
-    lane,
-  );
+  const outcome = element("b", "", ...epochs, result);
+  if (compact) {
+    box.append(comparison && rejected ? outcome : element("b", "", compactLabel(frame, rejected)));
+  } else {
+    box.append(element("span", "", label), " ", outcome);
+  }
+  return place(box, index, 1, lane);
 }
 
 /**
@@ -198,12 +191,12 @@ export function renderTranscript(list, timeline) {
     const call = frame.call === "pause" ? messages().paused : callText(timeline, frame, index);
     const label = sinkLabel(frame);
     const sink = [label.text, label.detail].filter(Boolean).join(comma);
-    const stores = `${lanes.leases}${colon}${leaseLabel(frame).text}${period}${lanes.sink}${colon}${sink}${period}`;
-    return element(
-      "li",
-      "",
-      `${formatTime(frame.tick)}${comma}${actor}${colon}${call}${period}${stores}`,
-    );
+    const sentences = [
+      `${formatTime(frame.tick)}${comma}${actor}${colon}${call}`,
+      `${lanes.leases}${colon}${leaseLabel(frame).text}`,
+      `${lanes.sink}${colon}${sink}`,
+    ];
+    return element("li", "", sentences.join(period) + period);
   });
   list.replaceChildren(...items);
 }

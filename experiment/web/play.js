@@ -26,7 +26,7 @@
  * @property {number} sink
  * @property {number[]} workers each worker's index into `model.nodes`
  * @property {number} history an index into `model.pasts`
- * @property {(number | null)[]} backups the saved snapshots of the lease table and the sink
+ * @property {{ leases: number | null, sink: number | null }} backups the saved snapshots
  * @property {boolean} restored whether the operator has restored the backups
  */
 
@@ -51,6 +51,8 @@
  *     p        the operator restores the backups
  */
 const MOVE_PATTERN = /t|[AB][cr]?|[lfp]/g;
+
+const NO_BACKUPS = { leases: null, sink: null };
 
 /**
  * @param {RecordedModel} data
@@ -88,8 +90,8 @@ function indexTable(columns, keyColumns) {
  */
 export function initialState(model) {
   const [leases, sink] = model.start;
-  const empty = { history: 0, backups: [null, null], restored: false };
-  return { tick: 0, leases, sink, workers: model.workers, ...empty };
+  const { workers } = model;
+  return { tick: 0, leases, sink, workers, history: 0, backups: NO_BACKUPS, restored: false };
 }
 
 /**
@@ -178,14 +180,9 @@ function applyCall(model, state, worker, call) {
     workers: state.workers.with(worker, next),
   };
   const beliefs = [node.belief, model.nodes[next].belief];
-  const move = "AB"[worker] + (name === "renew" ? "r" : "");
-  return makeStep(
-    move,
-    withHistory(model, state, after, beliefs, result),
-    "AB"[worker],
-    call,
-    result,
-  );
+  const actor = "AB"[worker];
+  const move = name === "renew" ? `${actor}r` : actor;
+  return makeStep(move, withHistory(model, state, after, beliefs, result), actor, call, result);
 }
 
 /**
@@ -197,21 +194,26 @@ function applyCall(model, state, worker, call) {
  * @returns {Step[]}
  */
 function operatorSteps(model, state) {
-  const needed = ["lease", "sink"].map((name) => model.case === name || model.case === "both");
-  const missing = [0, 1].filter((i) => needed[i] && state.backups[i] === null);
-  if (missing.length > 0) {
-    return missing.map((i) => {
-      const backups = state.backups.with(i, [state.leases, state.sink][i]);
-      const call = ["copy the list", "copy the file"][i];
-      return makeStep("lf"[i], { ...state, backups }, "operator", call, model.nullId);
-    });
+  const { backups } = state;
+  const steps = [];
+  if (["lease", "both"].includes(model.case) && backups.leases === null) {
+    const after = { ...state, backups: { ...backups, leases: state.leases } };
+    steps.push(makeStep("l", after, "operator", "copy the list", model.nullId));
   }
-  let [leases, sink] = [state.backups[0] ?? state.leases, state.backups[1] ?? state.sink];
+  if (["sink", "both"].includes(model.case) && backups.sink === null) {
+    const after = { ...state, backups: { ...backups, sink: state.sink } };
+    steps.push(makeStep("f", after, "operator", "copy the file", model.nullId));
+  }
+  if (steps.length > 0) {
+    return steps;
+  }
+  let leases = backups.leases ?? state.leases;
+  let sink = backups.sink ?? state.sink;
   let result = model.nullId;
   if (model.mended) {
     [result, leases, sink] = lookUp(model.reconcileTable, [leases, sink]);
   }
-  const after = { ...state, leases, sink, backups: [null, null], restored: true };
+  const after = { ...state, leases, sink, backups: NO_BACKUPS, restored: true };
   const next = withHistory(model, state, after, [model.operatorId, model.nullId], result);
   return [makeStep("p", next, "operator", "put back", result)];
 }

@@ -12,7 +12,7 @@ import { nextSteps } from "./play.js";
  *
  * @param {Model} model
  * @param {State} start
- * @param {(step: Step, before: State) => boolean} isTarget
+ * @param {(step: Step) => boolean} isTarget
  * @returns {string[] | null}
  */
 export function shortestPath(model, start, isTarget) {
@@ -25,7 +25,7 @@ export function shortestPath(model, start, isTarget) {
     for (const node of frontier) {
       for (const step of nextSteps(model, node.state)) {
         const child = { state: step.state, move: step.move, parent: node };
-        if (isTarget(step, node.state)) {
+        if (isTarget(step)) {
           return pathTo(child);
         }
         const key = JSON.stringify(step.state);

@@ -11,6 +11,7 @@ import { byId, element, richText } from "./rich.js";
 import { format, messages } from "./words.js";
 
 const MAX_STEPS = 7; // six calls and the pause
+const STALE_WRITE_STEP = 6; // in the default scenario
 const EMPTY_STORES = /** @type {[Snapshot, Snapshot]} */ ([
   [null, null],
   [null, null],
@@ -24,6 +25,7 @@ export class Walkthrough {
   constructor(scenarios) {
     this.scenarios = scenarios;
     this.step = 0;
+    this.isAtEnd = false; // stored, because `lastStep` changes as soon as a scenario is selected
     this.fence = /** @type {HTMLInputElement} */ (byId("fence"));
     this.radios = /** @type {HTMLInputElement[]} */ ([...byId("wakes").querySelectorAll("input")]);
     this.fence.addEventListener("change", () => this.goTo(this.step));
@@ -100,16 +102,11 @@ export class Walkthrough {
   renderForPrint() {
     const nodes = /** @type {(keyof Scenario)[]} */ (["unfenced", "fenced"]).flatMap((strategy) => {
       const grid = element("div", "picture");
-      renderTimeline(
-        grid,
-        toTimeline(withPause(this.scenarios[DEFAULT_SCENARIO][strategy]), strategy, false),
-      );
-      const text = element(
-        "p",
-        "",
-        ...richText(captions(DEFAULT_SCENARIO, strategy)[MAX_STEPS - 1]),
-      );
-      return [element("h2", "", messages().printHeadings[strategy]), text, grid];
+      const frames = withPause(this.scenarios[DEFAULT_SCENARIO][strategy]);
+      renderTimeline(grid, toTimeline(frames, strategy, false));
+      const caption = captions(DEFAULT_SCENARIO, strategy)[STALE_WRITE_STEP];
+      const heading = element("h2", "", messages().printHeadings[strategy]);
+      return [heading, element("p", "", ...richText(caption)), grid];
     });
     byId("paper").replaceChildren(...nodes, element("p", "", ...richText(messages().takeaway)));
   }
@@ -136,9 +133,16 @@ function captions(scenario, strategy) {
  * @param {boolean} compact
  */
 function toTimeline(frames, strategy, compact) {
-  const now = frames.at(-1)?.tick ?? 0;
-  const common = { frames, start: EMPTY_STORES, columns: MAX_STEPS, now, beliefs: [], compact };
-  return { ...common, showEpochs: strategy === "fenced", hasOperator: false };
+  return {
+    frames,
+    start: EMPTY_STORES,
+    columns: MAX_STEPS,
+    now: frames.at(-1)?.tick ?? 0,
+    showEpochs: strategy === "fenced",
+    hasOperator: false,
+    beliefs: [],
+    compact,
+  };
 }
 
 /**

@@ -35,21 +35,14 @@ export function renderTables(cells, playDemo) {
   );
   const restoreTable = createTable(groups, restoreColumns, cells, playDemo);
   const reconciledRow = element("tr", "mended", element("th", "", ...richText(msg.afterReconcile)));
-  reconciledRow.append(
-    ...restoreColumns.map(({ name }) => {
-      const button = element(
-        "button",
-        "cell",
-        element("span", "wide", msg.sameAsNoRestore),
-        createIcon("✓", "narrow"),
-      );
-      button.type = "button";
-      button.addEventListener("click", () =>
-        playDemo(`${name}_reconciled`, reconcileGoal(cells[name])),
-      );
-      return element("td", "", button);
-    }),
-  );
+  for (const { name } of restoreColumns) {
+    const label = element("span", "wide", msg.sameAsNoRestore);
+    const button = element("button", "cell", label, createIcon("✓", "narrow"));
+    const goal = reconcileGoal(cells[name]);
+    button.type = "button";
+    button.addEventListener("click", () => playDemo(`${name}_reconciled`, goal));
+    reconciledRow.append(element("td", "", button));
+  }
   restoreTable.tBodies[0].append(reconciledRow);
   const legend = element(
     "p",
@@ -104,15 +97,11 @@ function createTable(groups, columns, cells, playDemo) {
     th.colSpan = columns.length / groups.length;
     return th;
   });
-  const groupRow =
-    groupHeaders.length > 0 ? [element("tr", "", element("td"), ...groupHeaders)] : [];
-  const table = element(
-    "table",
-    "",
-    element("thead", "", ...groupRow, element("tr", "", corner, ...headers)),
-  );
-  table.append(element("tbody", "", ...rows));
-  return table;
+  const head = element("thead", "", element("tr", "", corner, ...headers));
+  if (groups.length > 0) {
+    head.prepend(element("tr", "", element("td"), ...groupHeaders));
+  }
+  return element("table", "", head, element("tbody", "", ...rows));
 }
 
 /**

@@ -166,17 +166,17 @@ function describeHolder({ model, state }) {
   }
   const holder = "AB".indexOf(row.owner);
   const isPending = holder >= 0 && mustSeal(model, nodes[holder]);
-  const isBoth = beliefs.every(Boolean);
-  const who = `{${"AB"[isBoth ? 1 - holder : holder]}}`;
-  const held = isPending ? msg.mustSeal : msg.leaseHeld;
-  const template = isBoth
-    ? msg.bothAssumeLease
-    : state.tick < row.deadline
-      ? held
-      : msg.leaseExpired;
-  return beliefs[holder] || isPending
-    ? format(template, { who, time: formatTime(row.deadline) })
-    : "";
+  if (!beliefs[holder] && !isPending) {
+    return "";
+  }
+  if (beliefs.every(Boolean)) {
+    return format(msg.bothAssumeLease, { who: row.owner === "A" ? "{B}" : "{A}" });
+  }
+  const values = { who: `{${row.owner}}`, time: formatTime(row.deadline) };
+  if (state.tick >= row.deadline) {
+    return format(msg.leaseExpired, values);
+  }
+  return format(isPending ? msg.mustSeal : msg.leaseHeld, values);
 }
 
 /**
@@ -226,15 +226,12 @@ function staleComparison(frame) {
 /** @param {Frame} frame a rejected write */
 function explainRejection(frame) {
   const { guardRejection, fenceRejection } = messages();
-  const workers = { who: `{${frame.actor}}`, other: `{${frame.leases[0].owner}}` };
   const epochs = staleComparison(frame);
-  const template =
-    frame.call === "write"
-      ? fenceRejection
-      : epochs
-        ? guardRejection.superseded
-        : guardRejection.expired;
-  return format(template, { ...workers, ...epochs });
+  const values = { who: `{${frame.actor}}`, other: `{${frame.leases[0].owner}}`, ...epochs };
+  if (frame.call === "write") {
+    return format(fenceRejection, values);
+  }
+  return format(epochs ? guardRejection.superseded : guardRejection.expired, values);
 }
 
 /**

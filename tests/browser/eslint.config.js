@@ -12,6 +12,7 @@ export default [
       eqeqeq: "error",
       "max-lines": ["error", { max: 300, skipBlankLines: true, skipComments: true }],
       "max-lines-per-function": ["error", 60],
+      "no-nested-ternary": "error",
       "no-var": "error",
       "prefer-const": "error",
     },
