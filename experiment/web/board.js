@@ -41,12 +41,12 @@ export class Scheduler {
   addListeners() {
     byId("undo").addEventListener("click", () => this.goTo(this.game.position - 1));
     byId("redo").addEventListener("click", () => this.goTo(this.game.position + 1));
-    byId("again").addEventListener("click", () => this.goTo(0));
+    byId("restart").addEventListener("click", () => this.goTo(0));
     byId("hint").addEventListener("click", () => this.showHint());
     byId("copy").addEventListener("click", () => this.copyLink());
-    byId("onwards").addEventListener("click", () => this.startNextStrategy());
-    byId("looks").addEventListener("change", () => this.update());
-    byId("others").addEventListener("click", () => this.showAllIndicators());
+    byId("next-strategy").addEventListener("click", () => this.startNextStrategy());
+    byId("split-reads").addEventListener("change", () => this.update());
+    byId("show-all").addEventListener("click", () => this.showAllIndicators());
     byId("reconcile").addEventListener("change", () => {
       const { strategy, model, goal } = this.game;
       const suffix = model.mended ? "" : "_reconciled";
@@ -66,7 +66,7 @@ export class Scheduler {
   /** Stop any playback and show the result of a user action. */
   update() {
     window.clearInterval(this.timer);
-    byId("verdict").removeAttribute("aria-busy");
+    byId("status").removeAttribute("aria-busy");
     this.refresh();
   }
 
@@ -84,7 +84,7 @@ export class Scheduler {
 
   updateUrl() {
     const { name, moves, goal, frames } = this.game;
-    const looks = isChecked("looks") ? "on" : "off";
+    const looks = isChecked("split-reads") ? "on" : "off";
     writeFragment({ way: name, moves, aim: goal, looks, seen: hashFrames(frames) });
   }
 
@@ -113,7 +113,7 @@ export class Scheduler {
     this.game = isKnown
       ? new Game(this.recording, name, goal, params.get("moves") ?? "")
       : new Game(this.recording, "unfenced", DEFAULT_GOAL);
-    /** @type {HTMLInputElement} */ (byId("looks")).checked = params.get("looks") === "on";
+    /** @type {HTMLInputElement} */ (byId("split-reads")).checked = params.get("looks") === "on";
     const isOutdated = params.has("seen") && params.get("seen") !== hashFrames(this.game.frames);
     if (!isKnown) {
       this.notice = msg.linkUnknown;
@@ -128,7 +128,7 @@ export class Scheduler {
   showAllIndicators() {
     this.showAll = true;
     this.render();
-    byId("lights").focus({ preventScroll: true });
+    byId("indicators").focus({ preventScroll: true });
   }
 
   /**
@@ -153,7 +153,7 @@ export class Scheduler {
   advanceDemo() {
     this.game.position += 1;
     const isAtEnd = this.game.position >= this.game.steps.length;
-    byId("verdict").setAttribute("aria-busy", String(!isAtEnd));
+    byId("status").setAttribute("aria-busy", String(!isAtEnd));
     this.refresh();
     if (isAtEnd) {
       window.clearInterval(this.timer);
@@ -183,7 +183,7 @@ export class Scheduler {
     this.start(this.picker.next(this.game.strategy), DEFAULT_GOAL);
     byId("strategies").scrollIntoView({ block: "nearest" });
     /** @type {HTMLElement | null} */
-    const selected = document.querySelector(".way[aria-pressed=true]");
+    const selected = document.querySelector(".strategy[aria-pressed=true]");
     selected?.focus({ preventScroll: true });
   }
 
@@ -203,7 +203,7 @@ export class Scheduler {
         .map((id) => model.nodes[id])
         .map((node) => describeBelief(model.values[node.belief], mustSeal(model, node))),
     };
-    renderTimeline(byId("play-picture"), timeline);
+    renderTimeline(byId("play-timeline"), timeline);
     renderTranscript(byId("play-list"), timeline);
     this.scrollToLastCall();
     byId("board").classList.toggle("has-operator", timeline.hasOperator);
@@ -211,10 +211,10 @@ export class Scheduler {
     this.showAll ||= game.isWon;
     renderIndicators(frames, game.goal, this.showAll);
     const text = hints > 0 && !game.isWon ? hintText(game, solution, hints > 1) : statusText(game);
-    byId("verdict").replaceChildren(...richText(joinSentences(this.notice, text)));
+    byId("status").replaceChildren(...richText(joinSentences(this.notice, text)));
     byId("rule").replaceChildren(...richText(describeRules(game)));
     const [headline, detail] = describeGoal(game);
-    byId("purpose").replaceChildren(
+    byId("goal-text").replaceChildren(
       element("span", "wide", ...richText(headline)),
       messages().sentenceGap,
       ...richText(detail),
@@ -241,17 +241,20 @@ export class Scheduler {
     picker.render(game.strategy);
     byId("undo").setAttribute("aria-disabled", String(game.position === 0));
     byId("redo").setAttribute("aria-disabled", String(game.position === game.steps.length));
-    byId("again").setAttribute("aria-disabled", String(game.position === 0));
+    byId("restart").setAttribute("aria-disabled", String(game.position === 0));
     byId("copy").textContent = msg.copy;
     const next = picker.names.indexOf(picker.next(game.strategy)) + 1;
-    byId("onwards").textContent = format(msg.nextStrategy, { n: next });
+    byId("next-strategy").textContent = format(msg.nextStrategy, { n: next });
     const hasTried = game.isWon || this.hints > 0 || game.frames.some(isRejectedWrite);
     const isImpossible = game.cell.verdict === "holds" && hasTried;
     const isRestore = game.model.case !== "";
     const isLast = next === 1 || isRestore;
-    byId("onwards").classList.toggle("hides", isLast || !(game.isWon || isImpossible));
-    byId("board").classList.toggle("has-looks", isChecked("looks") || game.moves.includes("c"));
-    byId("reconciles").hidden = !isRestore;
+    byId("next-strategy").classList.toggle("invisible", isLast || !(game.isWon || isImpossible));
+    byId("board").classList.toggle(
+      "split-reads",
+      isChecked("split-reads") || game.moves.includes("c"),
+    );
+    byId("reconcile-switch").hidden = !isRestore;
     /** @type {HTMLInputElement} */ (byId("reconcile")).checked = game.model.mended;
   }
 }

@@ -24,7 +24,7 @@ export function renderIndicators(frames, goal, showAll) {
     icon.setAttribute("aria-hidden", "true");
     const item = element(
       "li",
-      `light ${guarantee} ${violation ? "out" : ""} ${isGoal ? "aim" : ""}`,
+      `indicator ${guarantee} ${violation ? "violated" : ""} ${isGoal ? "goal" : ""}`,
       icon,
     );
     let detail = isGoal ? msg.goalPending : "";
@@ -36,10 +36,10 @@ export function renderIndicators(frames, goal, showAll) {
     return item;
   });
   const goalIndex = Object.keys(msg.promises).indexOf(goal);
-  byId("aim").replaceChildren(...indicators.splice(goalIndex, 1));
-  byId("lights").replaceChildren(...indicators);
-  byId("lights").hidden = !showAll;
-  byId("others").hidden = showAll;
+  byId("goal").replaceChildren(...indicators.splice(goalIndex, 1));
+  byId("indicators").replaceChildren(...indicators);
+  byId("indicators").hidden = !showAll;
+  byId("show-all").hidden = showAll;
 }
 
 /**

@@ -85,6 +85,6 @@ function handleArrowKey(event, walkthrough, scheduler) {
 decodeRecording(byId("record").textContent ?? "")
   .then(main)
   .catch((error) => {
-    byId("trouble").textContent = format(messages().loadError, { error });
-    byId("trouble").hidden = false;
+    byId("load-error").textContent = format(messages().loadError, { error });
+    byId("load-error").hidden = false;
   });

@@ -41,10 +41,10 @@ export function renderTimeline(grid, timeline) {
     ...storeBars(timeline, lanes.indexOf("leases"), leaseLabel),
     ...storeBars(timeline, lanes.indexOf("sink"), sinkLabel),
   ];
-  grid.style.setProperty("--size", String(timeline.columns));
+  grid.style.setProperty("--columns", String(timeline.columns));
   grid.style.setProperty("--rows", String(timeline.rows ?? timeline.columns));
   grid.classList.toggle("has-operator", timeline.hasOperator);
-  grid.classList.toggle("is-small", Boolean(timeline.compact));
+  grid.classList.toggle("compact", Boolean(timeline.compact));
   grid.replaceChildren(...items);
 }
 
@@ -84,7 +84,7 @@ function timeMarkers({ frames, now, columns }) {
   const ticks = [...frames.map((frame) => frame.tick), now].slice(0, columns);
   const starts = ticks.flatMap((tick, i) => (tick === ticks[i - 1] ? [] : [i]));
   return starts.map((from, i) => {
-    const marker = element("div", "hour", element("span", "", formatTime(ticks[from])));
+    const marker = element("div", "time", element("span", "", formatTime(ticks[from])));
     const end = starts[i + 1] ?? columns;
     return place(marker, from, end - from, HEADER);
   });
@@ -103,18 +103,18 @@ function callBox(timeline, frame, index, lane) {
   if (frame.call === "pause") {
     const resume = frames.findIndex((other, i) => i > index && other.actor === frame.actor);
     const end = resume < 0 ? frames.length : resume;
-    return place(element("div", "asleep", messages().paused), index, end - index, lane);
+    return place(element("div", "pause", messages().paused), index, end - index, lane);
   }
   const sink = sinkBefore(timeline, index);
   const { label, comparison, result, rejected } = describeCall(frame, showEpochs, sink);
   const box = element("div", `box is-${frame.actor}`);
   if (isHarmful(frames, index)) {
-    box.classList.add("harm");
+    box.classList.add("violation");
   } else if (rejected) {
-    box.classList.add("refused");
+    box.classList.add("rejected");
   }
   box.classList.toggle("new", index === frames.length - 1 && !compact);
-  const epochs = comparison ? [element("span", "numbers", comparison), messages().colon] : [];
+  const epochs = comparison ? [element("span", "epochs", comparison), messages().colon] : [];
   const outcome = element("b", "", ...epochs, result);
   if (compact) {
     box.append(comparison && rejected ? outcome : element("b", "", compactLabel(frame, rejected)));
@@ -172,7 +172,7 @@ function storeBars(timeline, lane, labelOf) {
     const { text, detail, owner } = labels[from];
     const isViolation = labelOf === sinkLabel && from > 0 && isHarmful(frames, from);
     const children = detail ? [text, element("small", "", detail)] : [text];
-    const className = `bar is-${owner || "nobody"} ${isViolation ? "harm" : ""}`;
+    const className = `bar is-${owner || "none"} ${isViolation ? "violation" : ""}`;
     const bar = element("div", className, element("span", "", ...children));
     return place(bar, from, (starts[i + 1] ?? labels.length) - from, lane);
   });

@@ -39,7 +39,7 @@ export function richText(text) {
     } else if (code) {
       nodes.push(element("code", "", code));
     } else {
-      nodes.push(element("strong", violation ? "harm" : "", ...richText(bold ?? violation)));
+      nodes.push(element("strong", violation ? "violation" : "", ...richText(bold ?? violation)));
     }
   }
   return [...nodes, text.slice(offset)];

@@ -27,9 +27,11 @@ export class Walkthrough {
     this.step = 0;
     this.isAtEnd = false; // stored, because `lastStep` changes as soon as a scenario is selected
     this.fence = /** @type {HTMLInputElement} */ (byId("fence"));
-    this.radios = /** @type {HTMLInputElement[]} */ ([...byId("wakes").querySelectorAll("input")]);
+    this.radios = /** @type {HTMLInputElement[]} */ ([
+      ...byId("scenarios").querySelectorAll("input"),
+    ]);
     this.fence.addEventListener("change", () => this.goTo(this.step));
-    byId("wakes").addEventListener("change", () =>
+    byId("scenarios").addEventListener("change", () =>
       this.goTo(this.isAtEnd ? this.lastStep : this.step),
     );
     byId("back").addEventListener("click", () => this.goTo(this.step - 1));
@@ -76,7 +78,7 @@ export class Walkthrough {
       this.step = Math.min(step, this.lastStep);
       this.isAtEnd = this.step === this.lastStep;
       this.render();
-      document.querySelector("#story-picture .new")?.scrollIntoView({ block: "nearest" });
+      document.querySelector("#story-timeline .new")?.scrollIntoView({ block: "nearest" });
       const fence = this.fence.checked ? "on" : "off";
       writeFragment({ night: String(this.step), fence, wakes: this.scenario });
     }
@@ -87,28 +89,28 @@ export class Walkthrough {
     const { step, lastStep, frames, strategy } = this;
     const isOverview = step === 0;
     const timeline = toTimeline(isOverview ? frames : frames.slice(0, step), strategy, isOverview);
-    renderTimeline(byId("story-picture"), timeline);
+    renderTimeline(byId("story-timeline"), timeline);
     renderTranscript(byId("story-list"), timeline);
-    byId("story-says").replaceChildren(...richText(captions(this.scenario, strategy)[step]));
-    byId("story-place").textContent = format(msg.progress, { n: step, total: lastStep });
-    byId("ending").hidden = !isOverview;
+    byId("story-caption").replaceChildren(...richText(captions(this.scenario, strategy)[step]));
+    byId("story-progress").textContent = format(msg.progress, { n: step, total: lastStep });
+    byId("overview").hidden = !isOverview;
     byId("back").setAttribute("aria-disabled", String(isOverview));
     byId("next").setAttribute("aria-disabled", String(step === lastStep));
-    byId("moral").replaceChildren(...richText(msg.takeaway));
-    byId("moral").classList.toggle("hides", step < lastStep);
+    byId("takeaway").replaceChildren(...richText(msg.takeaway));
+    byId("takeaway").classList.toggle("invisible", step < lastStep);
   }
 
   /** Render the whole default scenario, without and with fencing, in the print-only section. */
   renderForPrint() {
     const nodes = /** @type {(keyof Scenario)[]} */ (["unfenced", "fenced"]).flatMap((strategy) => {
-      const grid = element("div", "picture");
+      const grid = element("div", "timeline");
       const frames = withPause(this.scenarios[DEFAULT_SCENARIO][strategy]);
       renderTimeline(grid, toTimeline(frames, strategy, false));
       const caption = captions(DEFAULT_SCENARIO, strategy)[STALE_WRITE_STEP];
       const heading = element("h2", "", messages().printHeadings[strategy]);
       return [heading, element("p", "", ...richText(caption)), grid];
     });
-    byId("paper").replaceChildren(...nodes, element("p", "", ...richText(messages().takeaway)));
+    byId("printout").replaceChildren(...nodes, element("p", "", ...richText(messages().takeaway)));
   }
 }
 

@@ -34,7 +34,11 @@ export function renderTables(cells, playDemo) {
     })),
   );
   const restoreTable = createTable(groups, restoreColumns, cells, playDemo);
-  const reconciledRow = element("tr", "mended", element("th", "", ...richText(msg.afterReconcile)));
+  const reconciledRow = element(
+    "tr",
+    "reconciled",
+    element("th", "", ...richText(msg.afterReconcile)),
+  );
   for (const { name } of restoreColumns) {
     const label = element("span", "wide", msg.sameAsNoRestore);
     const button = element("button", "cell", label, createIcon("✓", "narrow"));
@@ -46,7 +50,7 @@ export function renderTables(cells, playDemo) {
   restoreTable.tBodies[0].append(reconciledRow);
   const legend = element(
     "p",
-    "narrow quiet",
+    "narrow muted",
     strategies.map(([, [title]], i) => `${i + 1}\u00a0${title}`).join(" · "),
   );
   byId("guarantees").replaceChildren(legend, strategyTable);

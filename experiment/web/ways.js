@@ -13,9 +13,9 @@ export class StrategyPicker {
     /** @type {Map<string, number>} the fewest steps to the goal, by model name */
     this.bestScores = new Map();
     const buttons = this.names.map((strategy) => {
-      const button = element("button", "way");
+      const button = element("button", "strategy");
       button.type = "button";
-      button.dataset.way = strategy;
+      button.dataset.strategy = strategy;
       button.addEventListener("click", () => onSelect(strategy));
       return button;
     });

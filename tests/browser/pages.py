@@ -80,7 +80,10 @@ def text(page: Page, name: str) -> str:
 
 def is_lit(page: Page, promise: str) -> bool:
     """Tell whether a promise's light is still on."""
-    return "out" not in (page.locator(f".light.{promise}").get_attribute("class") or "").split()
+    return (
+        "violated"
+        not in (page.locator(f".indicator.{promise}").get_attribute("class") or "").split()
+    )
 
 
 def named(page: Page, key: str) -> str:

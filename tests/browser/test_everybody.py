@@ -25,9 +25,9 @@ CUT = """([boxes, buttons]) => {
     return [...document.querySelectorAll(buttons)]
         .flatMap((button) => { button.click(); return found(); });
 }"""  # after each of these buttons
-BOXES = ".box, .bar, .head, .light, .move:not(.empty), .way, th"
+BOXES = ".box, .bar, .head, .indicator, .move:not(.empty), .strategy, th"
 CELLS = "#promises tbody button"  # each shows a whole game
-NIGHTS = "#wakes input, #fence, #wakes input"  # how each ends
+NIGHTS = "#scenarios input, #fence, #scenarios input"  # how each ends
 SAID = """() => {
     const copy = document.body.cloneNode(true);
     copy.querySelectorAll("code, script, noscript, .languages").forEach((one) => one.remove());
@@ -91,13 +91,13 @@ class ScreenTest(PageTest):
             page = self.open(viewport={"width": width, "height": 800})
             page.add_style_tag(content="body * { letter-spacing: 0.08em; }")
             self.assertEqual(
-                page.evaluate(CUT, [".way, .move:not(.empty), .light", CELLS]), [], width
+                page.evaluate(CUT, [".strategy, .move:not(.empty), .indicator", CELLS]), [], width
             )
 
     def test_each_way_has_a_name_to_read(self) -> None:
         for width in (820, 600, 360):
             page = self.open(viewport={"width": width, "height": 800})
-            said = page.locator(".way").all_inner_texts()
+            said = page.locator(".strategy").all_inner_texts()
             self.assertEqual(len(said), 5)
             for number, name in enumerate(said, 1):
                 self.assertRegex(name, rf"^{number}\. \w+ \w+", width)
@@ -127,8 +127,8 @@ class PaperTest(PageTest):
     def test_it_prints_both_nights_and_the_tables(self) -> None:
         page = self.open("#wakes=5&night=1")
         page.emulate_media(media="print")
-        self.assertEqual(page.locator("#paper .picture").count(), 2)
-        paper = text(page, "#paper")
+        self.assertEqual(page.locator("#printout .timeline").count(), 2)
+        paper = text(page, "#printout")
         for told in (
             "The scenario without fencing",
             "A’s stale report",  # noqa: RUF001
@@ -157,7 +157,7 @@ class SafetyTest(PageTest):
             path = Path(folder, "page.html")
             path.write_text(changed, encoding="utf-8")
             page = self.open("#night=2", page=path)
-            self.assertIn("<img src=x", page.locator("#story-picture").inner_text())
+            self.assertIn("<img src=x", page.locator("#story-timeline").inner_text())
             self.assertEqual(page.locator("img").count(), 0)
 
     @unittest.skipUnless(os.environ.get("AXE"), "set $AXE to the path of axe.min.js")

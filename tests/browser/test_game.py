@@ -39,37 +39,37 @@ class AimTest(PageTest):
         for moves in ("AttBA", "AAttBA", "AttBA"):
             play(page, moves)
             self.assertFalse(is_lit(page, "window"))
-            self.assertIn("Goal reached", text(page, "#verdict"))
-            page.locator("#onwards").click()
+            self.assertIn("Goal reached", text(page, "#status"))
+            page.locator("#next-strategy").click()
         play(page, "AAttBBA")
         self.assertTrue(is_lit(page, "window"))
         count = f"{RESULTS['guarantees']['sealed']['window']['schedules']:,}"
-        self.assertIn(count, text(page, "#verdict"))
-        self.assertIn("goal is impossible", text(page, "#verdict"))
+        self.assertIn(count, text(page, "#status"))
+        self.assertIn("goal is impossible", text(page, "#status"))
 
     def test_the_aim_is_the_players(self) -> None:
         page = self.open()
-        self.assertEqual(text(page, "#aim .light span"), "Get a stale write accepted")
-        self.assertIn("not reached yet", text(page, "#aim"))
+        self.assertEqual(text(page, "#goal .indicator span"), "Get a stale write accepted")
+        self.assertIn("not reached yet", text(page, "#goal"))
         play(page, "AttBA")
-        self.assertIn("A writes, 12:02", text(page, "#aim"))
+        self.assertIn("A writes, 12:02", text(page, "#goal"))
 
     def test_who_has_the_job_may_not_have_started(self) -> None:
         page = self.open("#way=sealed")
         play(page, "AAttBA")
         self.assertTrue(is_lit(page, "window"))
-        self.assertTrue(text(page, "#verdict").startswith("B holds the lease but has not started"))
-        for place in ("#play-picture .is-leases ~ .bar.is-B", "#play-picture .head.is-B"):
+        self.assertTrue(text(page, "#status").startswith("B holds the lease but has not started"))
+        for place in ("#play-timeline .is-leases ~ .bar.is-B", "#play-timeline .head.is-B"):
             self.assertIn("not started", text(page, place))
         play(page, "B")
-        self.assertNotIn("not started", text(page, "#play-picture .head.is-B"))
+        self.assertNotIn("not started", text(page, "#play-timeline .head.is-B"))
 
     def test_being_late_alone_does_no_harm(self) -> None:
         page = self.open("#way=sealed")
         play(page, "AAttA")
         self.assertFalse(is_lit(page, "late"))
-        self.assertIn("cannot be prevented", text(page, "#verdict"))
-        self.assertEqual(page.locator("#play-picture .harm").count(), 0)
+        self.assertIn("cannot be prevented", text(page, "#status"))
+        self.assertEqual(page.locator("#play-timeline .violation").count(), 0)
 
     def test_it_says_what_would_have_stopped_a_call(self) -> None:
         for address, told in (
@@ -80,25 +80,25 @@ class AimTest(PageTest):
             ("sealed.both&moves=lAfApBB", "reconcile would have prevented this"),
             ("fenced.both&moves=lAfttBpA", "Strategy 4 with reconcile would have prevented this"),
         ):
-            self.assertIn(told, text(self.open(f"#way={address}"), "#verdict"), address)
+            self.assertIn(told, text(self.open(f"#way={address}"), "#status"), address)
 
     def test_lease_check_shows_whether_the_lease_is_valid(self) -> None:
         for moves, result, rejections in (("AA", "valid", 0), ("AttA", "not valid", 1)):
             page = self.open(f"#way=check_then_write&moves={moves}")
-            self.assertEqual(text(page, "#play-picture .box.new"), f"checks its lease {result}")
-            self.assertEqual(page.locator("#play-picture .refused").count(), rejections)
+            self.assertEqual(text(page, "#play-timeline .box.new"), f"checks its lease {result}")
+            self.assertEqual(page.locator("#play-timeline .rejected").count(), rejections)
 
     def test_it_says_when_it_can_get_worse(self) -> None:
         page = self.open("#way=unfenced&moves=AttBBA")
-        self.assertIn("Goal reached in 6 steps", text(page, "#verdict"))
-        self.assertIn("worse if B", text(page, "#verdict"))
+        self.assertIn("Goal reached in 6 steps", text(page, "#status"))
+        self.assertIn("worse if B", text(page, "#status"))
         play(page, "B")
         self.assertFalse(is_lit(page, "split"))
         self.assertIn(
             "B marks job done: the lease table and the sink now disagree",
-            text(page, "#verdict"),
+            text(page, "#status"),
         )
-        self.assertNotIn("worse", text(page, "#verdict"))
+        self.assertNotIn("worse", text(page, "#status"))
 
     def test_numbers_are_compared_in_sight(self) -> None:
         for address, told, why in (
@@ -113,8 +113,8 @@ class AimTest(PageTest):
             ("fenced&moves=AAttBB", "2 > 1: accepted", "no longer reachable"),
         ):
             page = self.open(f"#way={address}")
-            self.assertTrue(text(page, "#play-picture .box.new").endswith(told), address)
-            self.assertIn(why, text(page, "#verdict"), address)
+            self.assertTrue(text(page, "#play-timeline .box.new").endswith(told), address)
+            self.assertIn(why, text(page, "#status"), address)
 
     def test_it_says_what_is_so_and_no_more(self) -> None:
         started = "holds the lease but has not started"
@@ -134,24 +134,24 @@ class AimTest(PageTest):
             ("fenced.both_reconciled&moves=AttBA", "Strategy 4 would", "with reconcile"),
             ("fenced.lease&moves=AA", "A holds the lease until 12:02", "no longer reachable"),
         ):
-            verdict = text(self.open(f"#way={address}"), "#verdict")
+            verdict = text(self.open(f"#way={address}"), "#status")
             self.assertIn(told, verdict, address)
             self.assertNotIn(untrue, verdict, address)
 
     def test_a_shown_game_is_summed_up_at_its_end(self) -> None:
         page = self.open()
         page.locator("#guarantees .split button").first.click()
-        told = text(page, "#verdict")
+        told = text(page, "#status")
         self.assertIn("interleavings", told)
         self.assertNotIn("Goal reached in", told)
         press(page, "Undo")
-        self.assertNotIn("interleavings", text(page, "#verdict"))
+        self.assertNotIn("interleavings", text(page, "#status"))
 
     def test_a_lease_that_has_run_out_is_free(self) -> None:
         for moves, told in (("AtA", "A, until 12:02"), ("AttA", "expired at 12:02")):
             page = self.open(f"#way=unfenced&moves={moves}")
-            self.assertIn(told, text(page, "#play-picture"))
-            self.assertEqual("expired at" in text(page, "#play-picture"), "expired" in told)
+            self.assertIn(told, text(page, "#play-timeline"))
+            self.assertEqual("expired at" in text(page, "#play-timeline"), "expired" in told)
 
 
 class GuessTest(PageTest):
@@ -160,16 +160,16 @@ class GuessTest(PageTest):
         self.assertEqual(text(page, '[data-move="A"]'), "A writes its report")
         self.assertNotRegex(text(page, "#panel"), "accepted|rejected|recorded|granted|epoch")
         play(page, "A")
-        self.assertIn("rejected", text(page, "#play-picture .box.new"))
+        self.assertIn("rejected", text(page, "#play-timeline .box.new"))
 
     def test_the_other_lights_come_when_somebody_has_won_or_asks(self) -> None:
         for act, wanted in ((play, "AttBA"), (press, "Show all guarantees")):
             page = self.open()
-            self.assertEqual(page.locator(".light:visible").count(), 1)
+            self.assertEqual(page.locator(".indicator:visible").count(), 1)
             act(page, wanted)
-            self.assertEqual(page.locator(".light:visible").count(), 6)
+            self.assertEqual(page.locator(".indicator:visible").count(), 6)
             press(page, "2. Check then write")
-            self.assertEqual(page.locator(".light:visible").count(), 6)
+            self.assertEqual(page.locator(".indicator:visible").count(), 6)
 
     def test_hints_lead_to_the_aim(self) -> None:
         for way in ("unfenced", "check_then_write", "fenced"):
@@ -179,15 +179,15 @@ class GuessTest(PageTest):
                 page.locator(".hinted").click()
         for address in ("unfenced&moves=AAA", "check_then_write&moves=AttBB"):
             page = self.open(f"#way={address}")  # it says so without a hint
-            self.assertIn("no longer reachable", text(page, "#verdict"))
+            self.assertIn("no longer reachable", text(page, "#status"))
 
     def test_there_is_something_to_go_by_after_each_of_the_first_moves(self) -> None:
         for number in range(1, 6):
             page = self.open()
-            page.locator(f".way:nth-child({number})").click()
+            page.locator(f".strategy:nth-child({number})").click()
             for move in "AttB":
                 play(page, move)
-                self.assertNotEqual(text(page, "#verdict"), "", (number, move))
+                self.assertNotEqual(text(page, "#status"), "", (number, move))
 
 
 class ToolsTest(PageTest):
@@ -218,7 +218,7 @@ class ToolsTest(PageTest):
         self.assertTrue(is_lit(page, "window"))
 
     def test_nothing_moves_while_one_plays(self) -> None:
-        names = "#strategies, #aim, #board, [data-move=A], [data-move=t]"
+        names = "#strategies, #goal, #board, [data-move=A], [data-move=t]"
         for size in ({"width": 1280, "height": 900}, {"width": 900, "height": 900}, PHONE):
             page = self.open(viewport=size)
             found = [places(page, names)]
@@ -242,10 +242,10 @@ class ToolsTest(PageTest):
     def test_what_matters_is_in_sight_on_a_phone(self) -> None:
         page = self.open(viewport=PHONE)
         play(page, "AttBA")
-        page.locator("#onwards").click()
+        page.locator("#next-strategy").click()
         self.assertTrue(are_in_sight(page, ["#strategies"]))
         play(page, "AAAt")
-        hour = page.locator("#play-picture .hour span").last.bounding_box()
+        hour = page.locator("#play-timeline .time span").last.bounding_box()
         scene = page.locator("#scene").bounding_box()
         assert hour and scene
         self.assertLessEqual(hour["y"] + hour["height"], scene["y"] + scene["height"])
@@ -263,7 +263,7 @@ class AddressTest(PageTest):
             ("#way=fenced&moves=AttBA&aim=window&seen=1yb7xqw", "accepted"),
             ("#way=sealed.both&moves=lAfApBB&aim=twice&seen=1ia2s6i&more=1", "already issued"),
         ):
-            verdict = text(self.open(address), "#verdict")
+            verdict = text(self.open(address), "#status")
             self.assertIn(told, verdict)
             self.assertNotIn("This link", verdict)
 
@@ -276,7 +276,7 @@ class AddressTest(PageTest):
             ("#way=constructor", "unknown strategy or guarantee"),
             ("#way=fenced&aim=toString", "unknown strategy or guarantee"),
         ):
-            self.assertIn(told, text(self.open(address), "#verdict"), address)
+            self.assertIn(told, text(self.open(address), "#status"), address)
 
 
 class SearchTest(PageTest):
@@ -301,11 +301,11 @@ class SearchTest(PageTest):
             table = RESULTS["restores"][strategy][case] if case else RESULTS["guarantees"][way]
             self.assertEqual(is_broken, table[aim]["verdict"] == "broken", (way, aim))
             self.assertEqual(is_lit(page, aim), not is_broken, (way, aim))
-            told = text(page, "#verdict")
+            told = text(page, "#status")
             self.assertIn(f"{table[aim]['schedules']:,}", told)
             self.assertIn(f"{table[aim]['broken']:,}" if is_broken else "All", told)
 
     def test_a_cell_plays_by_itself(self) -> None:
         page = self.open(reduced_motion="no-preference")
         page.locator("#guarantees .window button").first.click()
-        page.locator(".light.window.out").wait_for()
+        page.locator(".indicator.window.violated").wait_for()

@@ -13,8 +13,10 @@ async ([ways, seed, count]) => {
     const address = new URLSearchParams(location.hash.slice(1));
     /** @type {NodeListOf<HTMLElement>} */
     const possible = document.querySelectorAll('[data-move][aria-disabled="false"]');
-    const broken = [...document.querySelectorAll(".light.out")].map((light) => light.classList[1]);
-    const verdict = document.querySelector("#verdict")?.textContent ?? "";
+    const broken = [...document.querySelectorAll(".indicator.violated")].map(
+      (light) => light.classList[1],
+    );
+    const verdict = document.querySelector("#status")?.textContent ?? "";
     const isNew = broken.length > lost;
     lost = broken.length;
     return {
