@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 
 from experiment.web.build import rows
-from tests.browser.pages import (
+from tests.browser.base import (
     HERE,
     PHONE,
     RESULTS,

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from tests.browser.pages import PHONE, PageTest, are_in_sight, named, places, press, text
+from tests.browser.base import PHONE, PageTest, are_in_sight, named, places, press, text
 
 WAKES = ("12:05", "12:10", "12:11")
 COVERED = """() => [...document.querySelectorAll("#story-timeline .box")].filter((one) => {

@@ -10,7 +10,7 @@ import unittest
 from pathlib import Path
 
 from experiment.web.build import RECORD, packed, unpacked
-from tests.browser.pages import PAGE, PHONE, PageTest, named, play, press, text
+from tests.browser.base import PAGE, PHONE, PageTest, named, play, press, text
 
 CUT = """([boxes, buttons]) => {
     const isCut = (one) => {
