@@ -10,36 +10,38 @@ import unittest
 from pathlib import Path
 
 from experiment.web.build import RECORD, packed, unpacked
-from tests.browser.base import PAGE, PHONE, PageTest, named, play, press, text
+from tests.browser.base import PAGE, PHONE, BrowserTestCase, fragment_param, play, press, text
 
-CUT = """([boxes, buttons]) => {
-    const isCut = (one) => {
-        const [outer, text] = [one.getBoundingClientRect(), document.createRange()];
-        text.selectNodeContents(one);
+# Click each button in turn, and collect the text that overflows its box after each click.
+FIND_CLIPPED_TEXT = """([boxes, buttons]) => {
+    const isClipped = (node) => {
+        const [outer, text] = [node.getBoundingClientRect(), document.createRange()];
+        text.selectNodeContents(node);
         const inner = text.getBoundingClientRect();
         return inner.top < outer.top - 1 || inner.bottom > outer.bottom + 1 ||
             inner.left < outer.left - 1 || inner.right > outer.right + 1;
     };
-    const found = () => [...document.querySelectorAll(boxes)]
-        .filter((one) => one.offsetParent && isCut(one)).map((one) => one.innerText);
+    const clipped = () => [...document.querySelectorAll(boxes)]
+        .filter((node) => node.offsetParent && isClipped(node)).map((node) => node.innerText);
     return [...document.querySelectorAll(buttons)]
-        .flatMap((button) => { button.click(); return found(); });
-}"""  # after each of these buttons
-BOXES = ".box, .bar, .head, .indicator, .move:not(.empty), .strategy, th"
-CELLS = "#promises tbody button"  # each shows a whole game
-NIGHTS = "#scenarios input, #fence, #scenarios input"  # how each ends
-SAID = """() => {
+        .flatMap((button) => { button.click(); return clipped(); });
+}"""
+TEXT_BOXES = ".box, .bar, .head, .indicator, .move:not(.empty), .strategy, th"
+TABLE_CELLS = "#promises tbody button"  # each plays a complete demo
+SCENARIO_CONTROLS = "#scenarios input, #fence, #scenarios input"
+# Return the page's visible text, without code samples and the language buttons.
+GET_PROSE = """() => {
     const copy = document.body.cloneNode(true);
-    copy.querySelectorAll("code, script, noscript, .languages").forEach((one) => one.remove());
+    copy.querySelectorAll("code, script, noscript, .languages").forEach((node) => node.remove());
     document.body.append(copy);
     const text = copy.innerText;
     copy.remove();
     return text;
-}"""  # in words, not in code
+}"""
 
 
-class LanguageTest(PageTest):
-    def test_chinese_is_whole(self) -> None:
+class LanguageTest(BrowserTestCase):
+    def test_chinese_page_has_no_untranslated_text(self) -> None:
         page = self.open()
         press(page, "中文")
         self.assertEqual(page.evaluate("document.documentElement.lang"), "zh")
@@ -47,124 +49,141 @@ class LanguageTest(PageTest):
         for moves in ("", "AttBA"):
             play(page, moves)
             page.locator("#fence").click()
-            latin = re.findall(r"[A-Za-z]{2,}", page.evaluate(SAID).replace("epoch", ""))
+            latin = re.findall(r"[A-Za-z]{2,}", page.evaluate(GET_PROSE).replace("epoch", ""))
             self.assertEqual(latin, [])
 
-    def test_the_language_stays(self) -> None:
+    def test_language_choice_survives_reload_and_navigation(self) -> None:
         page = self.open("#way=fenced&moves=AttB", locale="en-US")
         button = page.get_by_role("button", name="Chinese")
         self.assertEqual(button.inner_text(), "中文 (Chinese)")
         button.click()
-        self.assertEqual((named(page, "lang"), named(page, "moves")), ("zh", "AttB"))
+        self.assertEqual(
+            (fragment_param(page, "lang"), fragment_param(page, "moves")), ("zh", "AttB")
+        )
         page.reload()
         page.locator("main").wait_for()
         self.assertIn("报告", page.title())
         self.assertEqual(button.inner_text(), "中文 (Chinese)")
         play(page, "B")
         page.locator("#next").click()
-        self.assertEqual(named(page, "lang"), "zh")
+        self.assertEqual(fragment_param(page, "lang"), "zh")
         press(page, "English")
         self.assertIn("report", page.title())
 
-    def test_the_browsers_language_comes_first(self) -> None:
+    def test_language_defaults_to_browser_locale_unless_url_sets_it(self) -> None:
         self.assertIn("报告", self.open(locale="zh-CN").title())
         self.assertIn("report", self.open("#lang=en", locale="zh-CN").title())
 
 
-class ScreenTest(PageTest):
-    def test_a_phone_is_wide_enough(self) -> None:
+class LayoutTest(BrowserTestCase):
+    def test_no_horizontal_scrolling_on_a_phone(self) -> None:
         for scheme in ("light", "dark"):
-            address = "#way=sealed.both&moves=AAttBlfBp"
-            page = self.open(address, viewport=PHONE, color_scheme=scheme)
+            fragment = "#way=sealed.both&moves=AAttBlfBp"
+            page = self.open(fragment, viewport=PHONE, color_scheme=scheme)
             self.assertEqual(page.evaluate("document.documentElement.scrollWidth"), PHONE["width"])
 
-    def test_no_text_is_cut(self) -> None:
+    def test_no_text_is_clipped(self) -> None:
         for width in (1280, 900, 820, 768, 360):
             for language in ("en", "zh"):
                 size = {"width": width, "height": 800}
                 page = self.open(viewport=size, locale=language)
-                for boxes in (NIGHTS, CELLS):
-                    self.assertEqual(page.evaluate(CUT, [BOXES, boxes]), [], (width, language))
+                for buttons in (SCENARIO_CONTROLS, TABLE_CELLS):
+                    self.assertEqual(
+                        page.evaluate(FIND_CLIPPED_TEXT, [TEXT_BOXES, buttons]),
+                        [],
+                        (width, language),
+                    )
 
-    def test_a_wide_font_has_room(self) -> None:
+    def test_controls_fit_a_wider_font(self) -> None:
         for width in (1280, 900, 360):
             page = self.open(viewport={"width": width, "height": 800})
             page.add_style_tag(content="body * { letter-spacing: 0.08em; }")
             self.assertEqual(
-                page.evaluate(CUT, [".strategy, .move:not(.empty), .indicator", CELLS]), [], width
+                page.evaluate(
+                    FIND_CLIPPED_TEXT, [".strategy, .move:not(.empty), .indicator", TABLE_CELLS]
+                ),
+                [],
+                width,
             )
 
-    def test_each_way_has_a_name_to_read(self) -> None:
+    def test_strategy_buttons_show_names_on_narrow_screens(self) -> None:
         for width in (820, 600, 360):
             page = self.open(viewport={"width": width, "height": 800})
-            said = page.locator(".strategy").all_inner_texts()
-            self.assertEqual(len(said), 5)
-            for number, name in enumerate(said, 1):
-                self.assertRegex(name, rf"^{number}\. \w+ \w+", width)
+            labels = page.locator(".strategy").all_inner_texts()
+            self.assertEqual(len(labels), 5)
+            for number, label in enumerate(labels, 1):
+                self.assertRegex(label, rf"^{number}\. \w+ \w+", width)
 
-    def test_it_is_ready_within_a_second(self) -> None:
-        """It is the processor's time: the machine may be busy with something else."""
+    def test_loading_takes_under_half_a_second_of_cpu_time(self) -> None:
+        # Wall-clock time would depend on the load of the machine.
         page = self.open()
-        asked = page.context.new_cdp_session(page)
-        asked.send("Performance.enable", {"timeDomain": "threadTicks"})
+        session = page.context.new_cdp_session(page)
+        session.send("Performance.enable", {"timeDomain": "threadTicks"})
         page.reload()
         page.locator("main").wait_for()
-        found = {
-            one["name"]: one["value"] for one in asked.send("Performance.getMetrics")["metrics"]
+        metrics = {
+            metric["name"]: metric["value"]
+            for metric in session.send("Performance.getMetrics")["metrics"]
         }
-        self.assertGreater(found["TaskDuration"], 0)
-        self.assertLess(found["TaskDuration"], 0.5)
+        self.assertGreater(metrics["TaskDuration"], 0)
+        self.assertLess(metrics["TaskDuration"], 0.5)
 
 
-class PaperTest(PageTest):
-    def test_it_prints_on_two_pages(self) -> None:
+class PrintTest(BrowserTestCase):
+    def test_printout_has_two_pages(self) -> None:
         for size in ("A4", "Letter"):
             for language in ("en", "zh"):
                 page = self.open("#way=fenced&moves=AttBA", locale=language)
                 sheets = re.findall(rb"/Type /Page\b", page.pdf(format=size))
                 self.assertEqual(len(sheets), 2, (size, language))
 
-    def test_it_prints_both_nights_and_the_tables(self) -> None:
+    def test_printout_has_both_timelines_and_the_tables(self) -> None:
         page = self.open("#wakes=5&night=1")
         page.emulate_media(media="print")
         self.assertEqual(page.locator("#printout .timeline").count(), 2)
-        paper = text(page, "#printout")
-        for told in (
+        printout = text(page, "#printout")
+        for expected in (
             "The scenario without fencing",
             "A’s stale report",  # noqa: RUF001
             "1 < 2: rejected",
             "sink.write",
         ):
-            self.assertIn(told, paper)
-        for name, is_printed in (
-            ("#guarantees table", True), ("#restores table", True), ("#story", False),
+            self.assertIn(expected, printout)
+        for selector, is_printed in (
+            ("#guarantees table", True),
+            ("#restores table", True),
+            ("#story", False),
             ("#play", False),
-        ):  # fmt: skip
-            self.assertEqual(page.locator(name).is_visible(), is_printed, name)
+        ):
+            self.assertEqual(page.locator(selector).is_visible(), is_printed, selector)
 
 
-class SafetyTest(PageTest):
-    def test_text_of_the_record_stays_text(self) -> None:
-        evil = "<img src=x onerror=console.log(1)><script>console.log(2)</script>"
+class EscapingTest(BrowserTestCase):
+    def test_html_in_the_recording_is_shown_as_text(self) -> None:
+        markup = "<img src=x onerror=console.log(1)><script>console.log(2)</script>"
         source = unpacked(PAGE.read_text(encoding="utf-8"))
-        found = RECORD.search(source)
-        assert found
-        record = json.loads(found[2])
+        match = RECORD.search(source)
+        assert match
+        record = json.loads(match[2])
         for frame in record["story"]["11"]["unfenced"]:
-            frame["leases"][0]["owner"] = evil
-        changed = RECORD.sub(lambda found: found[1] + packed(record), source)
+            frame["leases"][0]["owner"] = markup
+        changed = RECORD.sub(lambda match: match[1] + packed(record), source)
         with tempfile.TemporaryDirectory(prefix="leases-test-") as folder:
             path = Path(folder, "page.html")
             path.write_text(changed, encoding="utf-8")
-            page = self.open("#night=2", page=path)
+            page = self.open("#night=2", path=path)
             self.assertIn("<img src=x", page.locator("#story-timeline").inner_text())
             self.assertEqual(page.locator("img").count(), 0)
 
+
+class AccessibilityTest(BrowserTestCase):
     @unittest.skipUnless(os.environ.get("AXE"), "set $AXE to the path of axe.min.js")
-    def test_axe_finds_nothing(self) -> None:
+    def test_axe_reports_no_violations(self) -> None:
         for scheme in ("light", "dark"):
-            for address in ("", "#night=7", "#way=sealed.both&moves=AAttBlfBpA"):
-                page = self.open(address, color_scheme=scheme)
+            for fragment in ("", "#night=7", "#way=sealed.both&moves=AAttBlfBpA"):
+                page = self.open(fragment, color_scheme=scheme)
                 page.evaluate(Path(os.environ["AXE"]).read_text(encoding="utf-8"))
-                found = page.evaluate("axe.run().then((told) => told.violations)")
-                self.assertEqual([(one["id"], one["nodes"]) for one in found], [])
+                violations = page.evaluate("axe.run().then((results) => results.violations)")
+                self.assertEqual(
+                    [(violation["id"], violation["nodes"]) for violation in violations], []
+                )

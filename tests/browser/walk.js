@@ -1,54 +1,55 @@
 /**
- * Play games at random by pressing the page's own buttons; give what it showed after each move.
+ * Play random games by clicking the page's buttons. Return a `Walk` (see walks.py) for each game.
  *
- * @param {[string[], number, number]} asked the ways to play, a seed, and how many games
+ * @param {[string[], number, number]} options the model names, the seed and the number of games
  */
-async ([ways, seed, count]) => {
-  const random = (/** @type {number} */ below) => {
+async ([models, seed, count]) => {
+  // A linear congruential generator, because Math.random() cannot be seeded.
+  const random = (/** @type {number} */ limit) => {
     seed = (Math.imul(seed, 1103515245) + 12345) & 0x7fffffff;
-    return (seed >>> 8) % below;
+    return (seed >>> 8) % limit;
   };
-  let lost = 0;
-  const shown = (/** @type {string} */ move) => {
-    const address = new URLSearchParams(location.hash.slice(1));
+  let violationCount = 0;
+  const observe = (/** @type {string} */ move) => {
+    const params = new URLSearchParams(location.hash.slice(1));
     /** @type {NodeListOf<HTMLElement>} */
     const possible = document.querySelectorAll('[data-move][aria-disabled="false"]');
     const broken = [...document.querySelectorAll(".indicator.violated")].map(
-      (light) => light.classList[1],
+      (indicator) => indicator.classList[1],
     );
-    const verdict = document.querySelector("#status")?.textContent ?? "";
-    const isNew = broken.length > lost;
-    lost = broken.length;
+    const status = document.querySelector("#status")?.textContent ?? "";
+    const isNew = broken.length > violationCount;
+    violationCount = broken.length;
     return {
       move,
-      seen: address.get("seen") ?? "",
+      seen: params.get("seen") ?? "",
       possible: [...possible].map((button) => button.dataset.move ?? "").sort(),
       broken: broken.sort(),
-      explained: isNew && / prevented/.test(verdict),
+      explained: isNew && / prevented/.test(status),
     };
   };
-  const LONGEST = 60; // moves; a page that has stopped answering would go on for ever
-  document.body.hidden = true; // nobody looks, so that nothing needs to be laid out
+  const MAX_MOVES = 60; // an unresponsive page would otherwise cause an infinite loop
+  document.body.hidden = true; // skip layout, for speed
   const walks = [];
   for (let game = 0; game < count; game += 1) {
-    const way = ways[game % ways.length];
+    const model = models[game % models.length];
     const opened = new Promise((resolve) => {
       addEventListener("hashchange", resolve, { once: true });
     });
-    location.hash = `way=${way}&game=${game}`;
+    location.hash = `way=${model}&game=${game}`;
     await opened;
-    let now = shown("");
-    const states = [now];
-    while (now.possible.length > 0) {
-      if (states.length > LONGEST) {
-        throw new Error(`${way} does not end: ${states.map((state) => state.move).join("")}`);
+    let current = observe("");
+    const states = [current];
+    while (current.possible.length > 0) {
+      if (states.length > MAX_MOVES) {
+        throw new Error(`${model} does not end: ${states.map((state) => state.move).join("")}`);
       }
-      const move = now.possible[random(now.possible.length)];
+      const move = current.possible[random(current.possible.length)];
       /** @type {HTMLElement | null} */ (document.querySelector(`[data-move="${move}"]`))?.click();
-      now = shown(move);
-      states.push(now);
+      current = observe(move);
+      states.push(current);
     }
-    walks.push({ way, states });
+    walks.push({ model, states });
   }
   return walks;
 };

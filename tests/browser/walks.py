@@ -14,62 +14,66 @@ from experiment.checker.world import Row, World
 from run_experiment import Document, plain
 
 MOVES = ("A", "Ar", "Ac", "B", "Br", "Bc", "l", "f", "p", "t")
-SAVED = {"lease": "l", "sink": "f"}
-OPERATOR = {"l": "copy the list", "f": "copy the file", "p": "put back"}
+BACKUP_MOVES = {"lease": "l", "sink": "f"}
+OPERATOR_CALLS = {"l": "copy the list", "f": "copy the file", "p": "put back"}
 
 
-class Shown(TypedDict):
-    """What the page showed: the last move, a mark of all answers, what is possible and broken.
-
-    `explained`: a promise was broken just now, and the page says what would have prevented it.
-    """
+class Observation(TypedDict):
+    """What the page shows after a move."""
 
     move: str
-    seen: str
-    possible: list[str]
-    broken: list[str]
-    explained: bool
+    seen: str  # the hash in the URL fragment
+    possible: list[str]  # the enabled moves
+    broken: list[str]  # the violated guarantees
+    explained: bool  # the move caused a violation, and the page says what would prevent it
 
 
 class Walk(TypedDict):
-    """A game: which row of the tables, and what was shown at its start and after each move."""
+    """One random game, with an observation at the start and after each move."""
 
-    way: str
-    states: list[Shown]
+    model: str
+    states: list[Observation]
 
 
-def difference(row: Row, walks: list[Walk]) -> str | None:
-    """Name the first state in which the page and the search differ, or None."""
+def find_mismatch(row: Row, walks: list[Walk]) -> str | None:
+    """Describe the first state in which the page and the checker differ, or return None."""
     with closing(World(row, ":memory:", ":memory:")) as world:
         search = Search(row, world)
         for walk in walks:
             played = ""
-            for shown, found in zip(walk["states"], replayed(search, walk), strict=True):
-                played += shown["move"]
-                if found != shown:
-                    return f"after {played!r} the page shows {shown}, the search finds {found}"
+            for observed, expected in zip(
+                walk["states"], expected_observations(search, walk), strict=True
+            ):
+                played += observed["move"]
+                if expected != observed:
+                    return f"after {played!r} the page shows {observed}, expected {expected}"
     return None
 
 
-def replayed(search: Search, walk: Walk) -> Iterator[Shown]:
-    """Make a walk's moves in the search, and say what the page should show after each.
+def expected_observations(search: Search, walk: Walk) -> Iterator[Observation]:
+    """Replay a walk in the model checker, and yield what the page should show after each move.
 
-    Whether a worker renews is settled in the search as it begins, so there may be several states.
+    The checker decides at the start whether a worker renews, while the page leaves that open, so
+    one page state can correspond to several checker states.
     """
     states, frames, before = list(search.beginnings()), list[Document](), list[str]()
-    for shown in walk["states"]:
-        if shown["move"]:
-            made = [found for state in states for found in after(search, state, shown["move"])]
-            states = list(dict.fromkeys(state for _, state in made))
-            if shown["move"] != "t":
-                frames.append(framed(search, shown["move"], *made[0]))
+    for observed in walk["states"]:
+        if observed["move"]:
+            transitions = [
+                step for state in states for step in apply_move(search, state, observed["move"])
+            ]
+            states = list(dict.fromkeys(state for _, state in transitions))
+            if observed["move"] != "t":
+                frames.append(make_frame(search, observed["move"], *transitions[0]))
         possible = (
-            move for move in MOVES if any(True for one in states for _ in after(search, one, move))
+            move
+            for move in MOVES
+            if any(True for state in states for _ in apply_move(search, state, move))
         )
         broken = sorted({name for frame in frames for name in frame["broken"]})
         yield {
-            "move": shown["move"],
-            "seen": mark(frames) if shown["move"] else "",
+            "move": observed["move"],
+            "seen": hash_frames(frames) if observed["move"] else "",
             "possible": sorted(possible),
             "broken": broken,
             "explained": broken != before,
@@ -77,39 +81,39 @@ def replayed(search: Search, walk: Walk) -> Iterator[Shown]:
         before = broken
 
 
-def after(search: Search, state: State, move: str) -> Iterator[tuple[Event | None, State]]:
-    """Make a move of the page, which may be several of the search: a call, and looks before it."""
-    for event, _, left in search.moves(state):
-        name = named(search, state, event, left)
+def apply_move(search: Search, state: State, move: str) -> Iterator[tuple[Event | None, State]]:
+    """Yield the outcomes of a page move, which includes any clock or fence reads before a call."""
+    for event, _, successor in search.moves(state):
+        name = move_name(search, state, event, successor)
         if name == move:
-            yield event, left
+            yield event, successor
         elif name == f"{move[0]}c":
-            yield from after(search, left, move)
+            yield from apply_move(search, successor, move)
 
 
-def named(search: Search, state: State, event: Event | None, left: State) -> str:
-    """Name a move of the search as the page does."""
-    pairs = zip("tAB ", state.movers, left.movers, strict=True)
+def move_name(search: Search, state: State, event: Event | None, successor: State) -> str:
+    """Return a checker transition in the page's URL notation."""
+    pairs = zip("tAB ", state.movers, successor.movers, strict=True)  # clock, A, B, operator
     (mover,) = (name for name, before, now in pairs if before != now)
     if mover == "t":
         return mover
     if event and event.actor == "operator":
-        return SAVED[dict(event.arguments)["of"]] if event.call == "backup" else "p"
+        return BACKUP_MOVES[dict(event.arguments)["of"]] if event.call == "backup" else "p"
     if event is None or (event.call == "get" and search.row.strategy == "sealed"):
         return f"{mover}c"
     return f"{mover}r" if event.call == "renew" else mover
 
 
-def framed(search: Search, move: str, event: Event | None, state: State) -> Document:
-    """Give what the page knows of a move: what an address has a mark of, and what is broken."""
+def make_frame(search: Search, move: str, event: Event | None, state: State) -> Document:
+    """Return the fields of a move that the page hashes, and the guarantees violated after it."""
     scene = search.parts[state.scene]
-    operates = move in OPERATOR
+    is_operator = move in OPERATOR_CALLS
     return {
-        "shown": [
+        "hashed": [
             scene.tick,
-            "operator" if operates else move[0],
-            OPERATOR.get(move) or (event.call if event else "clock"),
-            dict(event.arguments) if event and not operates else {},
+            "operator" if is_operator else move[0],
+            OPERATOR_CALLS.get(move) or (event.call if event else "clock"),
+            dict(event.arguments) if event and not is_operator else {},
             event.answer if event else None,
             [*scene.leases],
             [*scene.sink],
@@ -118,11 +122,11 @@ def framed(search: Search, move: str, event: Event | None, state: State) -> Docu
     }
 
 
-def mark(frames: list[Document]) -> str:
-    """Give the mark that the page's addresses have of what was seen."""
+def hash_frames(frames: list[Document]) -> str:
+    """Compute the URL's `seen` parameter, like `hashFrames` in the page."""
     total = 0
-    for letter in json.dumps([plain(frame["shown"]) for frame in frames], separators=(",", ":")):
-        total = (total * 31 + ord(letter)) % 2**32
+    for char in json.dumps([plain(frame["hashed"]) for frame in frames], separators=(",", ":")):
+        total = (total * 31 + ord(char)) % 2**32
     digits = ""
     while total or not digits:
         total, digit = divmod(total, 36)
