@@ -84,10 +84,8 @@ def text(page: Page, selector: str) -> str:
 
 def guarantee_holds(page: Page, guarantee: str) -> bool:
     """Return whether a guarantee's indicator shows no violation."""
-    return (
-        "violated"
-        not in (page.locator(f".indicator.{guarantee}").get_attribute("class") or "").split()
-    )
+    classes = page.locator(f".indicator.{guarantee}").get_attribute("class") or ""
+    return "violated" not in classes.split()
 
 
 def fragment_param(page: Page, key: str) -> str:

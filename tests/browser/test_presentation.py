@@ -15,7 +15,8 @@ from tests.browser.base import PAGE, PHONE, BrowserTestCase, fragment_param, pla
 # Click each button in turn, and collect the text that overflows its box after each click.
 FIND_CLIPPED_TEXT = """([boxes, buttons]) => {
     const isClipped = (node) => {
-        const [outer, text] = [node.getBoundingClientRect(), document.createRange()];
+        const outer = node.getBoundingClientRect();
+        const text = document.createRange();
         text.selectNodeContents(node);
         const inner = text.getBoundingClientRect();
         return inner.top < outer.top - 1 || inner.bottom > outer.bottom + 1 ||

@@ -193,7 +193,8 @@ class GuidanceTest(BrowserTestCase):
 
 class ControlsTest(BrowserTestCase):
     def test_undo_redo_and_restart(self) -> None:
-        page, history = self.open("#way=unfenced&moves=AttBA"), []
+        page = self.open("#way=unfenced&moves=AttBA")
+        history = []
         for button in ("Undo", "Undo", "Redo", "Start again"):
             press(page, button)
             history.append(fragment_param(page, "moves"))
@@ -284,7 +285,8 @@ class LinkTest(BrowserTestCase):
 
 class ModelCheckerAgreementTest(BrowserTestCase):
     def test_random_walks_match_the_model_checker(self) -> None:
-        page, seed = self.open(), random.randrange(10**6)
+        page = self.open()
+        seed = random.randrange(10**6)
         names = list(rows())
         all_walks: list[Walk] = page.evaluate(f"({WALK_SCRIPT})", [names, seed, WALK_COUNT])
         self.assertEqual(len(all_walks), WALK_COUNT)
@@ -295,11 +297,13 @@ class ModelCheckerAgreementTest(BrowserTestCase):
     def test_every_table_cell_plays_a_demo_that_matches_results_json(self) -> None:
         page = self.open()
         cells = page.locator("#promises tbody button").all()
+        # 6 guarantees for 5 strategies and for 6 restore cases, plus the `reconcile` row.
         self.assertEqual(len(cells), 6 * 5 + 6 * 6 + 6)
         for cell in cells:
             is_broken = "broken" in (cell.get_attribute("class") or "").split()
             cell.click()
-            model, goal = fragment_param(page, "way"), fragment_param(page, "aim")
+            model = fragment_param(page, "way")
+            goal = fragment_param(page, "aim")
             strategy, _, case = model.partition(".")
             table = RESULTS["restores"][strategy][case] if case else RESULTS["guarantees"][model]
             self.assertEqual(is_broken, table[goal]["verdict"] == "broken", (model, goal))

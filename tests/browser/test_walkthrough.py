@@ -15,10 +15,11 @@ from tests.browser.base import (
 
 RESUME_TIMES = ("12:05", "12:10", "12:11")
 # Return the text of the timeline boxes that the sticky buttons overlap.
-FIND_COVERED_BOXES = """() => [...document.querySelectorAll("#story-timeline .box")].filter((box) => {
-    const { x, bottom } = box.getBoundingClientRect();
-    return !box.contains(document.elementFromPoint(x + 9, bottom - 3));
-}).map((box) => box.innerText)"""
+FIND_COVERED_BOXES = """() => [...document.querySelectorAll("#story-timeline .box")]
+    .filter((box) => {
+        const { x, bottom } = box.getBoundingClientRect();
+        return !box.contains(document.elementFromPoint(x + 9, bottom - 3));
+    }).map((box) => box.innerText)"""
 
 
 class WalkthroughTest(BrowserTestCase):
@@ -56,7 +57,8 @@ class WalkthroughTest(BrowserTestCase):
         self.assertIn("2 > 1: accepted", text(page, "#story-timeline .box.new"))
 
     def test_report_is_lost_only_after_the_longest_pause_without_fencing(self) -> None:
-        page, lost = self.open("#night=7"), []
+        page = self.open("#night=7")
+        lost = []
         for _ in range(2):
             for time in RESUME_TIMES:
                 page.get_by_role("radio", name=time).check(force=True)
@@ -125,7 +127,8 @@ class WalkthroughTest(BrowserTestCase):
             (360, below, 1),
         ):
             page = self.open(f"#night={first}", viewport={"width": width, "height": 740})
-            positions, steps = [page_offsets(page, selector)], 7 - first
+            positions = [page_offsets(page, selector)]
+            steps = 7 - first
             for button in ["#next"] * steps + ["#fence"] + ["#back"] * steps:
                 page.locator(button).click()
                 positions.append(page_offsets(page, selector))

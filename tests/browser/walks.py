@@ -56,7 +56,9 @@ def expected_observations(search: Search, walk: Walk) -> Iterator[Observation]:
     The checker decides at the start whether a worker renews, while the page leaves that open, so
     one page state can correspond to several checker states.
     """
-    states, frames, before = list(search.beginnings()), list[Document](), list[str]()
+    states = list(search.beginnings())
+    frames: list[Document] = []
+    before: list[str] = []
     for observed in walk["states"]:
         if observed["move"]:
             transitions = [
@@ -66,9 +68,7 @@ def expected_observations(search: Search, walk: Walk) -> Iterator[Observation]:
             if observed["move"] != "t":
                 frames.append(make_frame(search, observed["move"], *transitions[0]))
         possible = (
-            move
-            for move in MOVES
-            if any(True for state in states for _ in apply_move(search, state, move))
+            move for move in MOVES if any(list(apply_move(search, state, move)) for state in states)
         )
         broken = sorted({name for frame in frames for name in frame["broken"]})
         yield {
