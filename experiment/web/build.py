@@ -15,29 +15,29 @@ from run_experiment import Document, ExperimentError
 
 HERE = Path(__file__).resolve().parent
 MODULES = (  # in dependency order
-    "record",
+    "recording",
     "english",
     "chinese",
-    "words",
-    "rich",
-    "phrases",
+    "messages",
+    "dom",
+    "labels",
     "frames",
-    "picture",
-    "play",
-    "seek",
-    "match",
+    "timeline",
+    "model",
+    "search",
+    "game",
     "panel",
-    "harm",
-    "verdict",
-    "lights",
-    "ways",
-    "address",
-    "board",
-    "story",
-    "table",
+    "violations",
+    "status",
+    "indicators",
+    "strategies",
+    "fragment",
+    "scheduler",
+    "walkthrough",
+    "tables",
     "main",
 )
-STYLES = ("page", "picture", "board", "tables", "narrow", "print")
+STYLES = ("page", "timeline", "scheduler", "tables", "narrow", "print")
 COMMENTS = re.compile(r"(?s)\s*(?:/\*.*?\*/|// [^\n]*)")
 RECORD = re.compile(r'(<script type="application/octet-stream" id="record">)([^<]*)')
 MODULE_SYNTAX = re.compile(r"(?m)^import [^;]*;\n|^export ")

@@ -1,8 +1,8 @@
 /**
  * Expand the model's compact steps into frames for display.
  *
- * @import { Frame, WorkerNode } from "./record.js"
- * @import { Model, State, Step } from "./play.js"
+ * @import { Frame, WorkerNode } from "./recording.js"
+ * @import { Model, State, Step } from "./model.js"
  */
 
 /**

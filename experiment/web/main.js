@@ -1,16 +1,16 @@
 /**
  * Entry point: decode the recording, then set up the walkthrough, the scheduler and the tables.
  *
- * @import { Recording } from "./record.js"
+ * @import { Recording } from "./recording.js"
  */
 
-import { readFragment, writeFragment } from "./address.js";
-import { Scheduler } from "./board.js";
-import { decodeRecording } from "./record.js";
-import { byId } from "./rich.js";
-import { Walkthrough } from "./story.js";
-import { renderTables } from "./table.js";
-import { format, messages } from "./words.js";
+import { readFragment, writeFragment } from "./fragment.js";
+import { Scheduler } from "./scheduler.js";
+import { decodeRecording } from "./recording.js";
+import { byId } from "./dom.js";
+import { Walkthrough } from "./walkthrough.js";
+import { renderTables } from "./tables.js";
+import { format, messages } from "./messages.js";
 
 /** @param {Recording} recording */
 function main(recording) {

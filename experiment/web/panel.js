@@ -2,15 +2,15 @@
  * The buttons for the next move. Their labels do not reveal the result. An unavailable move keeps
  * an empty button, so that the layout does not shift.
  *
- * @import { Model, Step } from "./play.js"
- * @import { Game } from "./match.js"
+ * @import { Model, Step } from "./model.js"
+ * @import { Game } from "./game.js"
  */
 
 import { toFrame } from "./frames.js";
-import { callLabel } from "./phrases.js";
-import { nextSteps } from "./play.js";
-import { byId, element } from "./rich.js";
-import { format, formatTime, messages } from "./words.js";
+import { callLabel } from "./labels.js";
+import { nextSteps } from "./model.js";
+import { byId, element } from "./dom.js";
+import { format, formatTime, messages } from "./messages.js";
 
 /** Each lane's moves in URL notation, with the primary move first. */
 const LANE_MOVES = {

@@ -2,16 +2,16 @@
  * The scheduler's explanatory text: rules, goal, status line and hints. A function whose sentence
  * does not apply returns "".
  *
- * @import { Frame } from "./record.js"
- * @import { Game } from "./match.js"
+ * @import { Frame } from "./recording.js"
+ * @import { Game } from "./game.js"
  */
 
 import { mustSeal, newViolations, violationsIn } from "./frames.js";
-import { explainViolation } from "./harm.js";
+import { explainViolation } from "./violations.js";
 import { stepLabel } from "./panel.js";
-import { compareEpochs, isAcceptedWrite, isRejectedWrite } from "./phrases.js";
-import { nextSteps } from "./play.js";
-import { format, formatNumber, formatTime, joinSentences, messages } from "./words.js";
+import { compareEpochs, isAcceptedWrite, isRejectedWrite } from "./labels.js";
+import { nextSteps } from "./model.js";
+import { format, formatNumber, formatTime, joinSentences, messages } from "./messages.js";
 
 /**
  * Describe the restore case if there is one, and the strategy otherwise.

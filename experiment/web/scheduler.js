@@ -1,20 +1,20 @@
 /**
  * The interactive scheduler: its controls, playback and rendering.
  *
- * @import { Recording, Snapshot } from "./record.js"
+ * @import { Recording, Snapshot } from "./recording.js"
  */
 
-import { hashFrames, writeFragment } from "./address.js";
+import { hashFrames, writeFragment } from "./fragment.js";
 import { mustSeal } from "./frames.js";
-import { renderIndicators } from "./lights.js";
-import { Game } from "./match.js";
+import { renderIndicators } from "./indicators.js";
+import { Game } from "./game.js";
 import { MovePanel } from "./panel.js";
-import { isRejectedWrite } from "./phrases.js";
-import { renderTimeline, renderTranscript } from "./picture.js";
-import { byId, element, richText } from "./rich.js";
-import { describeGoal, describeRules, hintText, statusText } from "./verdict.js";
-import { StrategyPicker } from "./ways.js";
-import { format, formatTime, joinSentences, messages } from "./words.js";
+import { isRejectedWrite } from "./labels.js";
+import { renderTimeline, renderTranscript } from "./timeline.js";
+import { byId, element, richText } from "./dom.js";
+import { describeGoal, describeRules, hintText, statusText } from "./status.js";
+import { StrategyPicker } from "./strategies.js";
+import { format, formatTime, joinSentences, messages } from "./messages.js";
 
 const PLAYBACK_INTERVAL_MS = 700;
 const MIN_COLUMNS = 7;

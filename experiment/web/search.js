@@ -1,11 +1,11 @@
 /**
  * Breadth-first search over a model's states, for hints and demos.
  *
- * @import { Model, State, Step } from "./play.js"
+ * @import { Model, State, Step } from "./model.js"
  * @typedef {{ state: State, move: string, parent: SearchNode | null }} SearchNode
  */
 
-import { nextSteps } from "./play.js";
+import { nextSteps } from "./model.js";
 
 /**
  * Return a shortest list of moves whose last step satisfies `isTarget`, or null if there is none.

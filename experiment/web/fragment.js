@@ -9,15 +9,15 @@
  *
  * Scheduler: `#way=fenced&moves=AttBA&aim=window&looks=on&seen=1x2y3z`
  *
- *     way     the model name (see `Recording` in record.js)
- *     moves   the moves so far (see `MOVE_PATTERN` in play.js)
+ *     way     the model name (see `Recording` in recording.js)
+ *     moves   the moves so far (see `MOVE_PATTERN` in model.js)
  *     aim     the guarantee to violate
  *     looks   whether clock reads are offered as separate moves
  *     seen    a hash of the results, to detect that they have changed since the link was created
  *
  * Both accept `lang`. Unknown parameters are ignored, so links from newer pages still open.
  *
- * @import { Frame } from "./record.js"
+ * @import { Frame } from "./recording.js"
  */
 
 export function readFragment() {

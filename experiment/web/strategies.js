@@ -1,11 +1,11 @@
 /**
  * The strategy buttons. Each shows the fewest steps in which the user has reached the goal.
  *
- * @import { Game } from "./match.js"
+ * @import { Game } from "./game.js"
  */
 
-import { byId, element } from "./rich.js";
-import { format, messages } from "./words.js";
+import { byId, element } from "./dom.js";
+import { format, messages } from "./messages.js";
 
 export class StrategyPicker {
   /** @param {(strategy: string) => void} onSelect */

@@ -2,8 +2,8 @@
  * The timeline: a CSS grid with one lane for each actor and store. Time runs from left to right,
  * or from top to bottom on narrow screens.
  *
- * @import { Frame, Snapshot } from "./record.js"
- * @import { StoreLabel } from "./phrases.js"
+ * @import { Frame, Snapshot } from "./recording.js"
+ * @import { StoreLabel } from "./labels.js"
  */
 
 /**
@@ -20,9 +20,9 @@
  */
 
 import { newViolations } from "./frames.js";
-import { actionLabel, describeCall, leaseLabel, sinkLabel } from "./phrases.js";
-import { element } from "./rich.js";
-import { formatTime, messages } from "./words.js";
+import { actionLabel, describeCall, leaseLabel, sinkLabel } from "./labels.js";
+import { element } from "./dom.js";
+import { formatTime, messages } from "./messages.js";
 
 const HEADER = -1; // the index of the header row or column, for place()
 const GRID_OFFSET = 2; // CSS grid lines start at 1, and the header comes first

@@ -1,12 +1,12 @@
 /**
  * One indicator per guarantee, with the goal first. Each names the call that violated it, if any.
  *
- * @import { Frame } from "./record.js"
+ * @import { Frame } from "./recording.js"
  */
 
-import { actionLabel } from "./phrases.js";
-import { byId, element } from "./rich.js";
-import { format, formatTime, messages } from "./words.js";
+import { actionLabel } from "./labels.js";
+import { byId, element } from "./dom.js";
+import { format, formatTime, messages } from "./messages.js";
 
 /**
  * @param {Frame[]} frames

@@ -1,13 +1,13 @@
 /**
  * Explain how a call violated a guarantee, and what would have prevented it.
  *
- * @import { Frame } from "./record.js"
- * @import { Game } from "./match.js"
+ * @import { Frame } from "./recording.js"
+ * @import { Game } from "./game.js"
  */
 
 import { newViolations } from "./frames.js";
-import { actionLabel, describeCall, isAcceptedWrite } from "./phrases.js";
-import { format, joinSentences, messages } from "./words.js";
+import { actionLabel, describeCall, isAcceptedWrite } from "./labels.js";
+import { format, joinSentences, messages } from "./messages.js";
 
 /** When a call violates several of these guarantees, only the first is explained. */
 const BY_SEVERITY = ["split", "overwrite", "window", "twice", "stuck"];

@@ -2,7 +2,7 @@
  * The state machine behind the scheduler. It looks up every result in the recording and contains no
  * lease or fence logic. Calls, results and snapshots are indexes into `model.values`.
  *
- * @import { Call, RecordedModel } from "./record.js"
+ * @import { Call, RecordedModel } from "./recording.js"
  */
 
 /**

@@ -1,14 +1,14 @@
 /**
  * A game in the scheduler: a model, a guarantee to violate, and the steps taken so far.
  *
- * @import { Cell, Frame, Recording } from "./record.js"
- * @import { Model, State, Step } from "./play.js"
+ * @import { Cell, Frame, Recording } from "./recording.js"
+ * @import { Model, State, Step } from "./model.js"
  */
 
 import { toFrame, violationsIn } from "./frames.js";
-import { isRejectedWrite } from "./phrases.js";
-import { initialState, loadModel, nextSteps, replay } from "./play.js";
-import { shortestPath } from "./seek.js";
+import { isRejectedWrite } from "./labels.js";
+import { initialState, loadModel, nextSteps, replay } from "./model.js";
+import { shortestPath } from "./search.js";
 
 export class Game {
   /**

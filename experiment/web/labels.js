@@ -1,11 +1,11 @@
 /**
  * Labels for recorded calls, results and rows.
  *
- * @import { Frame, Snapshot } from "./record.js"
+ * @import { Frame, Snapshot } from "./recording.js"
  * @typedef {{ text: string, detail: string, owner: string }} StoreLabel `owner` selects the color
  */
 
-import { format, formatTime, messages } from "./words.js";
+import { format, formatTime, messages } from "./messages.js";
 
 /** The worker that writes each value. The walkthrough uses "old" and "new". */
 const AUTHORS = /** @type {Record<string, string>} */ ({

@@ -2,13 +2,13 @@
  * The step-by-step walkthrough. The reader chooses when worker A resumes and whether fencing is on.
  * Step 0 is an overview of the whole scenario.
  *
- * @import { Frame, Recording, Scenario, Snapshot } from "./record.js"
+ * @import { Frame, Recording, Scenario, Snapshot } from "./recording.js"
  */
 
-import { writeFragment } from "./address.js";
-import { renderTimeline, renderTranscript } from "./picture.js";
-import { byId, element, richText } from "./rich.js";
-import { format, messages } from "./words.js";
+import { writeFragment } from "./fragment.js";
+import { renderTimeline, renderTranscript } from "./timeline.js";
+import { byId, element, richText } from "./dom.js";
+import { format, messages } from "./messages.js";
 
 const MAX_STEPS = 7; // six calls and the pause
 const STALE_WRITE_STEP = 6; // in the default scenario

@@ -1,12 +1,12 @@
 /**
  * The guarantee tables. Each cell is a button that plays a demo of its verdict in the scheduler.
  *
- * @import { Cell, Recording } from "./record.js"
+ * @import { Cell, Recording } from "./recording.js"
  * @typedef {(name: string, guarantee: string) => void} PlayDemo
  */
 
-import { byId, element, richText } from "./rich.js";
-import { messages } from "./words.js";
+import { byId, element, richText } from "./dom.js";
+import { messages } from "./messages.js";
 
 /**
  * Render the table of strategies and the table of restore cases.
