@@ -122,7 +122,7 @@ export const CHINESE = {
   progress: "{n} / {total}",
   takeaway:
     '在你的程序里，把 `file.write(report)` 换成 `leases.py` 的 `sink.write(job, lease.epoch, report)`：它在同一个事务里比较 epoch 并写入，epoch 落后的进程会得到 `"stale"`。',
-  ways: {
+  strategies: {
     unfenced: ["无围栏写入", "获得租约的进程直接写报告，接收方接受所有写入。"],
     check_then_write: ["先检查再写入", "写之前，进程先向租约表核对租约：任务还归我吗？"],
     fenced: [
@@ -148,7 +148,7 @@ export const CHINESE = {
   reconcileRule: "随后运行 `reconcile`，把 epoch 调高。",
   afterReconcile: "运行 `reconcile` 之后",
   sameAsNoRestore: "和没恢复时一样",
-  promises: {
+  guarantees: {
     window: ["拒绝旧报告", "接手的进程开始之后，旧报告会被拒绝"],
     overwrite: ["保住新报告", "较新的报告不会被覆盖"],
     split: ["租约表与接收方一致", "租约表与接收方一致，否则会有提示"],
@@ -171,7 +171,7 @@ export const CHINESE = {
   goalPending: "你的目标：尚未达成",
   goalReachedBy: "目标达成：{action}，{time}",
   violatedBy: "{action}，{time}",
-  harm: {
+  violations: {
     window: "{other} 已经开始，{who} 的旧报告仍被接受。",
     overwrite: "{who} 的旧报告覆盖了 {other} 较新的报告。",
     split: "{action}：现在租约表和接收方对不上，而且没有任何提示。",
@@ -194,7 +194,7 @@ export const CHINESE = {
   alsoWithoutRestore: "不恢复备份也会这样。",
   alsoLate: "租约过期后的写入本身无法避免；有了围栏，也不必避免。",
   mismatchWarning: "如果 {B} 现在标记完成，就更糟了。",
-  why: {
+  reasons: {
     window: "**拒绝。**接手的进程开始时，接收方已经见过更大的 epoch。",
     overwrite: "**拒绝。**接收方见过较新报告的 epoch，这份的 epoch 更小。",
     split: "**拒绝。**租约表记为完成的那份报告，就是接收方保留的那份。",

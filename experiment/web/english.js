@@ -141,7 +141,7 @@ export const ENGLISH = {
     'To use fencing in your program, replace `file.write(report)` with `sink.write(job, lease.epoch, report)` from `leases.py`. It checks the epoch and writes atomically, and returns `"stale"` if the epoch is below the fence.',
 
   // Strategies: [name, description]
-  ways: {
+  strategies: {
     unfenced: [
       "Unfenced write",
       "A worker acquires the lease and writes its report. The sink accepts every write.",
@@ -178,7 +178,7 @@ export const ENGLISH = {
   sameAsNoRestore: "same as with no restore",
 
   // Guarantees: [short name, full statement]
-  promises: {
+  guarantees: {
     window: [
       "Stale writes rejected",
       "Once a new holder has started, writes from earlier holders are rejected",
@@ -215,7 +215,7 @@ export const ENGLISH = {
   violatedBy: "{action}, {time}",
 
   // The scheduler's status line
-  harm: {
+  violations: {
     window: "{who}’s stale write was accepted after {other} had started.",
     overwrite: "{who}’s stale report overwrote {other}’s newer one.",
     split: "{action}: the lease table and the sink now disagree, and the mismatch is not reported.",
@@ -240,7 +240,7 @@ export const ENGLISH = {
   alsoWithoutRestore: "This happens even without a restore.",
   alsoLate: "The write also came after lease expiry, which by itself cannot be prevented.",
   mismatchWarning: "It gets worse if {B} now marks the job done.",
-  why: {
+  reasons: {
     window: "**Rejected.** The new holder raised the fence before it started.",
     overwrite: "**Rejected.** This write has a lower epoch than the report in the sink.",
     split: "**Rejected.** The sink keeps the report of the worker that completed the job.",

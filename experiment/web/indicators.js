@@ -15,7 +15,7 @@ import { format, formatTime, messages } from "./messages.js";
  */
 export function renderIndicators(frames, goal, showAll) {
   const msg = messages();
-  const indicators = Object.entries(msg.promises).map(([guarantee, [short, long]]) => {
+  const indicators = Object.entries(msg.guarantees).map(([guarantee, [short, long]]) => {
     const violation = frames.find((frame) => frame.broken.includes(guarantee));
     const isGoal = guarantee === goal;
     const label = isGoal ? msg.goals[/** @type {keyof typeof msg.goals} */ (guarantee)] : short;
@@ -35,7 +35,7 @@ export function renderIndicators(frames, goal, showAll) {
     item.title = long;
     return item;
   });
-  const goalIndex = Object.keys(msg.promises).indexOf(goal);
+  const goalIndex = Object.keys(msg.guarantees).indexOf(goal);
   byId("goal").replaceChildren(...indicators.splice(goalIndex, 1));
   byId("indicators").replaceChildren(...indicators);
   byId("indicators").hidden = !showAll;

@@ -109,7 +109,8 @@ export class Scheduler {
     const name = params.get("way") ?? "";
     const goal = params.get("aim") ?? DEFAULT_GOAL;
     const msg = messages();
-    const isKnown = Object.hasOwn(this.recording.games, name) && Object.hasOwn(msg.promises, goal);
+    const isKnown =
+      Object.hasOwn(this.recording.games, name) && Object.hasOwn(msg.guarantees, goal);
     this.game = isKnown
       ? new Game(this.recording, name, goal, params.get("moves") ?? "")
       : new Game(this.recording, "unfenced", DEFAULT_GOAL);

@@ -20,7 +20,7 @@ import { format, formatNumber, formatTime, joinSentences, messages } from "./mes
  */
 export function describeRules({ strategy, model }) {
   const msg = messages();
-  const [, rule] = msg.ways[/** @type {keyof typeof msg.ways} */ (strategy)];
+  const [, rule] = msg.strategies[/** @type {keyof typeof msg.strategies} */ (strategy)];
   if (!model.case) {
     return rule;
   }
@@ -35,7 +35,7 @@ export function describeRules({ strategy, model }) {
  */
 export function describeGoal({ goal }) {
   const msg = messages();
-  const [, guarantee] = msg.promises[/** @type {keyof typeof msg.promises} */ (goal)];
+  const [, guarantee] = msg.guarantees[/** @type {keyof typeof msg.guarantees} */ (goal)];
   return goal === "window"
     ? [msg.defaultGoal, msg.defaultGoalDetail]
     : ["", format(msg.otherGoal, { guarantee })];
@@ -207,7 +207,7 @@ export function hintText(game, solution, revealMove) {
  * @param {Frame} last
  */
 function explainGuarantee({ goal }, last) {
-  const reasons = messages().why;
+  const reasons = messages().reasons;
   return last.call === "guard"
     ? explainRejection(last)
     : reasons[/** @type {keyof typeof reasons} */ (goal)];

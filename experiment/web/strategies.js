@@ -24,7 +24,7 @@ export class StrategyPicker {
 
   /** The strategies in display order. */
   get names() {
-    return Object.keys(messages().ways);
+    return Object.keys(messages().strategies);
   }
 
   /** @param {Game} game */
@@ -46,7 +46,7 @@ export class StrategyPicker {
     const msg = messages();
     for (const [index, button] of [...byId("strategies").children].entries()) {
       const strategy = this.names[index];
-      const [title] = msg.ways[/** @type {keyof typeof msg.ways} */ (strategy)];
+      const [title] = msg.strategies[/** @type {keyof typeof msg.strategies} */ (strategy)];
       const best = this.bestScores.get(strategy);
       const score = best ? [" · ", element("b", "", format(msg.bestScore, { n: best }))] : [];
       button.replaceChildren(`${index + 1}. ${title}`, ...score);

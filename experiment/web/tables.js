@@ -16,7 +16,7 @@ import { messages } from "./messages.js";
  */
 export function renderTables(cells, playDemo) {
   const msg = messages();
-  const strategies = Object.entries(msg.ways);
+  const strategies = Object.entries(msg.strategies);
   const columns = strategies.map(([name, [title]], i) => ({
     name,
     title: `${i + 1}. ${title}`,
@@ -63,7 +63,7 @@ export function renderTables(cells, playDemo) {
  * @param {Record<string, Cell>} cells the verdicts without `reconcile`
  */
 function reconcileGoal(cells) {
-  const violated = Object.keys(messages().promises).filter(
+  const violated = Object.keys(messages().guarantees).filter(
     (name) => cells[name].verdict === "broken",
   );
   return ["overwrite", "split", ...violated].find((name) => violated.includes(name)) ?? "window";
@@ -85,7 +85,7 @@ function createTable(groups, columns, cells, playDemo) {
     th.scope = "col";
     return th;
   });
-  const rows = Object.entries(msg.promises).map(([guarantee, [short, long]]) => {
+  const rows = Object.entries(msg.guarantees).map(([guarantee, [short, long]]) => {
     const th = element("th", "", element("span", "wide", long), element("span", "narrow", short));
     th.scope = "row";
     if (guarantee === "late") {

@@ -25,7 +25,7 @@ export function explainViolation(game, index) {
   const worst = order.find((name) => violated.includes(name));
   const late = worst
     ? msg.alsoLate
-    : joinSentences(format(msg.harm.late, placeholders(frame)), msg.remedies.none);
+    : joinSentences(format(msg.violations.late, placeholders(frame)), msg.remedies.none);
   return joinSentences(
     violated.includes(goal) && !isDemo ? format(msg.goalReachedIn, { n: wonAt }) : "",
     worst
@@ -42,7 +42,7 @@ export function explainViolation(game, index) {
  * @param {Frame} frame
  */
 function describeEffect(game, guarantee, frame) {
-  const templates = messages().harm;
+  const templates = messages().violations;
   const text = format(
     templates[/** @type {keyof typeof templates} */ (guarantee)],
     placeholders(frame),

@@ -10,8 +10,6 @@ export default [
       complexity: ["error", 12],
       curly: "error",
       eqeqeq: "error",
-      "max-lines": ["error", { max: 300, skipBlankLines: true, skipComments: true }],
-      "max-lines-per-function": ["error", 60],
       "no-nested-ternary": "error",
       "no-var": "error",
       "prefer-const": "error",

@@ -106,10 +106,10 @@ class TranslationTest(unittest.TestCase):
         for language in ("english", "chinese"):
             source = (build.HERE / f"{language}.js").read_text(encoding="utf-8")
             for part, names in (
-                ("promises", PROPERTY_NAMES),
-                ("harm", PROPERTY_NAMES),
-                ("why", PROPERTY_NAMES),
-                ("ways", STRATEGIES),
+                ("guarantees", PROPERTY_NAMES),
+                ("violations", PROPERTY_NAMES),
+                ("reasons", PROPERTY_NAMES),
+                ("strategies", STRATEGIES),
                 ("cases", RESTORE_CASES),
             ):
                 match = re.search(rf"(?ms)^  {part}: \{{\n(.*?)^  \}},", source)
