@@ -8,8 +8,8 @@ import unittest
 
 from tests.support.commands import CHANGED, LEASES, LIMIT, CommandTest, Terminal
 
-IMPATIENT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 0.2")
-PATIENT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 1000")
+SHORT_WRITER_WAIT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 0.2")
+LONG_WRITER_WAIT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 1000")
 RUN = "run", "a", "--output", "out"
 OPEN = 'exec > "$LEASE_OUTPUT"; echo first'
 WRITE = 'echo first > "$LEASE_OUTPUT"'
@@ -58,21 +58,21 @@ class BackgroundWriterTest(CommandTest):
         ):
             with self.subTest(writer):
                 command = background(writer, IDLE)
-                status, _, errors = self.leases(*RUN, "--once", *command, program=IMPATIENT)
+                status, _, stderr = self.leases(*RUN, "--once", *command, program=SHORT_WRITER_WAIT)
                 self.assertEqual((status, self.output.read_text()), (125, "old\n"))
-                self.assertIn("background process", errors)
+                self.assertIn("background process", stderr)
 
     def test_terminated_writer_fails_its_job(self):
         self.here("add", "out")
-        words = "work", "--attempts", "1", "--output", "{name}", *background(OPEN, IDLE)
-        self.assertEqual(self.leases(*words, program=IMPATIENT)[0], 123)
+        argv = "work", "--attempts", "1", "--output", "{name}", *background(OPEN, IDLE)
+        self.assertEqual(self.leases(*argv, program=SHORT_WRITER_WAIT)[0], 123)
         self.assertEqual(self.output.read_text(), "old\n")
 
     def test_process_that_does_not_write_causes_only_a_warning(self):
         command = background(f'{WRITE}; exec < "$LEASE_OUTPUT"', "exec sleep 60")
-        status, _, errors = self.leases(*RUN, *command, program=IMPATIENT)
+        status, _, stderr = self.leases(*RUN, *command, program=SHORT_WRITER_WAIT)
         self.assertEqual((status, self.output.read_text()), (0, "first\n"))
-        self.assertIn("warning", errors)
+        self.assertIn("warning", stderr)
 
     def test_process_that_cannot_be_inspected_fails_the_run(self):
         for patch in (
@@ -81,9 +81,9 @@ class BackgroundWriterTest(CommandTest):
         ):
             setup = f"import os; from unittest import mock; child.WRITER_WAIT_SECONDS = 0; {patch}"
             program = sys.executable, "-c", CHANGED.format(setup)
-            status, _, errors = self.leases(*RUN, *background(WRITE, IDLE), program=program)
+            status, _, stderr = self.leases(*RUN, *background(WRITE, IDLE), program=program)
             self.assertEqual((status, self.output.read_text()), (125, "old\n"))
-            self.assertIn("background process", errors)
+            self.assertIn("background process", stderr)
 
     def test_background_process_is_awaited_without_an_output_file(self):
         program = sys.executable, "-c", CHANGED.format("child.BACKGROUND_WAIT_SECONDS = 1000")
@@ -91,12 +91,16 @@ class BackgroundWriterTest(CommandTest):
         self.assertEqual(self.leases("run", "a", *command, program=program), (0, "finished\n", ""))
 
     def test_signal_ends_the_wait(self):
-        process = self.start(*RUN, *background(OPEN, f"echo > waiting; {IDLE}"), program=PATIENT)
+        process = self.start(
+            *RUN, *background(OPEN, f"echo > waiting; {IDLE}"), program=LONG_WRITER_WAIT
+        )
         self.read("waiting")
         os.kill(process.pid, signal.SIGTERM)
         process.communicate(timeout=LIMIT)
         self.assertEqual((process.returncode, self.output.read_text()), (-signal.SIGTERM, "old\n"))
 
     def test_limit_ends_the_wait(self):
-        status = self.leases(*RUN, "--limit", "0.5", *background(OPEN, IDLE), program=PATIENT)[0]
+        status = self.leases(
+            *RUN, "--limit", "0.5", *background(OPEN, IDLE), program=LONG_WRITER_WAIT
+        )[0]
         self.assertEqual((status, self.output.read_text()), (124, "old\n"))

@@ -20,7 +20,7 @@ OK = (0, "ok: no damage found\n", "")
 PAGE_SIZE = 4096
 
 
-class DatabaseTest(CommandTest):
+class DatabaseTestCase(CommandTest):
     def populate(self, count=3):
         with LeaseTable(self.db) as table, FencedSink(table) as sink, table.together():
             for number in range(count):
@@ -49,8 +49,8 @@ class DatabaseTest(CommandTest):
 
     def assert_damaged(self, expected):
         before = self.files()
-        status, output, errors = self.here("check", "-q")
-        self.assertEqual((status, errors), (1, ""))
+        status, output, stderr = self.here("check", "-q")
+        self.assertEqual((status, stderr), (1, ""))
         self.assertIn(expected, output)
         self.assertEqual(self.files(), before)
         return output
@@ -63,7 +63,7 @@ class DatabaseTest(CommandTest):
         self.assertEqual(self.files(), before)
 
 
-class HealthyTest(DatabaseTest):
+class HealthyTest(DatabaseTestCase):
     def test_passes_after_each_subcommand_and_changes_no_file(self):
         (self.folder / "plan").write_text("text")
         for command in (
@@ -137,7 +137,7 @@ class HealthyTest(DatabaseTest):
             self.assertEqual(self.here("check"), OK)
 
 
-class UnavailableTest(DatabaseTest):
+class UnavailableTest(DatabaseTestCase):
     def test_missing_database_is_not_created(self):
         self.assert_refused("check", message="no such database")
         self.assert_refused("salvage", "new.db", message="no such database")
@@ -160,19 +160,19 @@ class UnavailableTest(DatabaseTest):
                 self.assert_refused("check", message="locked")
 
 
-class DamageTest(DatabaseTest):
+class DamageTest(DatabaseTestCase):
     def setUp(self):
         super().setUp()
         self.populate()
         self.here("backup", "copy.db")
 
-    def test_unreadable_file(self):
+    def test_unreadable_file_is_reported(self):
         data = self.db.read_bytes()
         for damaged in data[:-PAGE_SIZE], b"x" + data[1:], data.replace(b"TABLE", b"TA\xffLE"):
             self.db.write_bytes(damaged)
             self.assert_damaged("integrity check failed")
 
-    def test_constraint_violation(self):
+    def test_constraint_violation_is_reported(self):
         self.execute("PRAGMA ignore_check_constraints = ON; UPDATE sink SET epoch = 9")
         self.assert_damaged("CHECK constraint failed in sink")
 
@@ -245,7 +245,7 @@ class DamageTest(DatabaseTest):
         self.recover(omit="BACKUP")
 
 
-class SalvageTest(DatabaseTest):
+class SalvageTest(DatabaseTestCase):
     def salvage(self):
         before = self.db.read_bytes()
         status, _, warnings = self.here("salvage", "-q", "new.db")
@@ -281,7 +281,7 @@ class SalvageTest(DatabaseTest):
         self.assertIn("partly unreadable", self.salvage())
         self.assertGreater(len(self.stored("SELECT * FROM lease")), 1700)
 
-    def test_truncated_file(self):
+    def test_rows_of_a_truncated_file_are_kept(self):
         self.populate()
         self.db.write_bytes(self.db.read_bytes()[:-PAGE_SIZE])
         self.salvage()

@@ -17,7 +17,7 @@ HOUR, INSTANT = timedelta(hours=1), timedelta(milliseconds=10)
 
 
 class CommandLineDurationTest(CommandTest):
-    def test_valid_durations(self):
+    def test_valid_durations_are_parsed_as_seconds(self):
         for expected, texts in {
             0.5: ("500ms", ".5", "0.5s"),
             30: ("30", "30s", "30 s", " 30 Seconds\r"),
@@ -29,13 +29,13 @@ class CommandLineDurationTest(CommandTest):
             for text in texts:
                 self.assertEqual(parse_duration(text), expected, text)
 
-    def test_invalid_and_ambiguous_durations(self):
+    def test_invalid_and_ambiguous_durations_are_rejected(self):
         invalid = "", "s", "-1", "1e3", "inf", "nan", "5x", "9" * 10, "\u0661", "forever"
         for text in *invalid, "1M", "1 month", "1h30", "1:30", "1,5h", "1 5s":
             self.assertRaises(ArgumentTypeError, parse_duration, text)
 
     @unittest.skipUnless(os.name == "posix", "`leases run` requires POSIX")
-    def test_wait_forever(self):
+    def test_wait_accepts_forever(self):
         with hold("a", db=self.db):
             waiter = self.start("run", "a", "--wait", "forever", "--ttl", "5min", "echo", "ran")
             self.assertIn("waiting", waiter.stderr.readline())
@@ -43,7 +43,7 @@ class CommandLineDurationTest(CommandTest):
 
 
 class TimedeltaTest(QueueTest):
-    def test_hold(self):
+    def test_hold_accepts_timedeltas(self):
         with hold("a", ttl=HOUR, wait=HOUR, limit=HOUR):
             self.assertAlmostEqual(status("a").jobs[0].seconds, 3600, delta=LIMIT)
         with self.assertRaises(TimeoutError), hold("a", limit=INSTANT, wait=math.inf) as held:
@@ -54,13 +54,13 @@ class TimedeltaTest(QueueTest):
             self.assertRaisesRegex(ValueError, argument, hold, "a", **{argument: -HOUR})
 
     @unittest.skipUnless(os.name == "posix", "`edit` requires POSIX")
-    def test_edit(self):
+    def test_edit_accepts_timedeltas(self):
         for wait in HOUR, math.inf:
             with edit(self.file, ttl=HOUR, wait=wait, limit=HOUR) as held:
                 write(held, str(wait))
             self.assertEqual(self.file.read_text(), str(wait))
 
-    def test_work(self):
+    def test_work_accepts_timedeltas(self):
         async def handler(held):
             await asyncio.to_thread(held.lost.wait, LIMIT)
 
@@ -70,7 +70,7 @@ class TimedeltaTest(QueueTest):
         add("b")
         self.assertEqual(asyncio.run(coroutines.work(handler, **options)), ["b"])
 
-    def test_forget(self):
+    def test_forget_accepts_a_timedelta(self):
         enter(hold("a", once=True))
         self.clock.sleep(2 * 3600)
         self.assertEqual((forget(before=3 * HOUR), forget(before=HOUR)), (0, 1))

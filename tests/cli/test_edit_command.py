@@ -1,7 +1,4 @@
-"""`leases edit`: in one step, and in several by separate shells that share nothing but files.
-
-python3 -m unittest tests.cli.test_edit_command
-"""
+"""`leases edit FILE -- COMMAND`: COMMAND edits a copy, which then replaces the file."""
 
 from __future__ import annotations
 
@@ -21,8 +18,7 @@ from unittest import mock
 from leasekit import hold
 from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.exits import CommandError
-from leasekit.files import copies
-from leasekit.files import swap as exchange
+from leasekit.files import copies, swap
 from tests.support.commands import CHANGED, LIMIT, LIMIT_AFTER_START, CommandTest
 
 if os.name == "posix":
@@ -32,8 +28,8 @@ OLD = "one\ntwo\nthree\n"
 EDITOR = 'echo > begun; read line; echo late > "$LEASE_OUTPUT"; exec < /dev/null; echo > saved'
 
 
-class EditCommandTest(CommandTest):
-    """A test with a plan, and without a database."""
+class EditCommandTestCase(CommandTest):
+    """Provide the file plan.md, and no database."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -41,20 +37,18 @@ class EditCommandTest(CommandTest):
         self.file = self.folder / "plan.md"
         self.file.write_text(OLD)
 
-    def edit(self, *words: str, status: int = 0, told: str = "") -> None:
-        """Edit the plan, and look at the exit status and what was said."""
+    def edit(self, *argv: str, status: int = 0, message: str = "") -> None:
+        """Run `leases edit plan.md`, and assert its exit status and message."""
         self.assertEqual(
-            self.here("edit", "plan.md", *words), (status, "", told and f"leases: {told}\n")
+            self.here("edit", "plan.md", *argv), (status, "", message and f"leases: {message}\n")
         )
 
-    def names(self) -> set[str]:
+    def file_names(self) -> set[str]:
         return {path.name for path in self.folder.iterdir()}
 
 
-class OneStepTest(EditCommandTest):
-    """COMMAND changes a copy."""
-
-    def test_tools_that_people_use(self) -> None:
+class EditCommandTest(EditCommandTestCase):
+    def test_standard_tools_can_edit_the_copy(self) -> None:
         for command, text in {
             ("sed", "-i", "s/one/ONE/", "{output}"): "ONE\ntwo\nthree\n",
             ("sort", "-o", "{output}", "{input}"): "ONE\nthree\ntwo\n",
@@ -64,24 +58,24 @@ class OneStepTest(EditCommandTest):
         }.items():
             self.edit("--", *command)
             self.assertEqual(self.file.read_text(), text)
-        self.assertEqual(self.names(), {"plan.md"})
+        self.assertEqual(self.file_names(), {"plan.md"})
 
-    def test_a_file_that_was_emptied_by_mistake_stays(self) -> None:
-        mistake = 'sort "$LEASE_OUTPUT" > "$LEASE_OUTPUT"'
-        status, _, told = self.here("edit", "plan.md", "--", "sh", "-c", mistake)
+    def test_empty_output_is_not_published(self) -> None:
+        script = 'sort "$LEASE_OUTPUT" > "$LEASE_OUTPUT"'
+        status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
         self.assertEqual((status, self.file.read_text()), (125, OLD))
-        self.assertRegex(told, "with an empty file; read .*LEASE_INPUT")
+        self.assertRegex(stderr, "with an empty file; read .*LEASE_INPUT")
 
-    def test_whoever_has_changed_it_keeps_it_and_one_line_says_where_ours_is(self) -> None:
+    def test_concurrent_change_is_kept_and_the_error_names_the_copy(self) -> None:
         script = 'echo new > plan.md; echo ours > "$LEASE_OUTPUT"'
-        status, _, told = self.here("edit", "plan.md", "--", "sh", "-c", script)
-        self.assertEqual((status, self.file.read_text(), told.count("\n")), (76, "new\n", 1))
-        ours, old = (Path(path) for path in told.split("'")[3::2])
-        self.assertEqual((ours.read_text(), old.read_text()), ("ours\n", OLD))
+        status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
+        self.assertEqual((status, self.file.read_text(), stderr.count("\n")), (76, "new\n", 1))
+        ours, base = (Path(path) for path in stderr.split("'")[3::2])
+        self.assertEqual((ours.read_text(), base.read_text()), ("ours\n", OLD))
         self.edit("--end", str(ours), "--union")
         self.assertEqual(self.file.read_text(), "new\nours\n")
         self.edit("--", "true")
-        self.assertEqual(self.names(), {"plan.md"})
+        self.assertEqual(self.file_names(), {"plan.md"})
 
     def test_second_identical_increment_exits_76_and_can_be_repeated(self) -> None:
         self.file.write_text("0\n")
@@ -97,68 +91,68 @@ class OneStepTest(EditCommandTest):
         self.assertNotRegex(stderr, r"--end|\.edit-")
         self.edit("--", "sh", "-c", increment)
         self.assertEqual(self.file.read_text(), "2\n")
-        self.assertEqual(self.names(), {"plan.md", "begun", "resume"})
+        self.assertEqual(self.file_names(), {"plan.md", "begun", "resume"})
 
-    def test_what_a_command_wrote_before_it_failed_is_named(self) -> None:
-        status, _, told = self.here(
+    def test_copy_of_a_failed_command_is_kept_and_reported(self) -> None:
+        status, _, stderr = self.here(
             "edit", "plan.md", "--", "sh", "-c", 'echo a > "$LEASE_OUTPUT"; exit 3'
         )
         self.assertEqual((status, self.file.read_text()), (3, OLD))
-        self.assertEqual(Path(told.split("'")[1]).read_text(), "a\n")
+        self.assertEqual(Path(stderr.split("'")[1]).read_text(), "a\n")
 
-    def test_an_editor_that_outlives_us_can_still_save(self) -> None:
-        read, write = os.pipe()  # the editor waits for its end
-        process = self.start("edit", "plan.md", "--", "sh", "-c", EDITOR, stdin=read)
-        self.addCleanup(os.close, read)
+    def test_editor_can_still_save_after_leases_is_killed(self) -> None:
+        read_fd, write_fd = os.pipe()  # the editor blocks until the pipe is closed
+        process = self.start("edit", "plan.md", "--", "sh", "-c", EDITOR, stdin=read_fd)
+        self.addCleanup(os.close, read_fd)
         self.read("begun")
         process.kill()
         process.wait(LIMIT)
         self.edit("--", "true")
-        os.close(write)
+        os.close(write_fd)
         self.read("saved")
-        (place,) = self.folder.glob(".plan.md.edit-*")
-        with (place / ".gitignore").open() as sign:
-            flock(sign, LOCK_SH)  # once the editor has ended
-        self.edit("--", "true", told=f"unpublished changes are kept in '{place}/plan.md'")
+        (staging_dir,) = self.folder.glob(".plan.md.edit-*")
+        with (staging_dir / ".gitignore").open() as lock_file:
+            flock(lock_file, LOCK_SH)  # blocks until the editor exits
+        self.edit("--", "true", message=f"unpublished changes are kept in '{staging_dir}/plan.md'")
 
-    def test_what_was_written_to_the_wrong_copy_can_be_taken_up(self) -> None:
-        mistake = 'chmod u+w "$LEASE_INPUT"; echo four >> "$LEASE_INPUT"'
-        status, _, told = self.here("edit", "plan.md", "--", "sh", "-c", mistake)
+    def test_modified_input_can_be_published_with_end(self) -> None:
+        script = 'chmod u+w "$LEASE_INPUT"; echo four >> "$LEASE_INPUT"'
+        status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
         self.assertEqual((status, self.file.read_text()), (125, OLD))
-        self.edit("--end", told.split("'")[1])
+        self.edit("--end", stderr.split("'")[1])
         self.edit("--", "true")
-        self.assertEqual((self.file.read_text(), self.names()), (f"{OLD}four\n", {"plan.md"}))
+        self.assertEqual((self.file.read_text(), self.file_names()), (f"{OLD}four\n", {"plan.md"}))
 
-    def test_what_cannot_be_replaced_is_told_before_there_is_a_copy(self) -> None:
+    def test_begin_checks_permissions_before_creating_the_copy(self) -> None:
         with mock.patch(
             "leasekit.files.publish.copy_permissions", side_effect=PermissionError(1, "no")
         ):
             self.assertEqual(self.here("edit", "plan.md", "--begin", "mine.md")[0], 125)
-        self.assertEqual(self.names(), {"plan.md"})
+        self.assertEqual(self.file_names(), {"plan.md"})
 
-    def test_a_command_is_not_given_the_file_itself(self) -> None:
+    def test_command_that_names_only_the_original_is_rejected(self) -> None:
         (self.folder / "link").symlink_to("plan.md")
-        told = "COMMAND must edit the copy: pass {output} instead of 'plan.md'"
-        self.edit("--", "sed", "-i", "s/one/ONE/", "link", status=2, told=told)
+        message = "COMMAND must edit the copy: pass {output} instead of 'plan.md'"
+        self.edit("--", "sed", "-i", "s/one/ONE/", "link", status=2, message=message)
         self.edit("--", "cp", "link", "{output}")
         self.assertEqual(self.file.read_text(), OLD)
 
-    def test_a_copy_that_cannot_be_begun_leaves_nothing(self) -> None:
+    def test_failed_begin_leaves_no_files(self) -> None:
         with mock.patch("shutil.copyfile", side_effect=OSError(errno.ENOSPC, "full")):
-            self.edit("--begin", "mine.md", status=125, told="full")
-        self.assertEqual(self.names(), {"plan.md"})
-        told = "'.' already exists; choose another path for the copy"
-        self.edit("--begin", ".", status=2, told=told)
+            self.edit("--begin", "mine.md", status=125, message="full")
+        self.assertEqual(self.file_names(), {"plan.md"})
+        message = "'.' already exists; choose another path for the copy"
+        self.edit("--begin", ".", status=2, message=message)
 
-    def test_it_needs_one_thing_to_do(self) -> None:
-        for words in ((), ("--begin", "a", "--end", "b"), ("--begin", "a", "--", "true")):
-            self.assertEqual(self.here("edit", "plan.md", *words)[0], 2)
+    def test_exactly_one_of_command_begin_and_end_is_required(self) -> None:
+        for argv in ((), ("--begin", "a", "--end", "b"), ("--begin", "a", "--", "true")):
+            self.assertEqual(self.here("edit", "plan.md", *argv)[0], 2)
         self.assertNotIn("--output", self.here("edit", "--help")[1])
 
 
 @unittest.skipUnless(shutil.which("git"), "merging requires git")
-class StepsTest(EditCommandTest):
-    """A copy is begun, changed for as long as one likes, and ended."""
+class BeginEndTest(EditCommandTestCase):
+    """--begin creates a copy, and --end merges it. The two steps share nothing but files."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -172,26 +166,28 @@ class StepsTest(EditCommandTest):
         self.file.write_text(f"{OLD}four\n")
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), "ONE\ntwo\nthree\nfour\n")
-        self.assertEqual(self.names(), {"plan.md"})
+        self.assertEqual(self.file_names(), {"plan.md"})
 
-    def test_where_both_have_changed_the_same_the_copy_has_both(self) -> None:
+    def test_conflict_is_marked_in_the_copy_until_resolved(self) -> None:
         self.copy.write_text(f"{OLD}ours\n")
         self.file.write_text(f"{OLD}theirs\n")
-        told = "has merge conflicts; reread it, resolve the marked conflicts, and run --end again"
-        for _ in range(2):  # whoever only tries again changes nothing
-            self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
+        message = (
+            "has merge conflicts; reread it, resolve the marked conflicts, and run --end again"
+        )
+        for _ in range(2):  # retrying without resolving the conflict changes nothing
+            self.edit("--end", "mine.md", status=76, message=f"'mine.md' {message}")
             self.assertEqual(self.file.read_text(), f"{OLD}theirs\n")
         marked = self.copy.read_text()
-        for mark in "<<<<<<< others\n", ">>>>>>> yours\n":
-            self.copy.write_text(marked.replace(mark, ""))
-            self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
+        for marker in "<<<<<<< others\n", ">>>>>>> yours\n":
+            self.copy.write_text(marked.replace(marker, ""))
+            self.edit("--end", "mine.md", status=76, message=f"'mine.md' {message}")
         self.assertRegex(marked, "(?s)<<<<<<< .*theirs.*=======.*ours.*>>>>>>> yours")
         self.file.write_text(f"zero\n{OLD}theirs\n")
         self.copy.write_text(f"{OLD}theirs and ours\n")
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"zero\n{OLD}theirs and ours\n")
 
-    def test_a_full_disk_loses_nothing(self) -> None:
+    def test_full_disk_during_a_conflict_loses_no_change(self) -> None:
         def fill_disk(source, target, copyfile=shutil.copyfile):
             if f".{copy.name}.begun" in str(target) and next(writes) >= successful_writes:
                 Path(target).write_text("")
@@ -213,14 +209,14 @@ class StepsTest(EditCommandTest):
             self.assertRegex(copy.read_text(), "(?s)theirs\n.*\nours\n")
             self.assertEqual(self.file.read_text(), f"{OLD}theirs\n")
 
-    def test_a_file_may_have_such_marks_itself(self) -> None:
+    def test_existing_conflict_markers_do_not_block_publishing(self) -> None:
         self.file.write_text("<<<<<<< others\n")
         self.edit("--begin", "./-a.md")
         (self.folder / "-a.md").write_text("<<<<<<< others\nours\n")
         self.edit("--end", "./-a.md")
         self.assertEqual(self.file.read_text(), "<<<<<<< others\nours\n")
 
-    def test_where_the_file_has_marks_of_its_own_a_conflict_is_none_of_them(self) -> None:
+    def test_existing_conflict_markers_do_not_hide_a_new_conflict(self) -> None:
         for old, ours, theirs in ("", "ours\n", "theirs\n"), ("\0", "\0ours", "\0theirs"):
             self.copy.unlink()
             self.file.write_text(f"<<<<<<< others\n{old}")
@@ -232,26 +228,26 @@ class StepsTest(EditCommandTest):
                 self.assertEqual(self.file.read_text(), text)
             self.assertIn(ours, self.copy.read_text())
 
-    def test_a_copy_stays_while_others_hold_the_file(self) -> None:
+    def test_copy_is_kept_while_the_file_is_held(self) -> None:
         self.copy.write_text("ours")
         with hold("job", output=self.file, db=self.db) as held:
-            words = "--end", "mine.md", "--db", "jobs.db", "--wait", "0"
-            self.assertEqual(self.here("edit", "plan.md", *words)[0], 75)
+            argv = "--end", "mine.md", "--db", "jobs.db", "--wait", "0"
+            self.assertEqual(self.here("edit", "plan.md", *argv)[0], 75)
             held.output.write_text(OLD)
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), "ours")
 
-    def test_what_ended_the_merge_is_told(self) -> None:
-        for status, told in (3, ""), (76, "it was cancelled"):
+    def test_merge_error_keeps_its_status_and_message(self) -> None:
+        for status, message in (3, ""), (76, "it was cancelled"):
             with mock.patch(
-                "leasekit.cli.edit.run_under_lease", side_effect=CommandError(status, told)
+                "leasekit.cli.edit.run_under_lease", side_effect=CommandError(status, message)
             ):
-                self.edit("--end", "mine.md", status=status, told=told)
+                self.edit("--end", "mine.md", status=status, message=message)
 
-    def test_who_mends_it_from_memory_takes_back_no_other_change(self) -> None:
+    def test_overwriting_a_conflicted_copy_reverts_no_unrelated_change(self) -> None:
         self.copy.write_text(f"ours\n{OLD}")
         self.file.write_text(f"theirs\n{OLD}four\n")
-        for theirs in "theirs", "theirs again":  # nor what came after the first conflict
+        for theirs in "theirs", "theirs again":  # the file changes again after the first conflict
             self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
             self.copy.write_text(f"ours\n{OLD}")
             self.file.write_text(self.file.read_text().replace(theirs, "theirs again"))
@@ -278,63 +274,63 @@ class StepsTest(EditCommandTest):
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), "resolved\n")
 
-    def test_a_union_has_both(self) -> None:
+    def test_union_keeps_both_sides(self) -> None:
         self.copy.write_text(f"{OLD}ours\n")
         self.file.write_text(f"{OLD}theirs\n")
         self.edit("--end", "mine.md", "--union")
         self.assertEqual(self.file.read_text(), f"{OLD}theirs\nours\n")
 
-    def test_what_no_merge_understands_stays_twice(self) -> None:
+    def test_binary_conflict_keeps_both_versions(self) -> None:
         self.copy.write_bytes(b"\0ours")
-        self.edit("--end", "mine.md")  # nobody else has changed it
+        self.edit("--end", "mine.md")  # the file is unchanged, so no merge is needed
         self.edit("--begin", "mine.md")
         self.copy.write_bytes(b"\0mine")
         self.file.write_bytes(b"\0theirs")
-        told = "cannot be merged by git; create a new copy with --begin and redo your change"
-        self.edit("--end", "mine.md", status=76, told=f"'mine.md' {told}")
+        message = "cannot be merged by git; create a new copy with --begin and redo your change"
+        self.edit("--end", "mine.md", status=76, message=f"'mine.md' {message}")
         self.assertEqual((self.file.read_bytes(), self.copy.read_bytes()), (b"\0theirs", b"\0mine"))
 
-    def test_a_copy_that_is_there_stays_and_can_be_ended(self) -> None:
+    def test_begin_does_not_overwrite_an_existing_copy(self) -> None:
         self.copy.write_text(f"{OLD}ours\n")
-        told = "'mine.md' already exists; choose another path for the copy"
-        self.edit("--begin", "mine.md", status=2, told=told)
+        message = "'mine.md' already exists; choose another path for the copy"
+        self.edit("--begin", "mine.md", status=2, message=message)
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"{OLD}ours\n")
 
-    def test_a_copy_belongs_to_one_file(self) -> None:
+    def test_end_rejects_a_copy_of_another_file(self) -> None:
         self.copy.write_text("ours")
         (self.folder / "sub").mkdir()
         for name in "other.md", "sub/plan.md":
             (other := self.folder / name).write_text("other")
-            status, _, told = self.here("edit", name, "--end", "mine.md")
+            status, _, stderr = self.here("edit", name, "--end", "mine.md")
             self.assertEqual((status, other.read_text()), (2, "other"))
-            self.assertIn("'mine.md' is not an active copy of", told)
+            self.assertIn("'mine.md' is not an active copy of", stderr)
         self.copy.unlink()
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 2)
         self.assertEqual(self.here("edit", "sub/plan.md", "--begin", "mine.md")[0], 0)
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 2)
 
-    def test_a_write_in_the_last_moment_is_merged_too(self) -> None:
-        def late(new: str, file: str) -> bool:
-            with mock.patch.object(exchange, "exchange", swap):
+    def test_write_just_before_the_exchange_is_merged_on_retry(self) -> None:
+        def write_then_exchange(new: str, file: str) -> bool:
+            with mock.patch.object(swap, "exchange", real_exchange):
                 if self.file.read_text() == OLD:
                     self.file.write_text(f"zero\n{OLD}")
-                return swap(new, file)
+                return real_exchange(new, file)
 
-        swap = exchange.exchange
-        failed = 'echo four >> "$LEASE_OUTPUT"; exit 3'
-        _, _, told = self.here("edit", "plan.md", "--", "sh", "-c", failed)
-        for copy in Path(told.split("'")[1]), self.copy:  # the first could be cleared away
+        real_exchange = swap.exchange
+        failing_script = 'echo four >> "$LEASE_OUTPUT"; exit 3'
+        _, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", failing_script)
+        for copy in Path(stderr.split("'")[1]), self.copy:  # the first is subject to pruning
             self.file.write_text(OLD)
             self.copy.write_text(f"{OLD}four\n")
             clock = mock.Mock(wraps=time, sleep=mock.Mock())
-            with mock.patch.object(exchange, "exchange", late):
+            with mock.patch.object(swap, "exchange", write_then_exchange):
                 with mock.patch("leasekit.cli.edit.time", clock):
                     self.assertEqual(self.here("edit", "plan.md", "--end", str(copy))[0], 0)
             clock.sleep.assert_called_once_with(POLL_SECONDS)
             self.assertEqual(self.file.read_text(), f"zero\n{OLD}four\n")
 
-    def test_a_merge_that_fails_spoils_nothing(self) -> None:
+    def test_failed_merge_changes_neither_version(self) -> None:
         tools = self.folder / "tools"
         tools.mkdir()
         self.environment["PATH"] = str(tools)
@@ -346,56 +342,60 @@ class StepsTest(EditCommandTest):
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
         self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs", "ours"))
 
-    def test_nobody_clears_a_copy_away_that_was_mended(self) -> None:
-        failed = 'echo ours >> "$LEASE_OUTPUT"; exit 3'
-        left = Path(self.here("edit", "plan.md", "--", "sh", "-c", failed)[2].split("'")[1])
-        for theirs in "theirs", "theirs again":  # the second time it is merged by itself first
+    def test_resolved_copy_is_not_pruned(self) -> None:
+        failing_script = 'echo ours >> "$LEASE_OUTPUT"; exit 3'
+        kept_copy = Path(
+            self.here("edit", "plan.md", "--", "sh", "-c", failing_script)[2].split("'")[1]
+        )
+        for theirs in "theirs", "theirs again":  # round two first merges the resolved copy
             self.file.write_text(f"{OLD}{theirs}\n")
-            self.assertEqual(self.here("edit", "plan.md", "--end", str(left))[0], 76)
-            left.write_text(f"{OLD}mended\n")
-        self.edit("--", "true", told=f"unpublished changes are kept in {str(left)!r}")
-        self.assertEqual(left.read_text(), f"{OLD}mended\n")
+            self.assertEqual(self.here("edit", "plan.md", "--end", str(kept_copy))[0], 76)
+            kept_copy.write_text(f"{OLD}mended\n")
+        self.edit("--", "true", message=f"unpublished changes are kept in {str(kept_copy)!r}")
+        self.assertEqual(kept_copy.read_text(), f"{OLD}mended\n")
 
-    def test_nobody_clears_a_copy_away_that_is_being_ended(self) -> None:
-        def late(new: str, file: str) -> bool:
-            before, text = self.file.read_text(), left.read_text()
-            self.file.write_text(text)  # so that nothing of the copy would be missed
+    def test_copy_is_not_pruned_while_end_publishes_it(self) -> None:
+        def prune_then_exchange(new: str, file: str) -> bool:
+            before, text = self.file.read_text(), kept_copy.read_text()
+            self.file.write_text(text)  # makes the copy look redundant
             copies.prune_unpublished(file)
             self.file.write_text(before)
-            return swap(new, file) and left.read_text() == text
+            return real_exchange(new, file) and kept_copy.read_text() == text
 
-        swap = exchange.exchange
-        failed = 'echo four >> "$LEASE_OUTPUT"; exit 3'
-        left = Path(self.here("edit", "plan.md", "--", "sh", "-c", failed)[2].split("'")[1])
-        with mock.patch.object(exchange, "exchange", late):
-            self.assertEqual(self.here("edit", "plan.md", "--end", str(left))[0], 0)
+        real_exchange = swap.exchange
+        failing_script = 'echo four >> "$LEASE_OUTPUT"; exit 3'
+        kept_copy = Path(
+            self.here("edit", "plan.md", "--", "sh", "-c", failing_script)[2].split("'")[1]
+        )
+        with mock.patch.object(swap, "exchange", prune_then_exchange):
+            self.assertEqual(self.here("edit", "plan.md", "--end", str(kept_copy))[0], 0)
         self.assertEqual(self.file.read_text(), f"{OLD}four\n")
 
-    def test_who_always_comes_too_late_gives_up(self) -> None:
-        def late(new: str, file: str) -> bool:
+    def test_end_stops_retrying_when_the_wait_expires(self) -> None:
+        def write_then_exchange(new: str, file: str) -> bool:
             if "ours" not in self.file.read_text() and len(calls) < 9:  # or ours is taken back
                 self.file.write_text(f"{len(calls)}\n{OLD}")
             calls.append(new)
-            return swap(new, file)
+            return real_exchange(new, file)
 
-        calls, swap = list[str](), exchange.exchange
+        calls, real_exchange = list[str](), swap.exchange
         self.copy.write_text(f"{OLD}ours\n")
-        told = "another process changed it; keep 'mine.md', wait a moment, and run --end again"
-        with mock.patch.object(exchange, "exchange", late):
+        message = "another process changed it; keep 'mine.md', wait a moment, and run --end again"
+        with mock.patch.object(swap, "exchange", write_then_exchange):
             self.edit(
                 "--end",
                 "mine.md",
                 "--wait",
                 "0",
                 status=76,
-                told=f"'plan.md' was not replaced because {told}",
+                message=f"'plan.md' was not replaced because {message}",
             )
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), f"0\n{OLD}ours\n")
 
 
 @unittest.skipUnless(shutil.which("git"), "merging requires git")
-class MergeResultTest(EditCommandTest):
+class MergeResultTest(EditCommandTestCase):
     """The result of --end depends only on the three versions."""
 
     def merge(self, base: str, theirs: str, ours: str, *options: str) -> tuple[int, str]:
@@ -460,7 +460,7 @@ class MergeResultTest(EditCommandTest):
         with mock.patch("leasekit.files.edit.Editing.confirm") as confirm:
             confirm.side_effect = lambda: self.file.write_text("2\n")
             self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (76, "1\n"))
-        self.assertEqual(self.names(), {"plan.md", "mine.md", ".mine.md.begun"})
+        self.assertEqual(self.file_names(), {"plan.md", "mine.md", ".mine.md.begun"})
 
     def test_git_environment_is_ignored(self) -> None:
         self.environment.update(GIT_CONFIG_COUNT="1", GIT_CONFIG_PARAMETERS="invalid")
@@ -476,7 +476,7 @@ class MergeResultTest(EditCommandTest):
         self.assertEqual((status, self.file.read_text()), (0, f"zero\n{OLD}four\n"), stderr)
 
 
-class MergeProcessTest(EditCommandTest):
+class MergeProcessTest(EditCommandTestCase):
     """--end loses nothing if git is missing, broken or interrupted."""
 
     END = "edit", "plan.md", "--end", "mine.md"

@@ -1,7 +1,4 @@
-"""`leases status`: what it says, in how many columns, and that it writes nothing.
-
-python3 -m unittest tests.cli.test_status
-"""
+"""`status` and `leases status`: job states, read-only access and table layout."""
 
 from __future__ import annotations
 
@@ -23,112 +20,111 @@ from tests.support.queues import QueueTest
 
 
 class StateTest(QueueTest):
-    """What is said of each job."""
-
-    def test_every_state_is_told_apart(self) -> None:
+    def test_states_follow_the_job_lifecycle(self) -> None:
         add("done", "bad", "ended", "died", "late", "new")
         cancel("ended")
-        seen = list[dict[str, str]]()
+        observed = list[dict[str, str]]()
 
-        def works(held: Held) -> None:
+        def handler(held: Held) -> None:
             states = status()
-            seen.append({job.name: job.state for job in states.jobs})
+            observed.append({job.name: job.state for job in states.jobs})
             if held.name == "bad":
                 raise ZeroDivisionError
 
         with mock.patch("leasekit.queue.worker.time.sleep", side_effect=InterruptedError):
-            self.assertRaises(InterruptedError, work, works, attempts=2)
-        self.assertEqual(seen[0]["done"], "running")
-        self.assertEqual(seen[1]["bad"], "running")
-        found = status()
+            self.assertRaises(InterruptedError, work, handler, attempts=2)
+        self.assertEqual(observed[0]["done"], "running")
+        self.assertEqual(observed[1]["bad"], "running")
+        report = status()
         self.assertEqual(
-            [(job.name, job.state, job.attempts) for job in found.jobs],
+            [(job.name, job.state, job.attempts) for job in report.jobs],
             [("ended", "cancelled", 0), ("bad", "waiting", 1)],
         )
-        wait = found.jobs[1].seconds
-        self.assertTrue(wait is not None and 0 < wait <= 1, wait)
+        backoff_seconds = report.jobs[1].seconds
+        self.assertTrue(backoff_seconds is not None and 0 < backoff_seconds <= 1, backoff_seconds)
         self.clock.sleep(1)
         self.assertEqual(status().jobs[1].state, "free again")
-        work(works, attempts=2)
+        work(handler, attempts=2)
         self.assertEqual(status().counts, {
             "done": 4, "running": 0, "free again": 0, "waiting": 0, "given up": 1, "cancelled": 1,
             "held": 0,
         })  # fmt: skip
 
-    def test_what_was_done_elsewhere_is_done(self) -> None:
+    def test_job_completed_by_hold_is_done(self) -> None:
         add("a")
         with hold("a", once=True):
             self.assertEqual(status().counts["running"], 1)
         self.assertEqual(status(), (dict.fromkeys(STATES, 0) | {"done": 1}, []))
 
-    def test_what_is_held_beside_the_queue_is_seen(self) -> None:
+    def test_lease_outside_the_queue_is_listed_as_held(self) -> None:
         for queued in (), ("b",):
             add(*queued)
             with hold("a", output=self.folder / "report.md") as held:
-                found = status()
-                (job,) = (job for job in found.jobs if job.name not in queued)
-                self.assertEqual((job.name, job.state, found.counts["held"]), ("a", "held", 1))
+                report = status()
+                (job,) = (job for job in report.jobs if job.name not in queued)
+                self.assertEqual((job.name, job.state, report.counts["held"]), ("a", "held", 1))
                 self.assertEqual((job.owner, job.reason), (self.owner("a"), None))
                 self.assertTrue(job.seconds is not None and job.seconds > 0, job)
                 write(held, "a")
             self.assertEqual(status().counts["held"], 0)
 
     def owner(self, name: str) -> object:
-        """Read who holds a name."""
         ((owner,),) = self.rows(f"SELECT owner FROM lease WHERE resource = '{name}'")
         return owner
 
 
-class WritesNothingTest(QueueTest):
-    """The database and its folder stay as they are."""
+class ReadOnlyTest(QueueTest):
+    """`status` changes neither the database nor its directory."""
 
-    def read(self) -> dict[str, bytes]:
-        """Return all files and what is in them."""
+    def files(self) -> dict[str, bytes]:
+        """Return the contents of each file in the directory, by name."""
         return {path.name: path.read_bytes() for path in self.folder.iterdir()}
 
-    def test_a_database_that_is_not_there_is_an_error(self) -> None:
+    def test_missing_database_is_not_created(self) -> None:
         self.assertRaisesRegex(FileNotFoundError, "no such database", status)
-        self.assertEqual(self.read(), {})
+        self.assertEqual(self.files(), {})
 
-    def test_a_database_without_a_queue_is_empty(self) -> None:
+    def test_database_without_a_queue_has_no_jobs(self) -> None:
         with hold("a"):
             pass
-        before = self.read()
+        before = self.files()
         self.assertEqual(status(), (dict.fromkeys(STATES, 0), []))
-        self.assertEqual(self.read(), before)
+        self.assertEqual(self.files(), before)
 
-    def test_a_database_without_leases_is_empty_too(self) -> None:
+    def test_empty_database_file_has_no_jobs(self) -> None:
         self.db.touch()
         self.assertEqual(status(), (dict.fromkeys(STATES, 0), []))
-        self.assertEqual(self.read(), {"jobs.db": b""})
+        self.assertEqual(self.files(), {"jobs.db": b""})
 
-    def test_one_that_nobody_has_open_stays_as_it_is(self) -> None:
+    def test_closed_database_is_not_modified(self) -> None:
         add("a")
-        before = self.read()
+        before = self.files()
         self.assertEqual([*before], ["jobs.db"])
         self.assertEqual(status().counts["waiting"], 1)
-        self.assertEqual(self.read(), before)
+        self.assertEqual(self.files(), before)
 
-    def test_one_in_use_stays_as_it_is(self) -> None:
+    def test_open_database_is_not_modified(self) -> None:
         add("a")
-        with closing(sqlite3.connect(self.db)) as other, other:
-            other.execute("UPDATE leases_job SET attempts = 7")
-            other.commit()
-            before = {name: text for name, text in self.read().items() if name != "jobs.db-shm"}
+        with closing(sqlite3.connect(self.db)) as connection, connection:
+            connection.execute("UPDATE leases_job SET attempts = 7")
+            connection.commit()
+            before = {name: text for name, text in self.files().items() if name != "jobs.db-shm"}
             self.assertEqual(status().jobs[0].attempts, 7)
-            after = {name: text for name, text in self.read().items() if name != "jobs.db-shm"}
+            after = {name: text for name, text in self.files().items() if name != "jobs.db-shm"}
         self.assertEqual(after, before)
 
-    def test_one_in_use_is_read_with_its_log_through_a_link_too(self) -> None:
+    def test_wal_is_read_through_a_symlink(self) -> None:
         (link := self.folder / "link.db").symlink_to(self.db)
         add("a")
         with hold("b"):
             self.assertEqual(status(db=link).counts["held"], 1)
 
-    @unittest.skipUnless(hasattr(os, "geteuid") and os.geteuid() == 0, "needs to be another user")
-    def test_one_of_somebody_else_can_be_read(self) -> None:
+    @unittest.skipUnless(
+        hasattr(os, "geteuid") and os.geteuid() == 0, "switching users requires root"
+    )
+    def test_database_of_another_user_can_be_read(self) -> None:
         if not all(folder.stat().st_mode & 0o001 for folder in self.folder.parents):
-            self.skipTest("others can't reach the temporary folder")
+            self.skipTest("other users cannot access the temporary directory")
         add("a")
         self.folder.chmod(0o755)
         self.addCleanup(os.seteuid, 0)
@@ -136,15 +132,15 @@ class WritesNothingTest(QueueTest):
         self.assertEqual(status().counts["waiting"], 1)
 
 
-class ScreenTest(CommandTest):
-    """What a person sees, on a terminal of 80 columns and 24 lines."""
+class TableTest(CommandTest):
+    """The table fits a terminal of 80 columns and 24 lines."""
 
-    def on_terminal(self, *words):
+    def on_terminal(self, *argv):
         """Run a subcommand whose standard output claims to be a terminal."""
         with redirect_stdout(io.StringIO()) as screen:
             screen.isatty = lambda: True
-            exit_status, _, errors = self.here(*words)
-        return exit_status, screen.getvalue(), errors
+            exit_status, _, stderr = self.here(*argv)
+        return exit_status, screen.getvalue(), stderr
 
     def test_nothing_is_truncated_when_piped_or_requested_by_name(self):
         names = [f"{number}/{'long' * 50}" for number in range(20)]
@@ -156,54 +152,56 @@ class ScreenTest(CommandTest):
             self.assertCountEqual([row[0] for row in rows], names)
             self.assertEqual({row[-1] for row in rows}, {"why" * 500})
 
-    def show(self, *names: str) -> list[str]:
-        """Return the lines for a queue of these names."""
+    def add_and_show(self, *names: str) -> list[str]:
+        """Add jobs, assert that the status table fits the terminal, and return its lines."""
         self.assertEqual(self.here("add", typed="\n".join(names))[0], 0)
         self.environment["COLUMNS"] = "80"
-        found, told, complained = self.on_terminal("status")
-        self.assertEqual((found, complained), (0, ""))
-        lines = told.splitlines()
+        exit_status, stdout, stderr = self.on_terminal("status")
+        self.assertEqual((exit_status, stderr), (0, ""))
+        lines = stdout.splitlines()
         self.assertLess(len(lines), 24)
         for line in lines:
             self.assertLessEqual(_width(line), 80, line)
         return lines
 
-    def test_three_jobs(self) -> None:
-        self.assertEqual(self.show("a", "b", "c"), [
+    def test_short_queue_is_listed_in_full(self) -> None:
+        self.assertEqual(self.add_and_show("a", "b", "c"), [
             "        3 waiting",
             "",
             "name  state       attempts  time left  worker or error",
             *(f"{name}     waiting            0" for name in "abc"),
         ])  # fmt: skip
 
-    def test_thirty_thousand_jobs(self) -> None:
-        lines = self.show(*(f"report/{number}" for number in range(30_000)))
+    def test_long_queue_is_truncated_except_in_json(self) -> None:
+        lines = self.add_and_show(*(f"report/{number}" for number in range(30_000)))
         self.assertEqual(lines[0], "   30,000 waiting")
         self.assertEqual(lines[-1], "and 29,985 more; use --json to list all")
-        counts = json.loads(self.here("status", "--json")[1])
-        self.assertEqual((counts["counts"]["waiting"], len(counts["jobs"])), (30_000, 30_000))
+        report = json.loads(self.here("status", "--json")[1])
+        self.assertEqual((report["counts"]["waiting"], len(report["jobs"])), (30_000, 30_000))
 
     def test_long_and_wide_names_and_errors_fit(self) -> None:
-        long = "a/very/long/name/of/a/report/that/ends/in/its/day/2026-12-02"
-        self.here("add", long, "报告" * 30 + "/2026", "\x1b[2J")
+        long_name = "a/very/long/name/of/a/report/that/ends/in/its/day/2026-12-02"
+        self.here("add", long_name, "报告" * 30 + "/2026", "\x1b[2J")
         self.here("work", "--attempts", "1", "cp", "nothing", "here")
-        lines = self.show("e\u0301" * 30)
-        told = "\n".join(lines)
+        lines = self.add_and_show("e\u0301" * 30)
+        stdout = "\n".join(lines)
         self.assertIn(
-            "a/very/long/.../day/2026-12-02  given up           1             exit status 1", told
+            "a/very/long/.../day/2026-12-02  given up           1             exit status 1", stdout
         )
-        self.assertIn("报告报告报告...告报告报告/2026", told)
-        self.assertIn("\\x1b[2J", told)
+        self.assertIn("报告报告报告...告报告报告/2026", stdout)
+        self.assertIn("\\x1b[2J", stdout)
 
-    def test_a_terminal_without_these_letters_has_escapes(self) -> None:
+    def test_unencodable_names_are_escaped(self) -> None:
         self.environment["PYTHONIOENCODING"] = "ascii"
         self.here("add", "报")
         self.assertIn("\\u62a5", self.leases("status")[1])
 
-    def test_a_wide_terminal_shows_more_of_an_error(self) -> None:
+    def test_wide_terminal_shows_more_of_an_error(self) -> None:
         add("a", db=self.db)
-        with closing(sqlite3.connect(self.db)) as other, other:
-            other.execute("UPDATE leases_job SET state = 'given up', reason = ?", ("why" * 40,))
+        with closing(sqlite3.connect(self.db)) as connection, connection:
+            connection.execute(
+                "UPDATE leases_job SET state = 'given up', reason = ?", ("why" * 40,)
+            )
         widths = list[int]()
         for columns in "40", "80", "200":
             self.environment["COLUMNS"] = columns
@@ -211,7 +209,7 @@ class ScreenTest(CommandTest):
         self.assertEqual(widths[:2], [80, 80])
         self.assertGreater(widths[2], 80)
 
-    def test_some_names_alone_and_what_is_done(self) -> None:
+    def test_names_and_done_option_select_the_jobs(self) -> None:
         self.here("add", "a", "b", "c")
         work(lambda _: None, db=self.db)
         self.here("add", "d")
@@ -223,14 +221,14 @@ class ScreenTest(CommandTest):
             ["d", "waiting", "0"],
             ["a", "done", "1"],
         ])  # fmt: skip
-        known = json.loads(self.here("status", "--json", "--done")[1])["jobs"]
-        self.assertEqual([job["name"] for job in known], ["a", "b", "c", "d"])
+        jobs = json.loads(self.here("status", "--json", "--done")[1])["jobs"]
+        self.assertEqual([job["name"] for job in jobs], ["a", "b", "c", "d"])
         self.assertEqual(len(json.loads(self.here("status", "--json")[1])["jobs"]), 1)
-        told = "leases: 'e' is not in the queue and is not held\n"
-        self.assertEqual(self.here("status", "e"), (2, "", told))
+        message = "leases: 'e' is not in the queue and is not held\n"
+        self.assertEqual(self.here("status", "e"), (2, "", message))
         self.assertIn("1 done", self.here("status", "a", "e")[1])
 
-    def test_an_empty_queue_says_so(self) -> None:
+    def test_empty_queue_is_distinguished_from_a_missing_database(self) -> None:
         with hold("a", db=self.db):
             pass
         self.assertEqual(self.here("status"), (0, "the queue is empty\n", ""))

@@ -1,7 +1,4 @@
-"""A worker that is stopped: never within a transaction by Ctrl-Z; by others, it is named.
-
-python3 -m unittest tests.cli.test_suspension
-"""
+"""Ctrl-Z suspends `leases` promptly, but never inside a transaction."""
 
 from __future__ import annotations
 
@@ -25,8 +22,8 @@ from leasekit.backends.lock_holder import (
 )
 from tests.support.commands import CHANGED, LEASES, CommandTest, Process, end
 
-# Each renewal says that it is in the midst of its transaction, and stays there for a moment.
-SLOW: Final = """
+# The renewal thread creates a marker file in each transaction, and pauses there.
+SLOW_TRANSACTIONS: Final = """
 import leases, pathlib, threading, time
 check = leases._Database._check_file
 def late(database):
@@ -36,22 +33,22 @@ def late(database):
         time.sleep(0.03)
     check(database)
 leases._Database._check_file = late"""
-# No renewal comes in time, as after a pause, and so the lease is claimed again.
-LATE: Final = """
+# Every renewal is refused, as after a long pause, so the lease expires and is claimed again.
+REFUSE_RENEWALS: Final = """
 from leasekit.backends import sqlite as file
 file._SessionLeaseTable.renew = lambda *_, **__: None"""
-WAITS: Final = """
+REPORT_WAITING: Final = """
 sleep = child.Signals.sleep
 child.Signals.sleep = lambda *given: (open("waits", "w").close(), sleep(*given))"""
-# Heeds no signal before COMMAND has ended, as on a busy machine.
-BUSY: Final = """
+# Handles no signal until COMMAND has exited, as can happen on a busy machine.
+DELAY_SIGNALS: Final = """
 import os
 child.Signals.poll = lambda _: os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT) and 0"""
-# Has four databases locked: as SQLite does it with a log and without, and by locks that last.
-LOCKED: Final = """
+# Stops while it holds four write locks: three kinds of SQLite's own, and that of a LeaseTable.
+STOP_WITH_LOCKS: Final = """
 import os, signal, sqlite3, threading, time
 from leases import LeaseTable
-open("/proc/self/comm", "w").write("job (1)")  # as if that were the program's name
+open("/proc/self/comm", "w").write("job (1)")  # a process name that is hard to parse
 plain = []
 for name, mode, how in (
     ("log.db", "wal", "IMMEDIATE"),
@@ -66,15 +63,13 @@ with LeaseTable("jobs.db") as table, table.together():
     os.kill(os.getpid(), signal.SIGSTOP)"""
 
 
-class StoppedTest(CommandTest):
-    """What others meet while a process is stopped."""
-
-    def begin(
-        self, *words: str, program: tuple[str, ...] = LEASES, stdout: int | None = None
+class SuspensionTest(CommandTest):
+    def start_as_shell_job(
+        self, *argv: str, program: tuple[str, ...] = LEASES, stdout: int | None = None
     ) -> Process:
-        """Start it as a shell does: whom no shell could wake, Ctrl-Z does not stop."""
+        """Start `leases` as a shell would. In a new session, SIGTSTP would have no effect."""
         process = subprocess.Popen(
-            (*program, *words),
+            (*program, *argv),
             text=True,
             stdout=stdout,
             env=self.environment,
@@ -84,80 +79,88 @@ class StoppedTest(CommandTest):
         self.addCleanup(end, process)
         return process
 
-    def await_stop(self, process: Process) -> None:
-        """Wait until a process is stopped."""
-        how = os.WSTOPPED | os.WNOHANG
-        self.until(lambda: os.waitid(os.P_PID, process.pid, how), "it is stopped")
+    def wait_until_stopped(self, process: Process) -> None:
+        flags = os.WSTOPPED | os.WNOHANG
+        self.until(lambda: os.waitid(os.P_PID, process.pid, flags), "the process is stopped")
 
-    def stop_within(self, changes: str, *numbers: signal.Signals) -> None:
-        """Stop it by each signal in the midst of a transaction of the background's."""
-        slow = sys.executable, "-c", CHANGED.format(changes)
+    def suspend_during_renewal(self, patch: str, *signums: signal.Signals) -> None:
+        """Send each signal during a renewal, and assert that the process stops without the lock."""
+        program = sys.executable, "-c", CHANGED.format(patch)
         command = "until [ -e go ]; do sleep 0.02; done"
-        process = self.begin("run", "a", "--ttl", "0.3", "--", "sh", "-c", command, program=slow)
-        within = self.folder / "within"
-        for number in numbers:
-            within.unlink(missing_ok=True)
-            self.until(within.exists, "it renews")
-            process.send_signal(number)
-            self.await_stop(process)
+        process = self.start_as_shell_job(
+            "run", "a", "--ttl", "0.3", "--", "sh", "-c", command, program=program
+        )
+        marker = self.folder / "within"
+        for signum in signums:
+            marker.unlink(missing_ok=True)
+            self.until(marker.exists, "a renewal is in progress")
+            process.send_signal(signum)
+            self.wait_until_stopped(process)
             self.assertFalse(self.is_locked())
             process.send_signal(signal.SIGCONT)
         (self.folder / "go").touch()
         self.assertEqual(process.wait(), 0)
 
-    def test_ctrl_z_waits_for_the_end_of_a_renewal(self) -> None:
-        # By a key, or by a terminal.
-        self.stop_within(SLOW, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
+    def test_suspension_waits_for_a_renewal_to_commit(self) -> None:
+        # A terminal sends the last two when a background job reads or writes.
+        self.suspend_during_renewal(
+            SLOW_TRANSACTIONS, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU
+        )
 
-    def test_and_for_that_of_a_claim_after_a_pause(self) -> None:
-        self.stop_within(SLOW + LATE, signal.SIGTSTP)
+    def test_suspension_waits_for_a_reclaim_to_commit(self) -> None:
+        self.suspend_during_renewal(SLOW_TRANSACTIONS + REFUSE_RENEWALS, signal.SIGTSTP)
 
-    def test_ctrl_z_stops_one_that_waits(self) -> None:
+    def test_waiting_process_can_be_suspended(self) -> None:
         add("a", db=self.db)
-        waits = sys.executable, "-c", CHANGED.format(WAITS)
+        program = sys.executable, "-c", CHANGED.format(REPORT_WAITING)
         run = "run", "a", "-q", "--wait", "9", "--ttl", "0.1"
-        for words, meanwhile in (
+        for argv, obstacle in (
             (run, hold("a", db=self.db)),
-            (run, self.locked()),
+            (run, self.write_lock()),
             (("work",), hold("a", db=self.db)),
         ):
-            with meanwhile:
-                process = self.begin(*words, "touch", "done", program=waits)
-                self.until((self.folder / "waits").exists, "it waits")
+            with obstacle:
+                process = self.start_as_shell_job(*argv, "touch", "done", program=program)
+                self.until((self.folder / "waits").exists, "the process is waiting")
                 process.send_signal(signal.SIGTSTP)
-                self.await_stop(process)
+                self.wait_until_stopped(process)
             process.send_signal(signal.SIGCONT)
             self.assertEqual(process.wait(), 0)
             for name in "waits", "done":
                 (self.folder / name).unlink()
 
-    def test_ctrl_z_does_the_same_on_macos(self) -> None:
-        macos = sys.executable, "-c", CHANGED.format("sys.platform = 'darwin'" + WAITS)
+    def test_process_can_be_suspended_on_macos(self) -> None:
+        macos = sys.executable, "-c", CHANGED.format("sys.platform = 'darwin'" + REPORT_WAITING)
         command = "echo > begun; until [ -e go ]; do sleep 0.02; done"
         with hold("a", db=self.db):
-            words = "run", "a", "-q", "--wait", "9", "--", "sh", "-c", command
-            process = self.begin(*words, program=macos)
-            self.until((self.folder / "waits").exists, "it waits")
+            argv = "run", "a", "-q", "--wait", "9", "--", "sh", "-c", command
+            process = self.start_as_shell_job(*argv, program=macos)
+            self.until((self.folder / "waits").exists, "the process is waiting")
             process.send_signal(signal.SIGTSTP)
-            self.await_stop(process)
+            self.wait_until_stopped(process)
         process.send_signal(signal.SIGCONT)
         self.read("begun")
         process.send_signal(signal.SIGTSTP)
-        self.await_stop(process)
+        self.wait_until_stopped(process)
         process.send_signal(signal.SIGCONT)
         (self.folder / "go").touch()
         self.assertEqual(process.wait(), 0)
 
-    def test_what_command_asks_for_at_its_end_comes_before_its_file(self) -> None:
-        busy, file = (sys.executable, "-c", CHANGED.format(BUSY)), self.folder / "report.md"
+    def test_pending_suspension_takes_effect_before_publishing(self) -> None:
+        program, file = (
+            (sys.executable, "-c", CHANGED.format(DELAY_SIGNALS)),
+            self.folder / "report.md",
+        )
         command = 'echo old > "$LEASE_OUTPUT"; kill -TSTP $PPID'
-        process = self.begin("run", "a", "--output", file.name, "sh", "-c", command, program=busy)
-        self.await_stop(process)
+        process = self.start_as_shell_job(
+            "run", "a", "--output", file.name, "sh", "-c", command, program=program
+        )
+        self.wait_until_stopped(process)
         self.assertFalse(file.exists())
         process.send_signal(signal.SIGCONT)
         self.assertEqual((process.wait(), file.read_text()), (0, "old\n"))
 
-    def test_nothing_of_that_is_left_after_the_command(self) -> None:
+    def test_main_restores_signal_handling_on_return(self) -> None:
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         self.here("add", "a")
         self.assertEqual(signal.pthread_sigmask(signal.SIG_BLOCK, ()), blocked)
@@ -166,69 +169,71 @@ class StoppedTest(CommandTest):
             hold("a", db=self.db),
         ):
             pass
-        lock.__enter__.assert_not_called()  # a fork would keep it for ever
+        lock.__enter__.assert_not_called()  # a forked child could inherit it locked
 
     @contextmanager
-    def locked(self) -> Iterator[None]:
-        """Keep the database from all others during a block."""
+    def write_lock(self) -> Iterator[None]:
+        """Hold SQLite's write lock during the block."""
         with closing(sqlite3.connect(self.db, isolation_level=None)) as writer:
             writer.execute("BEGIN IMMEDIATE")
             yield
 
-    def test_ctrl_z_stops_a_status_that_nobody_reads(self) -> None:
+    def test_status_blocked_on_a_full_pipe_can_be_suspended(self) -> None:
         add(*(f"{number:0999}" for number in range(99)), db=self.db)  # more than a pipe holds
-        process = self.begin("status", "--json", stdout=subprocess.PIPE)
+        process = self.start_as_shell_job("status", "--json", stdout=subprocess.PIPE)
         assert process.stdout
         process.stdout.read(1)
         process.send_signal(signal.SIGTSTP)
-        self.await_stop(process)
+        self.wait_until_stopped(process)
         process.send_signal(signal.SIGCONT)
         self.assertIn('"jobs"', process.communicate()[0])
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
-    def test_who_is_stopped_within_a_transaction_is_named(self) -> None:
-        process = self.start("\udcff", program=(sys.executable, "-c", LOCKED))  # no UTF-8
-        self.await_stop(process)
-        named = f"process {process.pid} ({sys.executable} -c"
-        woken = f"holds the write lock and is stopped; resume it with `kill -CONT {process.pid}`\n"
+    def test_stopped_lock_holder_is_identified(self) -> None:
+        process = self.start(
+            "\udcff", program=(sys.executable, "-c", STOP_WITH_LOCKS)
+        )  # invalid UTF-8
+        self.wait_until_stopped(process)
+        holder = f"process {process.pid} ({sys.executable} -c"
+        advice = f"holds the write lock and is stopped; resume it with `kill -CONT {process.pid}`\n"
         (self.folder / "link.db").symlink_to("log.db")
         for name in "log.db", "link.db", "journal.db", "whole.db", "jobs.db":
-            self.assertIn(named, describe_lock_holder(str(self.folder / name), only_stopped=True))
-        for words in ("run", "a", "--ttl", "0.1", "true"), ("status",):
-            complained = self.here(*words)[2]
-            self.assertIn(named, complained)
-            self.assertTrue(complained.endswith(woken), complained)
+            self.assertIn(holder, describe_lock_holder(str(self.folder / name), only_stopped=True))
+        for argv in ("run", "a", "--ttl", "0.1", "true"), ("status",):
+            stderr = self.here(*argv)[2]
+            self.assertIn(holder, stderr)
+            self.assertTrue(stderr.endswith(advice), stderr)
         process.send_signal(signal.SIGCONT)
         self.assertEqual(process.wait(), 0)
         self.assertEqual(describe_lock_holder(str(self.db)), "")
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
-    def test_who_merely_writes_is_named_to_those_it_keeps_out(self) -> None:
+    def test_running_lock_holder_is_reported_only_for_lock_errors(self) -> None:
         add("a", db=self.db)
-        with self.locked():
+        with self.write_lock():
             self.assertEqual(self.here("status")[2], "")
-            told = describe_lock_holder(str(self.db))
-            self.assertRegex(told, rf"^process {os.getpid()} \(.+\) holds the write lock$")
-            with mock.patch("os.major", return_value=0):  # as on btrfs, where a lock has another
-                self.assertEqual(describe_lock_holder(str(self.db)), told)
-            with mock.patch("os.major", return_value=4095):  # the same number on another disk
+            description = describe_lock_holder(str(self.db))
+            self.assertRegex(description, rf"^process {os.getpid()} \(.+\) holds the write lock$")
+            with mock.patch("os.major", return_value=0):  # on btrfs, the device numbers differ
+                self.assertEqual(describe_lock_holder(str(self.db)), description)
+            with mock.patch("os.major", return_value=4095):  # the same inode on another device
                 self.assertEqual(describe_lock_holder(str(self.db)), "")
-            broken = f"file is not a database (database: {self.db})"  # no lock is to blame
-            self.assertEqual(explain_error(sqlite3.DatabaseError(broken)), broken)
+            message = f"file is not a database (database: {self.db})"  # not caused by a lock
+            self.assertEqual(explain_error(sqlite3.DatabaseError(message)), message)
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
-    def test_a_lock_that_one_listing_omits_is_still_found(self) -> None:
+    def test_lock_missing_from_one_listing_is_still_found(self) -> None:
         add("a", db=self.db)
         listings = ["1: POSIX  ADVISORY  READ 1 00:00:1 0 0\n" * 200]
 
         def read(path: str) -> str:
             return listings.pop() if path == "/proc/locks" and listings else _read_proc(path)
 
-        with self.locked(), mock.patch("leasekit.backends.lock_holder._read_proc", read):
+        with self.write_lock(), mock.patch("leasekit.backends.lock_holder._read_proc", read):
             self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
-    def test_a_command_is_named_as_it_was_typed(self) -> None:
-        number = str(self.start("add", "-q", "--db", "jobs.db").pid)  # waits for names
-        self.until(lambda: _command_summary(number), "the system knows its command")
-        self.assertEqual(_command_summary(number), "leases add -q")
+    def test_command_summary_shows_leases_instead_of_python(self) -> None:
+        pid = str(self.start("add", "-q", "--db", "jobs.db").pid)  # blocks on stdin
+        self.until(lambda: _command_summary(pid), "/proc shows the command line")
+        self.assertEqual(_command_summary(pid), "leases add -q")

@@ -1,7 +1,4 @@
-"""The queue as commands: `leases add`, `work`, `cancel` and `retry`.
-
-python3 -m unittest tests.cli.test_work
-"""
+"""The subcommands that change the queue: `add`, `work`, `cancel`, `retry` and `forget`."""
 
 from __future__ import annotations
 
@@ -15,32 +12,30 @@ from tests.support.commands import LIMIT, CommandTest, Process, Terminal
 
 ADD: Final = f"{sys.executable} -m leasekit add"
 WORK: Final = f"{sys.executable} -m leasekit work"
-# Begins, and ends as the first line of `go` says.
+# Creates `begun`, waits for the file `go`, and exits with the status written there.
 ASK: Final = "echo > begun; until read status < go; do sleep 0.02; done 2> /dev/null; exit $status"
 
 
 class QueueTest(CommandTest):
-    """A test that looks into the queue."""
+    """Base class for tests of the queue's subcommands."""
 
     def jobs(self) -> list[tuple[object, ...]]:
-        """Read the queue's table."""
+        """Return each job's name, state and attempt count, in queue order."""
         return self.stored("SELECT name, state, attempts FROM leases_job ORDER BY number")
 
-    def begin(self, *words: str, command: str = ASK) -> Process:
-        """Start a worker, and wait until its command has begun."""
-        process = self.start("work", *words, "--", "sh", "-c", command)
+    def begin(self, *argv: str, command: str = ASK) -> Process:
+        """Start a worker, and wait until its command writes a line to `begun`."""
+        process = self.start("work", *argv, "--", "sh", "-c", command)
         self.read("begun")
         return process
 
 
 class AddTest(QueueTest):
-    """Names from the command line and from a file."""
-
-    def test_names_are_read_one_a_line(self) -> None:
+    def test_names_are_read_one_per_line(self) -> None:
         self.assertEqual(self.here("add", typed="a b\n\nc\r\nd"), (0, "", ""))
         self.assertEqual([name for name, *_ in self.jobs()], ["a b", "c", "d"])
 
-    def test_on_a_terminal_it_says_that_it_reads(self) -> None:
+    def test_prompt_is_shown_on_a_terminal(self) -> None:
         terminal = Terminal(self)
         terminal.type(f"{ADD}\n")
         terminal.expect("leases: enter one name per line; Ctrl-D ends the list\r\n")
@@ -48,43 +43,43 @@ class AddTest(QueueTest):
         terminal.expect("ready> ")
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
-    def test_known_names_are_told(self) -> None:
+    def test_duplicate_names_are_reported(self) -> None:
         self.here("add", "a")
-        told = "leases: 1 of 2 names were already in the queue\n"
-        self.assertEqual(self.here("add", "a", "b"), (0, "", told))
+        message = "leases: 1 of 2 names were already in the queue\n"
+        self.assertEqual(self.here("add", "a", "b"), (0, "", message))
         self.assertEqual(self.here("add", "-q", "a", "b"), (0, "", ""))
 
-    def test_wrong_names_are_refused_whole(self) -> None:
-        for typed in ("a\nfile:///b\n", "a\nb\0\n"):
-            status, _, complained = self.here("add", typed=typed)
-            self.assertEqual((status, complained.count("\n")), (2, 1))
+    def test_one_invalid_name_rejects_the_whole_list(self) -> None:
+        for names in ("a\nfile:///b\n", "a\nb\0\n"):
+            status, _, stderr = self.here("add", typed=names)
+            self.assertEqual((status, stderr.count("\n")), (2, 1))
         self.assertFalse(self.db.exists())
 
 
 class ForgetTest(QueueTest):
-    """Names whose work is over can be used again, and no epoch comes twice."""
+    """Forgetting a finished name makes it reusable, without reusing an epoch."""
 
-    def test_a_name_with_once_can_be_used_again(self) -> None:
+    def test_forgotten_name_runs_again_with_a_higher_epoch(self) -> None:
         echo = "run", "--once", "a", "--", "sh", "-c", 'echo "$LEASE_EPOCH"'
         self.assertEqual(self.here(*echo), (0, "1\n", ""))
         self.assertEqual(self.here(*echo), (0, "", "leases: 'a' is already done\n"))
         self.assertEqual(self.here("forget", "a"), (0, "", ""))
         self.assertEqual(self.here(*echo), (0, "2\n", ""))
 
-    def test_what_is_over_is_forgotten_by_name(self) -> None:
+    def test_finished_jobs_are_forgotten_by_name(self) -> None:
         self.here("add", "done", "bad", "ended", "new")
         self.here("cancel", "ended")
-        words = "work", "--attempts", "1", "-q", "--", "sh", "-c", '[ "$LEASE_NAME" != bad ]'
-        self.here(*words)
+        argv = "work", "--attempts", "1", "-q", "--", "sh", "-c", '[ "$LEASE_NAME" != bad ]'
+        self.here(*argv)
         self.here("add", "open")
         self.assertEqual(self.here("forget", "done", "bad", "ended"), (0, "", ""))
         self.assertEqual(self.jobs(), [("new", "done", 1), ("open", "open", 0)])
         rows = self.stored("SELECT result, value FROM lease JOIN sink USING (resource)")
         self.assertEqual(sorted(rows, key=str), [("done", "done"), *[(None, None)] * 2])
-        told = "leases: cannot forget 'open': it is unknown or unfinished\n"
-        self.assertEqual(self.here("forget", "open"), (2, "", told))
+        message = "leases: cannot forget 'open': it is unknown or unfinished\n"
+        self.assertEqual(self.here("forget", "open"), (2, "", message))
 
-    def test_or_by_age(self) -> None:
+    def test_finished_jobs_are_forgotten_by_age(self) -> None:
         self.here("add", "a", "b")
         self.here("run", "--once", "c", "true")
         self.here("work", "true")
@@ -100,14 +95,12 @@ class ForgetTest(QueueTest):
 
 
 class WorkTest(QueueTest):
-    """A command for each name."""
-
-    def test_c48_a_command_reads_nothing_of_the_list(self) -> None:
+    def test_command_does_not_inherit_redirected_stdin(self) -> None:
         self.here("add", "a", "b")
         self.assertEqual(self.here("work", "cat", typed="a\nb\n"), (0, "", ""))
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
-    def test_but_a_terminal(self) -> None:
+    def test_command_can_read_from_a_terminal(self) -> None:
         self.here("add", "a")
         terminal = Terminal(self)
         terminal.type(f"{WORK} -- head -n 1\n")
@@ -116,24 +109,24 @@ class WorkTest(QueueTest):
         terminal.expect("ready> ")
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
-    def test_all_that_was_given_up_is_opened_again(self) -> None:
+    def test_retry_without_names_requeues_all_failed_jobs(self) -> None:
         self.here("add", "a", "b", "c")
         self.here("cancel", "c")
         self.here("work", "--attempts", "1", "-q", "false")
         self.assertEqual(self.here("retry"), (0, "", "leases: jobs requeued: 2\n"))
-        found = [("a", "open", 0), ("b", "open", 0), ("c", "cancelled", 0)]
-        self.assertEqual(self.jobs(), found)
+        expected = [("a", "open", 0), ("b", "open", 0), ("c", "cancelled", 0)]
+        self.assertEqual(self.jobs(), expected)
 
-    def test_each_name_has_its_file(self) -> None:
+    def test_each_job_publishes_its_own_file(self) -> None:
         self.here("add", "a", "b/c")
         write = 'echo "$LEASE_NAME $LEASE_EPOCH" > "$LEASE_OUTPUT"'
-        found = self.here("work", "--output", "{name}.md", "--", "sh", "-c", write)
-        self.assertEqual(found, (0, "", ""))
+        result = self.here("work", "--output", "{name}.md", "--", "sh", "-c", write)
+        self.assertEqual(result, (0, "", ""))
         self.assertEqual((self.read("a.md"), self.read("b/c.md")), ("a 1\n", "b/c 1\n"))
 
-    def test_one_before_the_first_name_ends_and_says_so(self) -> None:
-        told = f"leases: no jobs have been added to {str(self.db)!r}\n"
-        self.assertEqual(self.here("work", "false"), (0, "", told))
+    def test_worker_exits_with_a_notice_if_no_job_was_ever_added(self) -> None:
+        message = f"leases: no jobs have been added to {str(self.db)!r}\n"
+        self.assertEqual(self.here("work", "false"), (0, "", message))
 
     def test_failed_attempt_is_logged_with_its_retry_delay(self):
         self.here("add", "a")
@@ -141,12 +134,12 @@ class WorkTest(QueueTest):
         message = "leases: 'a' failed (attempt 1 of 5): exit status 1; retrying in 1 s\n"
         self.assertEqual(result, (0, "", message))
 
-    def test_a_failure_is_told_and_given_up(self) -> None:
+    def test_job_is_given_up_after_its_last_attempt(self) -> None:
         self.here("add", "a", "b")
         fail = '[ "$1" != a ] || exit 3'
-        words = "work", "--attempts", "1", "--", "sh", "-c", fail, "sh", "{name}"
-        status, _, complained = self.here(*words)
-        self.assertEqual((status, complained), (123, "leases: 'a' was given up: exit status 3\n"))
+        argv = "work", "--attempts", "1", "--", "sh", "-c", fail, "sh", "{name}"
+        status, _, stderr = self.here(*argv)
+        self.assertEqual((status, stderr), (123, "leases: 'a' was given up: exit status 3\n"))
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
         self.assertEqual(self.here("run", "--once", "a", "true")[::2], (
             75, "leases: 'a' was given up; requeue it with `leases retry`\n"
@@ -156,44 +149,42 @@ class WorkTest(QueueTest):
 
     def test_command_that_interrupts_itself_does_not_block_the_queue(self):
         self.here("add", "a", "b")
-        words = "work", "--attempts", "1", "sh", "-c", '[ "$LEASE_NAME" = b ] || kill -INT $$'
-        self.assertEqual([self.leases(*words)[0] for _ in range(2)], [-signal.SIGINT, 0])
+        argv = "work", "--attempts", "1", "sh", "-c", '[ "$LEASE_NAME" = b ] || kill -INT $$'
+        self.assertEqual([self.leases(*argv)[0] for _ in range(2)], [-signal.SIGINT, 0])
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
 
-    def test_a_command_that_cannot_be_run_ends_the_worker(self) -> None:
+    def test_unrunnable_command_stops_the_worker(self) -> None:
         self.here("add", "a", "b")
         (self.folder / "text").touch()
-        for command, status in (("no-such-command", 127), ("./text", 126)):
-            found, _, complained = self.here("work", command)
-            self.assertEqual((found, complained.count("\n")), (status, 1))
+        for command, expected in (("no-such-command", 127), ("./text", 126)):
+            status, _, stderr = self.here("work", command)
+            self.assertEqual((status, stderr.count("\n")), (expected, 1))
         self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
-    def test_wrong_arguments_are_told(self) -> None:
+    def test_invalid_arguments_are_usage_errors(self) -> None:
         self.here("add", "a")
-        for words in (
+        for argv in (
             ("--attempts", "0", "true"),
             ("--output", "report.md", "true"),
             ("cp", "a", "{output}"),
             ("--attempts", "2"),
         ):
-            self.assertEqual(self.here("work", *words)[0], 2, words)
+            self.assertEqual(self.here("work", *argv)[0], 2, argv)
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
 
 class SignalTest(QueueTest):
-    """A worker that is asked to end."""
-
-    def test_a_signal_ends_it_without_an_attempt(self) -> None:
+    def test_shutdown_signal_requeues_the_job_without_counting_the_attempt(self) -> None:
         self.here("add", "a", "b")
-        for number in signal.SIGTERM, signal.SIGINT, signal.SIGHUP:
+        for signum in signal.SIGTERM, signal.SIGINT, signal.SIGHUP:
             (self.folder / "begun").unlink(missing_ok=True)
             worker = self.begin()
-            worker.send_signal(number)
+            worker.send_signal(signum)
             self.assertEqual(worker.communicate(timeout=LIMIT), ("", ""))
-            self.assertEqual(worker.returncode, -number)
+            self.assertEqual(worker.returncode, -signum)
             self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
-    def test_a_command_may_end_well_first(self) -> None:
+    def test_job_that_succeeds_during_shutdown_is_completed(self) -> None:
         self.here("add", "a", "b")
         worker = self.begin(command=f"trap '' TERM; {ASK}")
         worker.send_signal(signal.SIGTERM)
@@ -201,7 +192,7 @@ class SignalTest(QueueTest):
         self.assertEqual(worker.wait(LIMIT), -signal.SIGTERM)
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "open", 0)])
 
-    def test_a_signal_for_command_alone_does_not_end_it(self) -> None:
+    def test_sigusr1_is_forwarded_without_stopping_the_worker(self) -> None:
         self.here("add", "a", "b")
         worker = self.begin(command=f"trap 'echo > heard' USR1; {ASK}")
         worker.send_signal(signal.SIGUSR1)
@@ -210,12 +201,12 @@ class SignalTest(QueueTest):
         self.assertEqual(worker.wait(LIMIT), 0)
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
-    def test_ctrl_c_ends_it_whatever_command_makes_of_it(self) -> None:
+    def test_ctrl_c_stops_the_worker_even_if_the_command_handles_it(self) -> None:
         self.here("add", "a", "b")
         terminal = Terminal(self)
-        for caught in "", "trap 'exit 1' INT; ":
+        for trap in "", "trap 'exit 1' INT; ":
             wait = "while :; do sleep 0.02; done"
-            terminal.type(f'{WORK} -- sh -c "{caught}echo begun; {wait}"\n')
+            terminal.type(f'{WORK} -- sh -c "{trap}echo begun; {wait}"\n')
             terminal.expect("\r\nbegun\r\n")
             terminal.type("\x03")
             self.assertNotIn("begun", terminal.expect("ready> "))
@@ -224,53 +215,51 @@ class SignalTest(QueueTest):
 
 
 class CancelTest(QueueTest):
-    """A name that is ended while its command runs."""
-
-    def test_one_that_is_no_job_is_free_at_once(self) -> None:
-        words = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
-        hung = self.start(*words)
+    def test_cancelled_run_frees_its_name_immediately(self) -> None:
+        argv = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
+        holder = self.start(*argv)
         self.read("begun")
         self.assertEqual(self.here("cancel", "a"), (0, "", ""))
         self.assertEqual(self.here("run", "a", "--", "echo", "free"), (0, "free\n", ""))
-        complained = hung.communicate(timeout=LIMIT)[1]
-        self.assertEqual((hung.returncode, complained.count("\n")), (76, 1), complained)
-        self.assertEqual(self.here("cancel", "a")[0], 2)  # nobody has it now
+        stderr = holder.communicate(timeout=LIMIT)[1]
+        self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)
+        self.assertEqual(self.here("cancel", "a")[0], 2)  # no longer held
 
-    def test_its_holder_is_told_so(self) -> None:
-        words = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
-        hung = self.start(*words)
+    def test_cancelled_run_reports_the_cancellation(self) -> None:
+        argv = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
+        holder = self.start(*argv)
         self.read("begun")
         self.here("cancel", "a")
-        told = "leases: 'a' was cancelled; nothing was published\n"
-        self.assertEqual(hung.communicate(timeout=LIMIT), ("", told))
-        self.assertEqual(hung.returncode, 76)
+        message = "leases: 'a' was cancelled; nothing was published\n"
+        self.assertEqual(holder.communicate(timeout=LIMIT), ("", message))
+        self.assertEqual(holder.returncode, 76)
 
-    def test_its_command_is_ended(self) -> None:
+    def test_command_of_a_cancelled_job_is_terminated(self) -> None:
         self.here("add", "a", "b")
-        begin = 'echo > begun; [ "$LEASE_NAME" = b ] || exec sleep 60; : > "$LEASE_OUTPUT"'
-        worker = self.begin("--ttl", "0.5", "--output", "{name}.md", command=begin)
+        script = 'echo > begun; [ "$LEASE_NAME" = b ] || exec sleep 60; : > "$LEASE_OUTPUT"'
+        worker = self.begin("--ttl", "0.5", "--output", "{name}.md", command=script)
         self.assertEqual(self.here("cancel", "a"), (0, "", ""))
-        complained = worker.communicate(timeout=LIMIT)[1]
-        self.assertEqual((worker.returncode, complained), (0, "leases: 'a' was cancelled\n"))
+        stderr = worker.communicate(timeout=LIMIT)[1]
+        self.assertEqual((worker.returncode, stderr), (0, "leases: 'a' was cancelled\n"))
         self.assertEqual(self.jobs(), [("a", "cancelled", 0), ("b", "done", 1)])
         self.assertEqual({*os.listdir(self.folder)} - {"jobs.db"}, {"b.md", "begun"})
 
-    def test_what_cannot_be_reached_stops_no_other(self) -> None:
+    def test_error_on_one_name_does_not_skip_the_others(self) -> None:
         self.here("add", "a", "b")
-        refused = PermissionError(13, "Permission denied", "place")
-        with mock.patch("leasekit.queue.api.cancel", side_effect=[refused, None]) as cancel:
-            told = "leases: 'a': Permission denied: 'place'\n"
-            self.assertEqual(self.here("cancel", "a", "b"), (125, "", told))
+        error = PermissionError(13, "Permission denied", "place")
+        with mock.patch("leasekit.queue.api.cancel", side_effect=[error, None]) as cancel:
+            message = "leases: 'a': Permission denied: 'place'\n"
+            self.assertEqual(self.here("cancel", "a", "b"), (125, "", message))
         self.assertEqual(len(cancel.mock_calls), 2)
 
-    def test_what_can_be_neither_cancelled_nor_retried(self) -> None:
+    def test_cancel_and_retry_reject_completed_and_unknown_jobs(self) -> None:
         self.here("add", "a")
         self.here("work", "true")
-        for verb, more in ("cancel", " and is not held"), ("retry", ""):
-            self.assertEqual(self.here(verb, "a"), (125, "", "leases: 'a' is already done\n"))
-            told = f"leases: 'b' is not in the queue{more}\n"
-            self.assertEqual(self.here(verb, "b"), (2, "", told))
-            both = (2, "", f"{told}leases: 'a' is already done\n")
-            self.assertEqual(self.here(verb, "b", "a"), both)
-            self.assertEqual(self.here(verb, "--db", "no.db", "a")[0], 125)
+        for subcommand, suffix in ("cancel", " and is not held"), ("retry", ""):
+            self.assertEqual(self.here(subcommand, "a"), (125, "", "leases: 'a' is already done\n"))
+            message = f"leases: 'b' is not in the queue{suffix}\n"
+            self.assertEqual(self.here(subcommand, "b"), (2, "", message))
+            both = (2, "", f"{message}leases: 'a' is already done\n")
+            self.assertEqual(self.here(subcommand, "b", "a"), both)
+            self.assertEqual(self.here(subcommand, "--db", "no.db", "a")[0], 125)
         self.assertFalse((self.folder / "no.db").exists())

@@ -1,7 +1,4 @@
-"""A file that others change too: when a copy replaces it, and where the copy is if it does not.
-
-python3 -m unittest tests.files.test_edit
-"""
+"""`edit` replaces a file only if its content is unchanged since it was copied."""
 
 from __future__ import annotations
 
@@ -26,12 +23,11 @@ from unittest import mock
 from leasekit import Changed, Taken, add, cancel, coroutines, edit, hold, status
 from leasekit.backends.urls import locate
 from leasekit.errors import Cancelled, Closed
-from leasekit.files import copies
-from leasekit.files import swap as exchange
+from leasekit.files import copies, swap
 from leasekit.files.edit import Editing
 from leasekit.files.publish import staging_path
 from leases import LeaseLost, LeasesError
-from tests.files.test_publish import IS_ROOT, USER, UserTest
+from tests.files.test_publish import IS_ROOT, USER, UnprivilegedTestCase
 from tests.support.core import Time
 from tests.support.holds import LIMIT, SHORT, enter, later, write
 
@@ -39,27 +35,25 @@ if os.name == "posix":
     from fcntl import LOCK_NB, LOCK_SH, flock
 
 
-class CopyTest(UserTest):
-    """A test with a file that is there, and with what was `told` of copies never published."""
+class EditTestCase(UnprivilegedTestCase):
+    """Provide an existing file, and collect the warnings of `edit` in `self.warnings`."""
 
     def setUp(self) -> None:
         super().setUp()
         self.file.write_text("old")
-        self.told = list[str]()
-        warn = mock.patch("leasekit.files.edit.StagedEdit.warn", self.told.append)
+        self.warnings = list[str]()
+        warn = mock.patch("leasekit.files.edit.StagedEdit.warn", self.warnings.append)
         warn.start()
         self.addCleanup(warn.stop)
 
     def save(self, text: str) -> None:
-        """Replace the file as many editors do."""
+        """Replace the file by renaming a new one over it, as many editors do."""
         (new := self.folder / "new").write_text(text)
         new.replace(self.file)
 
 
-class EditTest(CopyTest):
-    """A copy replaces only what was copied."""
-
-    def refused(self, reason: str) -> Changed:
+class EditTest(EditTestCase):
+    def assert_refused(self, reason: str) -> Changed:
         """Edit the file, and return what was said; our version and the old one are there."""
         with self.assertRaisesRegex(Changed, reason) as caught, edit(self.file) as held:
             write(held, "ours")
@@ -72,54 +66,54 @@ class EditTest(CopyTest):
     def during(self) -> None:
         """Happen while the block works."""
 
-    def test_the_copy_replaces_the_file(self) -> None:
+    def test_copy_replaces_the_file(self) -> None:
         self.file.chmod(0o640)
         with edit(self.file) as held:
             self.assertEqual(held.name, str(self.file))
-            self.assertEqual(held.input.name, "report.md")  # tools go by the end of a name
+            self.assertEqual(held.input.name, "report.md")  # tools rely on the extension
             write(held, held.input.read_text() + " and new")
         self.assertEqual(self.file.read_text(), "old and new")
         self.assertEqual(stat.S_IMODE(self.file.stat().st_mode), 0o640)
         self.assert_given_back(f"file://{self.file}", str(self.file))
 
-    def test_whoever_has_changed_the_file_keeps_it(self) -> None:
-        def back_in_time() -> None:
+    def test_concurrent_change_is_kept(self) -> None:
+        def change_with_same_mtime() -> None:
             times = self.file.stat()
-            self.file.write_text("new")  # as long as before
+            self.file.write_text("new")  # the same size as before
             os.utime(self.file, ns=(times.st_atime_ns, times.st_mtime_ns))
 
-        for change in (lambda: self.save("new"), back_in_time):
+        for change in (lambda: self.save("new"), change_with_same_mtime):
             with self.subTest(change), mock.patch.object(self, "during", change):
-                self.refused("another process changed it")
+                self.assert_refused("another process changed it")
                 self.assertEqual(self.file.read_text(), "new")
                 self.file.write_text("old")
 
-    def test_a_change_in_the_last_moment_is_put_back(self) -> None:
-        swap = exchange.exchange
+    def test_change_just_before_the_exchange_is_restored(self) -> None:
+        real_exchange = swap.exchange
 
-        def late(new: str, file: str) -> bool:
-            exchange.exchange = swap
+        def save_then_exchange(new: str, file: str) -> bool:
+            swap.exchange = real_exchange
             self.save("new")
-            return swap(new, file)
+            return real_exchange(new, file)
 
-        with mock.patch.object(exchange, "exchange", late):
-            changed = self.refused("another process changed it; your version")
+        with mock.patch.object(swap, "exchange", save_then_exchange):
+            changed = self.assert_refused("another process changed it; your version")
         self.assertEqual(self.file.read_text(), "new")
         self.assertEqual(
-            {one.name for one in changed.output.parent.glob("*.*")},
+            {path.name for path in changed.output.parent.glob("*.*")},
             {".gitignore", ".report.md.begun", "report.md"},
         )
 
     @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "it requires Linux")
-    def test_who_has_the_file_open_to_write_keeps_it(self) -> None:
+    def test_file_open_for_writing_is_not_replaced(self) -> None:
         with self.file.open("a") as log:
-            self.refused("another process has it open for writing")
+            self.assert_refused("another process has it open for writing")
             with mock.patch("ctypes.CDLL", return_value=mock.Mock(spec=[])):  # no exchange
-                self.refused("another process has it open for writing")
+                self.assert_refused("another process has it open for writing")
             log.write(" and new")
         self.assertEqual(self.file.read_text(), "old and new")
 
-    def test_the_same_words_again_change_nothing(self) -> None:
+    def test_only_a_difference_in_content_counts_as_a_change(self) -> None:
         before = self.file.stat()
         with edit(self.file) as held:
             write(held, "old")
@@ -134,7 +128,7 @@ class EditTest(CopyTest):
             self.save("new")
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_a_file_that_is_not_there_is_made_once(self) -> None:
+    def test_missing_file_is_created_unless_another_process_creates_it(self) -> None:
         self.file.unlink()
         enter(edit(self.file))
         self.assertFalse(self.file.exists())
@@ -149,30 +143,30 @@ class EditTest(CopyTest):
             self.save("new")
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_a_file_that_was_removed_stays_so(self) -> None:
+    def test_deleted_file_is_not_recreated(self) -> None:
         with mock.patch.object(self, "during", self.file.unlink):
-            self.refused("another process changed it")
+            self.assert_refused("another process changed it")
         self.assertFalse(self.file.exists())
 
-    def test_an_empty_file_can_be_filled(self) -> None:
+    def test_empty_file_can_be_edited(self) -> None:
         self.file.write_text("")
         with edit(self.file) as held:
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
-    def test_a_copy_began_as_is_said_although_the_file_changed_just_then(self) -> None:
-        def late(source: Path, target: Path) -> None:
-            copy(source, target)
+    def test_input_and_output_match_if_the_file_changes_during_copying(self) -> None:
+        def copy_then_save(source: Path, target: Path) -> None:
+            real_copyfile(source, target)
             self.save("new")
 
-        copy = shutil.copyfile
-        with mock.patch("shutil.copyfile", late):
+        real_copyfile = shutil.copyfile
+        with mock.patch("shutil.copyfile", copy_then_save):
             held = enter(edit(self.file))
-            self.assertEqual(self.told, [])
-        with mock.patch("shutil.copyfile", late), edit(self.file) as held:
+            self.assertEqual(self.warnings, [])
+        with mock.patch("shutil.copyfile", copy_then_save), edit(self.file) as held:
             self.assertEqual(held.input.read_text(), held.output.read_text())
 
-    def test_a_file_is_not_emptied(self) -> None:
+    def test_empty_missing_or_non_regular_output_is_rejected(self) -> None:
         with self.assertRaisesRegex(ValueError, "with an empty file; read .*{input}"):
             with edit(self.file) as held:
                 write(held, "")
@@ -182,49 +176,49 @@ class EditTest(CopyTest):
         with self.assertRaisesRegex(ValueError, "not a regular file"), edit(self.file) as held:
             held.output.unlink()
             held.output.mkdir()
-        self.assertEqual((self.file.read_text(), self.told), ("old", []))
+        self.assertEqual((self.file.read_text(), self.warnings), ("old", []))
 
-    def test_copies_are_for_this_user_alone(self) -> None:
+    def test_copies_are_private(self) -> None:
         with edit(self.file) as held:
             paths = held.output, held.input, held.input.parents[1]
             modes = [stat.S_IMODE(path.stat().st_mode) for path in paths]
         self.assertEqual(modes, [0o600, 0o400, 0o700])
 
-    def test_what_is_only_to_be_read_was_written_by_mistake(self) -> None:
+    def test_modified_input_is_rejected_and_kept(self) -> None:
         with self.assertRaisesRegex(ValueError, "input copy .* was modified; read .* write"):
             with edit(self.file) as held:
                 held.input.chmod(0o600)
                 held.input.write_text("ours")
         self.assertEqual(self.file.read_text(), "old")
-        (told,) = self.told
-        self.assertEqual(Path(told.split("'")[1]).read_text(), "ours")
+        (warning,) = self.warnings
+        self.assertEqual(Path(warning.split("'")[1]).read_text(), "ours")
 
-    def test_a_full_disk_leaves_nothing(self) -> None:
+    def test_full_disk_leaves_no_files(self) -> None:
         full = OSError(errno.ENOSPC, "full")
         with mock.patch("shutil.copyfile", side_effect=[None, full]):
             with self.assertRaises(OSError), edit(self.file):
-                self.fail("it began")
-        self.assertEqual((self.told, [*self.folder.glob(".*")]), ([], []))
+                self.fail("the block must not run")
+        self.assertEqual((self.warnings, [*self.folder.glob(".*")]), ([], []))
 
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
-    def test_a_colleagues_file_is_refused_before_the_work(self) -> None:
+    def test_file_of_another_user_is_rejected_before_the_block(self) -> None:
         os.chown(self.file, USER + 1, USER)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "owner and group"):
             with edit(self.file, db=self.folder / "other.db"):
-                self.fail("it began")
+                self.fail("the block must not run")
         self.assertEqual([*self.folder.glob(".*")], [])
 
-    def test_wrong_times_and_systems_are_refused_at_once(self) -> None:
-        for times in {"ttl": 0.0}, {"wait": -1.0}, {"limit": 0.0}:
-            self.assertRaises(ValueError, edit, self.file, **times)
+    def test_invalid_durations_and_windows_are_rejected_immediately(self) -> None:
+        for options in {"ttl": 0.0}, {"wait": -1.0}, {"limit": 0.0}:
+            self.assertRaises(ValueError, edit, self.file, **options)
         with mock.patch("os.name", "nt"):
             self.assertRaisesRegex(NotImplementedError, "requires a POSIX", edit, self.file)
 
-    def test_the_new_content_is_on_disk_before_its_name(self) -> None:
+    def test_file_is_synced_before_the_exchange_and_directory_after(self) -> None:
         steps = list[tuple[str, str]]()
 
-        def sync(number: int) -> None:
-            steps.append((stat.filemode(os.fstat(number).st_mode), self.file.read_text()))
+        def sync(descriptor: int) -> None:
+            steps.append((stat.filemode(os.fstat(descriptor).st_mode), self.file.read_text()))
 
         del os.environ["LEASES_DB"]
         self.file.chmod(0o640)
@@ -232,19 +226,19 @@ class EditTest(CopyTest):
             write(held, "ours")
         self.assertEqual(steps, [("-rw-r-----", "old"), ("drwx------", "ours")])
 
-    def test_where_nothing_can_be_exchanged_it_is_replaced(self) -> None:
-        without = mock.patch("ctypes.CDLL", return_value=mock.Mock(spec=[]))
-        with without, edit(self.file) as held:
+    def test_rename_is_used_if_exchange_is_unavailable(self) -> None:
+        without_exchange = mock.patch("ctypes.CDLL", return_value=mock.Mock(spec=[]))
+        with without_exchange, edit(self.file) as held:
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
         self.assert_given_back(str(self.file))
         self.file.write_text("old")
-        with without, mock.patch.object(self, "during", lambda: self.save("new")):
-            self.refused("another process changed it")
+        with without_exchange, mock.patch.object(self, "during", lambda: self.save("new")):
+            self.assert_refused("another process changed it")
         self.assertEqual(self.file.read_text(), "new")
 
 
-class ConflictTest(CopyTest):
+class ConflictTest(EditTestCase):
     """Overlapping edits without a database."""
 
     def setUp(self) -> None:
@@ -264,7 +258,7 @@ class ConflictTest(CopyTest):
         self.assertEqual((changed.input.read_text(), changed.output.read_text()), ("old", "1"))
         with edit(self.file) as held:
             write(held, "2")
-        self.assertEqual((self.told, os.listdir(self.folder)), ([], ["report.md"]))
+        self.assertEqual((self.warnings, os.listdir(self.folder)), ([], ["report.md"]))
 
     def test_identical_creation_is_refused(self) -> None:
         self.file.unlink()
@@ -308,7 +302,7 @@ class ConflictTest(CopyTest):
 
 
 @unittest.skipUnless(sys.platform == "linux", "it models variants of Linux")
-class LinuxVariantTest(CopyTest):
+class LinuxVariantTest(EditTestCase):
     def test_eagain_means_an_open_writer_only_on_a_local_file_system(self) -> None:
         device, mounts = self.file.stat().st_dev, self.folder / "mountinfo"
         for file_system in "", "ext4", "nfs4", "cifs":  # the first has no mount table
@@ -319,7 +313,7 @@ class LinuxVariantTest(CopyTest):
                 )
             self.file.write_text("old")
             with (
-                mock.patch.object(exchange, "MOUNTINFO", mounts),
+                mock.patch.object(swap, "MOUNTINFO", mounts),
                 mock.patch("fcntl.fcntl", side_effect=OSError(errno.EAGAIN, "no delegation")),
                 suppress(Changed),
                 edit(self.file) as held,
@@ -354,24 +348,22 @@ class LinuxVariantTest(CopyTest):
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_plain_rename_warns(self) -> None:
-        with mock.patch.object(exchange, "SWAP", 99), edit(self.file) as held:  # gives EINVAL
+        with mock.patch.object(swap, "SWAP", 99), edit(self.file) as held:  # gives EINVAL
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
-        (warning,) = self.told
+        (warning,) = self.warnings
         self.assertIn("atomic exchange is unavailable", warning)
 
     def test_modified_input_keeps_its_base_without_an_exchange(self) -> None:
-        with mock.patch.object(exchange, "SWAP", 99):
+        with mock.patch.object(swap, "SWAP", 99):
             with self.assertRaises(ValueError), edit(self.file) as held:
                 held.input.chmod(0o600)
                 held.input.write_text("ours")
         self.assertEqual((held.input.read_text(), held.output.read_text()), ("old", "ours"))
 
 
-class LeaseTest(CopyTest):
-    """Who waits for whom; and that no lease decides."""
-
-    def test_others_who_write_the_file_wait(self) -> None:
+class EditLeaseTest(EditTestCase):
+    def test_edit_excludes_other_edits_and_holds(self) -> None:
         with edit(self.file) as held:
             self.assertRaises(Taken, enter, edit(self.file, wait=0))
             self.assertRaises(Taken, enter, hold("job", output=self.file))
@@ -380,7 +372,7 @@ class LeaseTest(CopyTest):
             self.assertRaises(Taken, enter, edit(self.file, wait=0))
             write(held, "new")
 
-    def test_without_a_database_the_first_to_end_wins(self) -> None:
+    def test_first_edit_to_finish_wins_without_a_database(self) -> None:
         del os.environ["LEASES_DB"]
         with self.assertRaises(Changed), edit(self.file) as held:
             write(held, "late")
@@ -391,21 +383,21 @@ class LeaseTest(CopyTest):
         enter(edit(self.file, db=self.db))
         self.assertTrue(self.db.exists())
 
-    def test_without_a_database_nobody_is_shut_out(self) -> None:
+    def test_edit_without_a_database_does_not_fence_off_a_hold(self) -> None:
         with hold("job", output=self.file) as held:
             with mock.patch.dict(os.environ, LEASES_DB=""):
                 enter(edit(self.file))
             write(held, "new")
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_whoever_replaces_it_and_was_overtaken_comes_too_late(self) -> None:
-        with self.assertRaises(LeaseLost), hold("job", output=self.file) as old:
-            write(old, "late")
+    def test_edit_fences_off_an_expired_hold(self) -> None:
+        with self.assertRaises(LeaseLost), hold("job", output=self.file) as stale:
+            write(stale, "late")
             with later(hours=1), edit(self.file) as held:
                 write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
-    def test_who_has_lost_the_lease_may_still_be_right(self) -> None:
+    def test_superseded_edit_publishes_if_the_file_is_unchanged(self) -> None:
         before = set(threading.enumerate())
         with edit(self.file, ttl=SHORT) as held:
             with later(hours=1):
@@ -415,7 +407,7 @@ class LeaseTest(CopyTest):
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
-    def test_an_edit_is_shown_by_its_path_and_can_be_ended(self) -> None:
+    def test_edit_is_listed_and_cancelled_by_its_path(self) -> None:
         with self.assertRaises(Cancelled), edit(self.file, ttl=SHORT) as held:
             write(held, "ours")
             self.assertEqual([job.name for job in status().jobs], [str(self.file)])
@@ -425,19 +417,19 @@ class LeaseTest(CopyTest):
             self.assertTrue(held.lost.wait(LIMIT))
         self.assertEqual((self.file.read_text(), held.output.read_text()), ("old", "ours"))
 
-    def test_who_is_cancelled_at_the_end_publishes_nothing(self) -> None:
+    def test_cancellation_just_before_publishing_is_detected(self) -> None:
         with self.assertRaises(Cancelled), edit(self.file) as held:
             write(held, "ours")
             cancel(str(self.file))
         self.assertEqual(self.file.read_text(), "old")
 
-    def test_where_machines_share_a_database_one_path_is_enough_to_end_it(self) -> None:
+    def test_cancel_needs_no_host_prefix_on_a_shared_database(self) -> None:
         with mock.patch.object(type(locate(self.db)), "local_host", "box"):
             with self.assertRaises(Cancelled), edit(self.file) as held:
                 self.assertEqual(held.name, f"box{self.file}")
                 cancel(str(self.file))
 
-    def test_a_block_has_its_time(self) -> None:
+    def test_limit_applies_with_and_without_a_database(self) -> None:
         for db in (None, self.db):
             with mock.patch.dict(os.environ, LEASES_DB=""), self.assertRaises(TimeoutError):
                 with edit(self.file, limit=0.01, db=db) as held:
@@ -445,7 +437,7 @@ class LeaseTest(CopyTest):
                     self.assertTrue(held.lost.wait(LIMIT))
         self.assertEqual(self.file.read_text(), "old")
 
-    def test_coroutines_have_the_same(self) -> None:
+    def test_async_edit_publishes(self) -> None:
         async def main() -> None:
             async with coroutines.edit(self.file) as held:
                 write(held, held.input.read_text() + " and new")
@@ -453,12 +445,12 @@ class LeaseTest(CopyTest):
         asyncio.run(main())
         self.assertEqual(self.file.read_text(), "old and new")
 
-    def test_coroutines_wait_so_long_and_never_in_vain(self) -> None:
+    def test_async_wait_is_bounded_and_skipped_for_a_cancelled_job(self) -> None:
         async def main(holding: Any) -> None:
             async with holding:
-                self.fail("it began")
+                self.fail("the block must not run")
 
-        def in_vain(error: type[Exception]) -> None:
+        def assert_times_out(error: type[Exception]) -> None:
             clock = Time()  # advances only during sleeps, however long an attempt takes
             with (
                 mock.patch("leasekit.coroutines.time", clock),
@@ -468,131 +460,129 @@ class LeaseTest(CopyTest):
                 self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))
             self.assertEqual(clock.slept, [0.25])
 
-        with mock.patch("leasekit.backends.retry.POLL_SECONDS", 99.0):  # and no longer than that
+        with mock.patch("leasekit.backends.retry.POLL_SECONDS", 99.0):  # far longer than `wait`
             with edit(self.file):
-                in_vain(Taken)
+                assert_times_out(Taken)
             busy = sqlite3.OperationalError("database is locked")
-            with mock.patch.object(Editing, "_acquire_leases", side_effect=busy) as asked:
-                in_vain(sqlite3.OperationalError)
-        self.assertGreater(asked.call_count, 1)
+            with mock.patch.object(Editing, "_acquire_leases", side_effect=busy) as acquire:
+                assert_times_out(sqlite3.OperationalError)
+        self.assertGreater(acquire.call_count, 1)
         add("job")
         cancel("job")
-        with mock.patch("asyncio.sleep", side_effect=AssertionError("it waits")):
+        with mock.patch("asyncio.sleep", side_effect=AssertionError("unexpected wait")):
             self.assertRaises(Closed, asyncio.run, main(coroutines.hold("job", once=True, wait=5)))
 
 
-class LeftTest(CopyTest):
-    """What was written and never published stays, and is named."""
-
-    def leave(self, text: str) -> Path:
-        """Edit in vain; return where that is."""
+class UnpublishedCopyTest(EditTestCase):
+    def abandon_edit(self, text: str) -> Path:
+        """Write `text` in an edit that fails, and return the path of its copy."""
         with suppress(KeyError), edit(self.file) as held:
             write(held, text)
             raise KeyError
         return held.output
 
-    def test_it_is_named_until_it_is_in_the_file(self) -> None:
-        left = self.leave("ours")
+    def test_copy_is_reported_until_the_file_has_its_content(self) -> None:
+        kept = self.abandon_edit("ours")
         enter(edit(self.file))
-        self.assertEqual(self.told, [f"unpublished changes are kept in {str(left)!r}"] * 2)
-        self.assertEqual((left.parent / ".gitignore").read_text(), "*\n")
+        self.assertEqual(self.warnings, [f"unpublished changes are kept in {str(kept)!r}"] * 2)
+        self.assertEqual((kept.parent / ".gitignore").read_text(), "*\n")
         with edit(self.file) as held:
             write(held, "ours")
         self.assert_given_back(str(self.file))
 
-    def test_nobody_waits_while_it_is_named(self) -> None:
+    def test_lease_is_released_before_the_warning(self) -> None:
         def warn(_: str) -> None:
             with hold("job", output=self.file) as held:
                 write(held, "new")
 
         with mock.patch("leasekit.files.edit.StagedEdit.warn", mock.Mock(side_effect=warn)):
-            self.leave("ours")
+            self.abandon_edit("ours")
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_what_was_not_changed_is_not_kept(self) -> None:
-        self.leave("old")
-        self.assertEqual(self.told, [])
+    def test_unmodified_copy_is_removed(self) -> None:
+        self.abandon_edit("old")
+        self.assertEqual(self.warnings, [])
         self.assert_given_back(str(self.file))
 
-    def test_equal_ones_stay_once(self) -> None:
-        first, other, newest = map(self.leave, ("ours", "other", "ours"))
+    def test_only_the_newest_of_identical_copies_is_kept(self) -> None:
+        first, other, newest = map(self.abandon_edit, ("ours", "other", "ours"))
         self.assertEqual([path.exists() for path in (first, other, newest)], [False, True, True])
-        self.assertIn(f"{str(newest)!r}, {str(other)!r}", self.told[-1])
+        self.assertIn(f"{str(newest)!r}, {str(other)!r}", self.warnings[-1])
 
-    def test_more_than_ten_stay_for_a_month(self) -> None:
-        left = [self.leave(f"{number}") for number in range(12)]
-        self.assertEqual(self.told[-1].count(", "), 9)  # more are not named at a time
-        for path in left:
+    def test_copies_beyond_the_newest_ten_are_pruned_once_old(self) -> None:
+        kept = [self.abandon_edit(f"{number}") for number in range(12)]
+        self.assertEqual(self.warnings[-1].count(", "), 9)  # a warning lists at most ten
+        for path in kept:
             os.utime(path.parent, (0, 0))
         enter(edit(self.file))
-        self.assertEqual([path.exists() for path in left], [False] * 2 + [True] * 10)
+        self.assertEqual([path.exists() for path in kept], [False] * 2 + [True] * 10)
 
-    def test_whoever_is_at_work_is_left_alone(self) -> None:
+    def test_copy_of_an_active_edit_is_not_pruned(self) -> None:
         del os.environ["LEASES_DB"]
         with edit(self.file) as held:
             enter(edit(self.file))
             write(held, "ours")
-        self.assertEqual((self.file.read_text(), self.told), ("ours", []))
+        self.assertEqual((self.file.read_text(), self.warnings), ("ours", []))
 
-    def test_what_somebody_saves_just_then_is_left_alone(self) -> None:
-        other, left = self.leave("other"), self.leave("ours")
-        with left.open("w"), other.open("w"):
+    def test_copy_open_for_writing_is_not_pruned(self) -> None:
+        other, kept = self.abandon_edit("other"), self.abandon_edit("ours")
+        with kept.open("w"), other.open("w"):
             enter(edit(self.file))
-            left.write_text("ours, mended")
+            kept.write_text("ours, mended")
             other.write_text("other, mended")
-        self.told.clear()
+        self.warnings.clear()
         enter(edit(self.file))
         self.assertEqual(
-            self.told, [f"unpublished changes are kept in {str(left)!r}, {str(other)!r}"]
+            self.warnings, [f"unpublished changes are kept in {str(kept)!r}, {str(other)!r}"]
         )
 
-    def test_where_there_are_no_locks_nothing_is_cleared_away(self) -> None:
-        left = self.leave("ours")
+    def test_nothing_is_pruned_without_flock_support(self) -> None:
+        kept = self.abandon_edit("ours")
         with mock.patch("leasekit.files.copies.flock", side_effect=OSError(errno.ENOLCK, "none")):
             with edit(self.file) as held:
                 write(held, "ours")
-        self.assertEqual((self.file.read_text(), left.read_text()), ("ours", "ours"))
+        self.assertEqual((self.file.read_text(), kept.read_text()), ("ours", "ours"))
 
-    def test_what_was_started_keeps_nothing_in_use_after_the_end(self) -> None:
+    def test_child_process_does_not_keep_the_lock_after_the_block(self) -> None:
         with edit(self.file) as held:
-            sign = os.open(held.output.parent / ".gitignore", os.O_RDONLY)
-            self.addCleanup(os.close, sign)
-            self.assertRaises(BlockingIOError, flock, sign, LOCK_SH | LOCK_NB)
+            lock_file = os.open(held.output.parent / ".gitignore", os.O_RDONLY)
+            self.addCleanup(os.close, lock_file)
+            self.assertRaises(BlockingIOError, flock, lock_file, LOCK_SH | LOCK_NB)
             child = subprocess.Popen(["sleep", "60"], close_fds=False)
             self.addCleanup(child.wait)
             self.addCleanup(child.kill)
-        flock(sign, LOCK_SH | LOCK_NB)
+        flock(lock_file, LOCK_SH | LOCK_NB)
 
-    def test_an_editor_that_did_not_wait_can_save_later(self) -> None:
+    def test_copy_saved_after_the_block_is_reported(self) -> None:
         held = enter(edit(self.file))
         held.output.parent.mkdir()
         write(held, "late")
         enter(edit(self.file))
-        self.assertEqual(self.told, [f"unpublished changes are kept in {str(held.output)!r}"])
+        self.assertEqual(self.warnings, [f"unpublished changes are kept in {str(held.output)!r}"])
 
-    def test_of_equal_ones_in_a_place_the_one_that_can_be_ended_is_named(self) -> None:
-        left = self.leave("ours")
-        left.with_name("report.md.new").write_text("ours")  # as after a death in the last moment
+    def test_mergeable_copy_is_reported_instead_of_its_duplicate(self) -> None:
+        kept = self.abandon_edit("ours")
+        kept.with_name("report.md.new").write_text("ours")  # left by a crash while publishing
         enter(edit(self.file))
-        self.assertEqual(self.told[1:], self.told[:1])
+        self.assertEqual(self.warnings[1:], self.warnings[:1])
 
-    def test_nobody_clears_away_what_is_just_being_begun(self) -> None:
-        def late(sign: IO[bytes], how: int) -> None:
+    def test_edit_survives_pruning_just_before_it_takes_the_lock(self) -> None:
+        def prune_then_lock(lock_file: IO[bytes], operation: int) -> None:
             with mock.patch.object(copies, "flock", flock):
                 copies.prune_unpublished(str(self.file))
-            flock(sign, how)
+            flock(lock_file, operation)
 
-        with mock.patch.object(copies, "flock", late), edit(self.file) as held:
+        with mock.patch.object(copies, "flock", prune_then_lock), edit(self.file) as held:
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
-    def test_who_is_only_beginning_is_left_alone(self) -> None:
-        place = Path(staging_path(str(self.file), "abc", "edit"))
-        place.mkdir()
+    def test_staging_directory_without_a_copy_yet_is_not_pruned(self) -> None:
+        staging_dir = Path(staging_path(str(self.file), "abc", "edit"))
+        staging_dir.mkdir()
         enter(edit(self.file))
-        (place / ".gitignore").touch()
+        (staging_dir / ".gitignore").touch()
         enter(edit(self.file))
-        self.assertTrue(place.exists())
+        self.assertTrue(staging_dir.exists())
 
 
 if __name__ == "__main__":

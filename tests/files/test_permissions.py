@@ -1,7 +1,4 @@
-"""Who may do what with a file that is replaced: the same as before, at each moment.
-
-python3 -m unittest tests.files.test_permissions
-"""
+"""Publishing preserves a file's ACL and extended attributes, and never widens access."""
 
 from __future__ import annotations
 
@@ -18,153 +15,154 @@ from unittest import mock
 
 from leasekit import hold
 from leasekit.files.permissions import ACL_ATTRIBUTE
-from tests.files.test_publish import IS_ROOT, UserTest
+from tests.files.test_publish import IS_ROOT, UnprivilegedTestCase
 from tests.support.holds import write
 
-OWNER, ONE_USER, GROUP, MASK, OTHERS = 1, 2, 4, 16, 32  # whom an entry of an access list is for
-READS, ALL = 4, 2**32 - 1
-CAPABILITY: Final = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)  # to bind low ports
+OWNER, NAMED_USER, GROUP, MASK, OTHERS = 1, 2, 4, 16, 32  # ACL entry tags
+READ, NO_ID = 4, 2**32 - 1
+CAPABILITY: Final = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)  # CAP_NET_BIND_SERVICE
 
 
-def access_list(*entries: tuple[int, int, int]) -> bytes:
-    """Return a list as Linux keeps it, of entries (for whom, rights, user)."""
+def encode_acl(*entries: tuple[int, int, int]) -> bytes:
+    """Encode (tag, permissions, user ID) entries as a Linux ACL attribute."""
     return struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *entry) for entry in entries)
 
 
 # user:4321:r--, group::---, mask::r--
-GIVEN: Final = access_list(
-    (OWNER, 7, ALL),  # or nobody could write into a folder that has it from another
-    (ONE_USER, READS, 4321),
-    (GROUP, 0, ALL),
-    (MASK, READS, ALL),
-    (OTHERS, 0, ALL),
+ONE_READER_ACL: Final = encode_acl(
+    (OWNER, 7, NO_ID),  # keeps a directory that inherits this ACL writable
+    (NAMED_USER, READ, 4321),
+    (GROUP, 0, NO_ID),
+    (MASK, READ, NO_ID),
+    (OTHERS, 0, NO_ID),
 )
 
 
-def rights_of(path: Path, whom: int) -> int:
-    """Return what the owning group or others may do."""
+def effective_permissions(path: Path, tag: int) -> int:
+    """Return the effective permission bits of GROUP or OTHERS."""
     mode = path.stat().st_mode
     try:
         entries = [*struct.iter_unpack("<HHI", os.getxattr(path, ACL_ATTRIBUTE)[4:])]
     except OSError:
-        return mode >> 3 & 7 if whom == GROUP else mode & 7
-    rights: dict[int, int] = {entry[0]: entry[1] for entry in entries}
-    return rights[whom] & (rights[MASK] if whom == GROUP else 7)
+        return mode >> 3 & 7 if tag == GROUP else mode & 7
+    permissions: dict[int, int] = {entry[0]: entry[1] for entry in entries}
+    return permissions[tag] & (permissions[MASK] if tag == GROUP else 7)
 
 
 @unittest.skipUnless(hasattr(os, "setxattr"), "extended attributes require Linux")
-class AccessTest(UserTest):
-    """What a new content takes over from the old one."""
-
+class PermissionsTest(UnprivilegedTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.file.write_text("old")
         self.file.chmod(0o640)
 
-    def give(self, name: str, value: bytes, path: Path | None = None) -> None:
-        """Set an attribute, or skip the test where that can't be."""
+    def set_attribute(self, name: str, value: bytes, path: Path | None = None) -> None:
+        """Set an extended attribute, or skip the test if that is unsupported."""
         try:
             os.setxattr(path or self.file, name, value)
         except OSError as error:
-            self.skipTest(f"no {name} here: {error}")
+            self.skipTest(f"cannot set {name}: {error}")
 
     def attributes(self) -> dict[str, bytes]:
-        """Return all that the file has."""
+        """Return the file's extended attributes."""
         return {name: os.getxattr(self.file, name) for name in os.listxattr(self.file)}
 
-    def replace(self) -> None:
-        """Write a new content."""
+    def publish(self) -> None:
+        """Publish new content from a world-writable staged file."""
         with hold("job", output=self.file) as held:
             write(held, "new")
             held.output.chmod(0o666)
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_rules_and_attributes_stay(self) -> None:
-        self.give(ACL_ATTRIBUTE, GIVEN)
-        self.give("user.origin", b"here")
+    def test_acl_and_attributes_are_preserved(self) -> None:
+        self.set_attribute(ACL_ATTRIBUTE, ONE_READER_ACL)
+        self.set_attribute("user.origin", b"here")
         before = self.attributes(), self.file.stat().st_mode
-        self.replace()
+        self.publish()
         self.assertEqual((self.attributes(), self.file.stat().st_mode), before)
 
-    def test_who_may_read_the_file_may_not_look_on_as_it_is_written(self) -> None:
-        self.give(ACL_ATTRIBUTE, GIVEN)
+    def test_staging_directory_is_private_despite_the_acl(self) -> None:
+        self.set_attribute(ACL_ATTRIBUTE, ONE_READER_ACL)
         with hold("job", output=self.file) as held:
             self.assertEqual(stat.S_IMODE(held.output.parent.stat().st_mode), 0o700)
             write(held, "new")
 
-    def test_where_there_are_no_attributes_or_owners_none_are_kept(self) -> None:
+    def test_publishing_works_without_xattr_or_chown_support(self) -> None:
         for name in "listxattr", "chown":
             with mock.patch(f"os.{name}"):
                 delattr(os, name)
-                self.replace()
+                self.publish()
         with mock.patch("os.listxattr", side_effect=OSError(errno.ENOTSUP, "none here")):
-            self.replace()
+            self.publish()
 
-    def test_rules_that_cannot_be_read_are_an_error_before_the_work(self) -> None:
+    def test_unreadable_attributes_fail_before_the_block(self) -> None:
         broken = OSError(errno.EIO, "broken")
         with mock.patch("os.listxattr", side_effect=broken), self.assertRaises(OSError):
             with hold("job", output=self.file):
-                self.fail("it began")
+                self.fail("the block must not run")
 
-    def test_at_no_moment_may_more_people_read_it(self) -> None:
-        whom = (OWNER, ALL), (ONE_USER, 4321), (GROUP, ALL), (MASK, ALL), (OTHERS, ALL)
-        default = access_list(*((who, 7, user) for who, user in whom))
-        self.give("system.posix_acl_default", default, self.folder)
-        seen = list[tuple[int, int]]()
+    def test_access_is_never_widened_while_permissions_are_copied(self) -> None:
+        entries = (OWNER, NO_ID), (NAMED_USER, 4321), (GROUP, NO_ID), (MASK, NO_ID), (OTHERS, NO_ID)
+        default = encode_acl(*((tag, 7, user) for tag, user in entries))
+        self.set_attribute("system.posix_acl_default", default, self.folder)
+        observed = list[tuple[int, int]]()
 
-        def watched(call: Callable[..., Any]) -> Callable[..., Any]:
-            def changes(path: Path, *rest: Any) -> None:
+        def recording(call: Callable[..., Any]) -> Callable[..., Any]:
+            def wrapper(path: Path, *rest: Any) -> None:
                 call(path, *rest)
                 if os.path.isfile(path):
-                    seen.append((rights_of(Path(path), GROUP), rights_of(Path(path), OTHERS)))
+                    observed.append(
+                        (
+                            effective_permissions(Path(path), GROUP),
+                            effective_permissions(Path(path), OTHERS),
+                        )
+                    )
 
-            return changes
+            return wrapper
 
         self.file.chmod(0o600)
-        for _ in range(2):  # without a list, and with one
-            with ExitStack() as watching, hold("job", output=self.file) as held:
+        for _ in range(2):  # first without an ACL, then with one
+            with ExitStack() as patches, hold("job", output=self.file) as held:
                 write(held, "new")
                 for name in ("chmod", "chown", "setxattr", "removexattr"):
-                    call = watched(getattr(os, name))
-                    watching.enter_context(
-                        mock.patch(f"leasekit.files.permissions.os.{name}", call)
-                    )
-            self.give(ACL_ATTRIBUTE, GIVEN)
-        self.assertEqual({*seen}, {(0, 0)})
+                    call = recording(getattr(os, name))
+                    patches.enter_context(mock.patch(f"leasekit.files.permissions.os.{name}", call))
+            self.set_attribute(ACL_ATTRIBUTE, ONE_READER_ACL)
+        self.assertEqual({*observed}, {(0, 0)})
 
-    def test_what_the_folder_gives_to_new_files_is_not_added(self) -> None:
+    def test_default_acl_of_the_directory_is_not_inherited(self) -> None:
         before = self.attributes()
-        self.give("system.posix_acl_default", GIVEN, self.folder)
-        self.replace()
+        self.set_attribute("system.posix_acl_default", ONE_READER_ACL, self.folder)
+        self.publish()
         self.assertEqual((self.attributes(), self.file.stat().st_mode & 0o777), (before, 0o640))
 
-    def test_what_the_writer_has_set_counts(self) -> None:
-        self.give("user.origin", b"here")
+    def test_attribute_set_by_the_writer_takes_precedence(self) -> None:
+        self.set_attribute("user.origin", b"here")
         with hold("job", output=self.file) as held:
             write(held, "new")
             os.setxattr(held.output, "user.origin", b"there")
         self.assertEqual(self.attributes(), {"user.origin": b"there"})
 
-    @unittest.skipUnless(IS_ROOT, "only root can give capabilities")
+    @unittest.skipUnless(IS_ROOT, "setting capabilities requires root")
     def test_capabilities_are_dropped(self) -> None:
-        self.give("security.capability", CAPABILITY)
-        self.replace()
+        self.set_attribute("security.capability", CAPABILITY)
+        self.publish()
         self.assertEqual(self.attributes(), {})
 
-    def test_a_label_stays_or_is_an_error_before_the_work(self) -> None:
+    def test_security_label_is_preserved_or_fails_before_the_block(self) -> None:
         for label in "security.selinux", "security.SMACK64":
-            self.give(label, b"a_label\0")
+            self.set_attribute(label, b"a_label\0")
         before = self.attributes()
         with hold("job", output=self.file) as held:
             write(held, "new")
-            self.give("security.selinux", b"as its folder has\0", held.output)
+            self.set_attribute("security.selinux", b"as its folder has\0", held.output)
         self.assertEqual(self.attributes(), before)
         with mock.patch("os.setxattr", side_effect=PermissionError(1, "no")):
             with self.assertRaisesRegex(
                 PermissionError, "no permission to preserve .* security label"
             ):
                 with hold("job", output=self.file):
-                    self.fail("it began")
+                    self.fail("the block must not run")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,4 @@
-"""The file that a hold replaces: how it is named, what stays of it, and what is refused.
-
-python3 -m unittest tests.files.test_publish
-"""
+"""The output file of `hold`: path resolution, preserved metadata and rejected targets."""
 
 from __future__ import annotations
 
@@ -23,9 +20,9 @@ from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTest, enter, write
 
 IS_ROOT: Final = hasattr(os, "geteuid") and os.geteuid() == 0
-USER, COLLEAGUE = 1234, 2345
-SMALL: Final = 'mount -t tmpfs -o size=64k none "$0" && echo old > "$0/report.md"'
-IN_OWN_MOUNTS: Final = """
+USER, OTHER_USER = 1234, 2345
+MOUNT_SMALL_DISK: Final = 'mount -t tmpfs -o size=64k none "$0" && echo old > "$0/report.md"'
+PUBLISH_LARGE_FILE: Final = """
 import os, sys
 from leasekit import hold
 
@@ -38,19 +35,19 @@ except (OSError, ValueError) as error:
 """
 
 
-class UserTest(HoldTest):
-    """A test with a part that has no more rights to files than a user has."""
+class UnprivilegedTestCase(HoldTest):
+    """Base class for tests that need file permissions to be enforced, even under root."""
 
     @contextmanager
     def as_user(self) -> Iterator[None]:
-        """Be such a user, who may write in the test's folder."""
+        """Drop root privileges during the block. The test's directory stays writable."""
         self.folder.chmod(0o777)
         if IS_ROOT:
             os.setegid(USER)
             os.seteuid(USER)
         try:
             if not os.path.isdir(self.folder):
-                self.skipTest("the temporary folder is not for all users")
+                self.skipTest("other users cannot access the temporary directory")
             yield
         finally:
             if IS_ROOT:
@@ -58,13 +55,13 @@ class UserTest(HoldTest):
                 os.setegid(0)
 
 
-class NameTest(HoldTest):
-    """One file is one resource, however it is named."""
+class OutputPathTest(HoldTest):
+    """All paths to a file refer to the same resource."""
 
-    def test_a_link_stays_a_link(self) -> None:
+    def test_symlink_is_followed_and_preserved(self) -> None:
         link = self.folder / "elsewhere" / "latest.txt"
         link.parent.mkdir()
-        link.symlink_to("../report.md")  # which is not there yet
+        link.symlink_to("../report.md")  # dangling at first
         for text in ("old", "new"):
             with hold("job", output=link) as held:
                 self.assertRaises(Taken, enter, hold("other", output=self.file))
@@ -72,7 +69,7 @@ class NameTest(HoldTest):
                 write(held, text)
             self.assertEqual((os.readlink(link), self.file.read_text()), ("../report.md", text))
 
-    def test_every_path_to_a_file_leads_to_one_lease(self) -> None:
+    def test_all_paths_to_a_file_share_one_lease(self) -> None:
         (self.folder / "sub").mkdir()
         (self.folder / "link").symlink_to(self.folder)
         self.addCleanup(os.chdir, os.getcwd())
@@ -85,16 +82,16 @@ class NameTest(HoldTest):
             write(held, "new")
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_machines_that_share_a_table_have_files_of_their_own(self) -> None:
-        database = mock.Mock(local_host="box", address="")
+    def test_resource_includes_the_host_on_a_shared_database(self) -> None:
+        backend = mock.Mock(local_host="box", address="")
         expected = self.file_resource.replace("file://", "file://box")
-        self.assertEqual(StagedFile(self.file, database).resource, expected)
+        self.assertEqual(StagedFile(self.file, backend).resource, expected)
 
-    def test_names_are_text_and_nothing_else(self) -> None:
-        odd = "a b", "'\"`$(x)", "two\nlines", "报告.md", "-rf", "%s {0} [a-z]*", "é" * 115
+    def test_special_characters_in_names_are_literal(self) -> None:
+        names = "a b", "'\"`$(x)", "two\nlines", "报告.md", "-rf", "%s {0} [a-z]*", "é" * 115
         if os.name == "nt":  # reserved characters are covered by test_windows.py
-            odd = "a b", "'`$(x)", "a;b", "报告.md", "-rf", "%s {0} [a-z]", "é" * 50
-        for name in odd:
+            names = "a b", "'`$(x)", "a;b", "报告.md", "-rf", "%s {0} [a-z]", "é" * 50
+        for name in names:
             with self.subTest(name):
                 Path(staging_path(str(self.folder / name), new_token())).mkdir()
                 with hold(name, output=self.folder / name) as held:
@@ -104,7 +101,7 @@ class NameTest(HoldTest):
         self.assertEqual(len(self.rows("SELECT * FROM lease WHERE deadline = 0")), 15)
         self.assertEqual([*self.folder.glob(".*")], [])
 
-    def test_another_file_of_a_like_name_is_left_alone(self) -> None:
+    def test_paths_that_resemble_staging_directories_are_kept(self) -> None:
         others = [
             ".report.md.leases-notes",
             ".report.md.leases-1.leases-abc",
@@ -117,13 +114,11 @@ class NameTest(HoldTest):
         (self.folder / others[-1]).symlink_to(self.folder)
         with hold("job", output=self.file) as held:
             write(held, "new")
-        self.assertEqual({one.name for one in self.folder.glob(".*")}, {*others})
+        self.assertEqual({path.name for path in self.folder.glob(".*")}, {*others})
 
 
-class KeptTest(UserTest):
-    """What stays of the old file, and what a reader sees."""
-
-    def test_the_mode_stays(self) -> None:
+class ReplacementTest(UnprivilegedTestCase):
+    def test_mode_is_preserved(self) -> None:
         self.file.write_text("old")
         self.file.chmod(0o640)
         with hold("job", output=self.file) as held:
@@ -131,17 +126,17 @@ class KeptTest(UserTest):
         self.assertEqual(stat.S_IMODE(self.file.stat().st_mode), 0o640)
 
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
-    def test_the_owner_stays(self) -> None:
+    def test_owner_and_setuid_bit_are_preserved(self) -> None:
         self.file.write_text("old")
         os.chown(self.file, 1234, 2345)
         self.file.chmod(0o4750)
         with hold("job", output=self.file) as held:
             write(held, "new")
-        found = self.file.stat()
-        self.assertEqual((found.st_uid, found.st_gid), (1234, 2345))
-        self.assertEqual(stat.S_IMODE(found.st_mode), 0o4750)
+        metadata = self.file.stat()
+        self.assertEqual((metadata.st_uid, metadata.st_gid), (1234, 2345))
+        self.assertEqual(stat.S_IMODE(metadata.st_mode), 0o4750)
 
-    def test_a_mode_that_forbids_reading_stays(self) -> None:
+    def test_write_only_mode_is_preserved(self) -> None:
         with self.as_user():
             self.file.write_text("old")
             self.file.chmod(0o200)
@@ -151,7 +146,7 @@ class KeptTest(UserTest):
         self.file.chmod(0o600)
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_until_its_end_readers_see_the_old_file(self) -> None:
+    def test_readers_see_the_old_file_until_the_block_ends(self) -> None:
         self.file.write_text("old")
         with hold("job", output=self.file) as held, self.file.open():
             write(held, "new")
@@ -161,27 +156,27 @@ class KeptTest(UserTest):
         self.assertEqual(self.file.read_text(), "newer")
 
 
-class RefusedTest(UserTest):
-    """What can't be written, and that it is said before the work."""
+class UnusableOutputTest(UnprivilegedTestCase):
+    """Unusable outputs and databases are reported, before the block runs if possible."""
 
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
-    def test_a_colleagues_file_is_refused_before_the_work(self) -> None:
+    def test_file_of_another_user_is_rejected_before_the_block(self) -> None:
         self.file.write_text("old")
-        os.chown(self.file, COLLEAGUE, COLLEAGUE)
+        os.chown(self.file, OTHER_USER, OTHER_USER)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "owner and group.*report.md"):
             with hold("job", output=self.file):
-                self.fail("it began")
+                self.fail("the block must not run")
         self.assert_given_back("job", self.file_resource)
 
     @unittest.skipUnless(IS_ROOT, "switching users requires root")
-    def test_a_colleagues_database_stays_theirs(self) -> None:
+    def test_unwritable_database_is_rejected_without_creating_files(self) -> None:
         enter(hold("job"))
         with self.as_user(), self.assertRaisesRegex(PermissionError, "database is not writable"):
             enter(hold("job"))
         self.assertEqual([path.name for path in self.folder.iterdir()], ["jobs.db"])
 
     @unittest.skipUnless(IS_ROOT, "switching users requires root")
-    def test_a_database_in_a_colleagues_folder_is_told_as_such(self) -> None:
+    def test_inaccessible_database_directory_is_reported(self) -> None:
         (folder := self.folder / "closed").mkdir(mode=0o755)
         enter(hold("job", db=folder / "jobs.db"))
         (folder / "jobs.db").chmod(0o666)
@@ -195,29 +190,29 @@ class RefusedTest(UserTest):
             status(db=folder / "jobs.db")
 
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
-    def test_what_a_colleague_left_stops_nobody(self) -> None:
-        place = self.folder / ".report.md.leases-abcdefgh"
-        place.mkdir(mode=0o700)
-        (place / "report.md").write_text("half")
-        os.chown(place, COLLEAGUE, COLLEAGUE)
+    def test_staging_directory_of_another_user_does_not_block_publishing(self) -> None:
+        staging_dir = self.folder / ".report.md.leases-abcdefgh"
+        staging_dir.mkdir(mode=0o700)
+        (staging_dir / "report.md").write_text("half")
+        os.chown(staging_dir, OTHER_USER, OTHER_USER)
         with self.as_user():
             for text in ("new", "newer"):
                 with hold("job", output=self.file) as held:
                     write(held, text)
-                self.assertEqual([*self.folder.glob(".*")], [Path(f"{place}-")])
+                self.assertEqual([*self.folder.glob(".*")], [Path(f"{staging_dir}-")])
         self.assertEqual(self.file.read_text(), "newer")
-        with hold("job", output=self.file) as held:  # whoever may do it clears away
+        with hold("job", output=self.file) as held:  # root is allowed to remove it
             write(held, "newest")
         self.assertEqual([*self.folder.glob(".*")], [])
 
-    def test_a_folder_that_may_not_be_written_is_refused_before_the_work(self) -> None:
+    def test_unwritable_directory_is_rejected_before_the_block(self) -> None:
         (folder := self.folder / "closed").mkdir(mode=0o555)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "closed"):
             with hold("job", output=folder / "report.md"):
-                self.fail("it began")
+                self.fail("the block must not run")
         self.assert_given_back("job")
 
-    def test_a_folder_that_vanished_is_no_loss(self) -> None:
+    def test_moved_directory_is_not_reported_as_a_lost_lease(self) -> None:
         (folder := self.folder / "sub").mkdir()
         with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wsub'"):
             with hold("job", output=folder / "report.md") as held:
@@ -225,7 +220,7 @@ class RefusedTest(UserTest):
                 folder.rename(self.folder / "moved")
         self.assert_given_back("job")
 
-    def test_what_is_no_regular_file_is_refused(self) -> None:
+    def test_non_regular_target_is_rejected(self) -> None:
         outputs = ["", str(self.folder), f"{self.folder}/", os.devnull]
         if os.name == "posix":
             os.mkfifo(self.folder / "pipe")
@@ -235,21 +230,21 @@ class RefusedTest(UserTest):
                 self.assertRaises(ValueError, hold, "job", output=output)
         self.assertFalse(self.db.exists())
 
-    def test_names_that_do_not_fit_are_refused(self) -> None:
+    def test_overlong_and_invalid_file_names_are_rejected(self) -> None:
         for name in ("x" * (MAX_FILE_NAME_BYTES + 1), "é" * 116, "no\udcffutf", "nul\0"):
             with self.subTest(name):
                 self.assertRaises(ValueError, hold, "job", output=self.folder / name)
         self.assertFalse(self.db.exists())
 
-    def test_a_missing_folder_is_named(self) -> None:
+    def test_error_names_the_missing_directory(self) -> None:
         with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wmissing'"):
             hold("job", output=self.folder / "missing" / "report.md")
         self.assertFalse(self.db.exists())
 
-    def test_the_database_is_no_output(self) -> None:
+    def test_database_is_rejected_as_output(self) -> None:
         self.assertRaises(ValueError, hold, "job", output=self.db)
 
-    def test_work_that_made_no_regular_file_is_refused(self) -> None:
+    def test_non_regular_staged_output_is_rejected(self) -> None:
         self.file.write_text("old")
         for make in (Path.mkdir, lambda path: path.symlink_to(self.file)):
             with self.assertRaisesRegex(ValueError, "not a regular file"):
@@ -258,27 +253,31 @@ class RefusedTest(UserTest):
             self.assertEqual(self.file.read_text(), "old")
             self.assert_given_back("job", self.file_resource)
 
-    def test_a_folder_that_is_read_only_is_refused_at_once(self) -> None:
-        told = self.with_mounts(f'{SMALL} && mount -o remount,ro "$0"')
-        self.assertEqual(told, f"{errno.EROFS} report.md")
+    def test_read_only_file_system_is_rejected_before_the_block(self) -> None:
+        stdout = self.publish_with_mounts(f'{MOUNT_SMALL_DISK} && mount -o remount,ro "$0"')
+        self.assertEqual(stdout, f"{errno.EROFS} report.md")
 
-    def test_a_full_folder_keeps_the_old_file(self) -> None:
-        self.assertEqual(self.with_mounts(SMALL), f"began {errno.ENOSPC} report.md")
+    def test_full_disk_keeps_the_old_file(self) -> None:
+        self.assertEqual(
+            self.publish_with_mounts(MOUNT_SMALL_DISK), f"began {errno.ENOSPC} report.md"
+        )
 
-    def test_a_file_that_is_mounted_alone_is_refused_at_once(self) -> None:
-        told = self.with_mounts('cd "$0" && touch report.md && mount --bind report.md report.md')
-        self.assertRegex(told, "^output is a mount point.* report.md$")
+    def test_mount_point_is_rejected_before_the_block(self) -> None:
+        stdout = self.publish_with_mounts(
+            'cd "$0" && touch report.md && mount --bind report.md report.md'
+        )
+        self.assertRegex(stdout, "^output is a mount point.* report.md$")
 
-    def test_a_machine_without_a_list_of_mounts_has_none(self) -> None:
+    def test_publishing_works_without_proc(self) -> None:
         with mock.patch("leases.open", create=True, side_effect=FileNotFoundError):
             with hold("job", output=self.file) as held:
                 write(held, "new")
         self.assertEqual(self.file.read_text(), "new")
 
-    def with_mounts(self, mounts: str) -> str:
-        """Hold a file in a folder `a b` with mounts that only a child sees; return what it says."""
+    def publish_with_mounts(self, mounts: str) -> str:
+        """Run `mounts` and then a hold in a private mount namespace, and return the output."""
         (folder := self.folder / "a b").mkdir()
-        child = sys.executable, "-c", IN_OWN_MOUNTS, str(folder / "report.md")
-        ended = run_with_mounts(self, folder, mounts, *child)
-        self.assertEqual(ended.stderr, "")
-        return ended.stdout
+        child = sys.executable, "-c", PUBLISH_LARGE_FILE, str(folder / "report.md")
+        result = run_with_mounts(self, folder, mounts, *child)
+        self.assertEqual(result.stderr, "")
+        return result.stdout

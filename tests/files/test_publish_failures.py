@@ -14,8 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from unittest import mock
 
 from leasekit import add, cancel, coroutines, edit, hold
-from leasekit.files import durability
-from leasekit.files import publish as output
+from leasekit.files import durability, publish
 from leases import LeaseLost
 from tests.support.commands import CommandTest
 from tests.support.holds import later, write
@@ -28,7 +27,7 @@ def failing(target: str, code: int = errno.EIO) -> AbstractContextManager[object
     return mock.patch(target, side_effect=OSError(code, os.strerror(code)))
 
 
-class PublishTest(QueueTest):
+class PublishTestCase(QueueTest):
     def setUp(self) -> None:
         super().setUp()
         self.file.write_text("old")
@@ -47,7 +46,7 @@ class PublishTest(QueueTest):
             self.assertEqual(stat.S_IMODE(kept.parent.stat().st_mode), 0o700)
 
 
-class KeptOutputTest(PublishTest):
+class KeptOutputTest(PublishTestCase):
     def test_output_is_named_and_survives_the_next_attempt(self) -> None:
         for calls in ["os.replace"], ["os.chmod"], ["os.fsync"], ["os.replace", "os.link"]:
             with self.subTest(calls):
@@ -67,7 +66,7 @@ class KeptOutputTest(PublishTest):
 
     def test_takeover_while_keeping_the_output_is_a_lost_lease(self) -> None:
         def take_over(source: str, _: str) -> None:
-            output.remove_staging_dir(os.path.dirname(source))
+            publish.remove_staging_dir(os.path.dirname(source))
             raise FileNotFoundError
 
         with self.assertRaises(LeaseLost):
@@ -114,16 +113,16 @@ class KeptOutputCommandTest(CommandTest):
         self.assertIn(f"leases: output kept at {str(kept)!r}", stderr)
 
 
-class RetryTest(PublishTest):
+class RetryTest(PublishTestCase):
     """Model a Windows reader that has the target open."""
 
     def reader(self, during_wait: Callable[[], object], renames: int = 1) -> ExitStack:
-        """Refuse so many renames, and call `during_wait` instead of sleeping."""
+        """Fail the first `renames` renames, and call `during_wait` instead of sleeping."""
         errors = [PermissionError(errno.EACCES, "in use")] * renames
         clock = mock.Mock(wraps=time, sleep=lambda _: during_wait())
         rename = mock.Mock(wraps=os.replace, side_effect=[*errors, mock.DEFAULT, mock.DEFAULT])
         stack = ExitStack()
-        stack.enter_context(mock.patch.multiple(output, RENAME_RETRIES=3, time=clock))
+        stack.enter_context(mock.patch.multiple(publish, RENAME_RETRIES=3, time=clock))
         stack.enter_context(mock.patch("os.replace", rename))
         return stack
 
@@ -185,7 +184,7 @@ class RetryTest(PublishTest):
 
 
 @posix_only
-class FullSyncTest(PublishTest):
+class FullSyncTest(PublishTestCase):
     """Model F_FULLFSYNC on macOS."""
 
     def publish_on_macos(self, full_sync: Callable[[int], object]) -> None:

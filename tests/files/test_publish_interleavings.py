@@ -1,7 +1,4 @@
-"""The order of steps that fences a file, searched over all that three holders can do to each other.
-
-python3 -m unittest tests.files.test_publish_interleavings
-"""
+"""Model-check the steps that fence a file, over every interleaving of three holders."""
 
 from __future__ import annotations
 
@@ -18,140 +15,154 @@ from leasekit.lease.keeper import LeaseKeeper
 from leases import Lease, LeaseLost
 
 HOLDERS: Final = 3
-ROBBED: Final = "the place of a newer one is taken"
-STALE: Final = "an older one publishes"
+NEWER_DIR_REMOVED: Final = "the staging directory of a newer holder is removed"
+STALE_PUBLISH: Final = "a superseded holder publishes"
 ORDER: Final = ("claim", *(step.__name__ for step in STAGING_STEPS))
 
 
 class Holder(NamedTuple):
-    """Somebody who has claimed the file, and lives."""
+    """A live process that has claimed the file's lease."""
 
-    done: int = 1  # how many steps
-    placed: bool = False  # the place it made is still there
-    listed: int = 0  # whose places it has listed: the bit n for the nth oldest
-    looking: bool = False
-    late: bool = False  # somebody newer has begun to work
+    steps_done: int = 1  # the claim is the first step
+    has_dir: bool = False  # its staging directory exists
+    listed: int = 0  # indexes of the holders whose directories it listed
+    is_listing: bool = False
+    is_superseded: bool = False  # a newer holder has started its work
 
 
 class State(NamedTuple):
     """The holders from the oldest to the newest claim."""
 
     holders: tuple[Holder, ...] = ()
-    newest: bool = False  # whether the last of them is the newest there ever was
+    last_has_lease: bool = False  # the last holder made the most recent claim
 
-    def put(self, number: int, holder: Holder) -> State:
-        """Change one holder."""
-        holders = (*self.holders[:number], holder, *self.holders[number + 1 :])
+    def with_holder(self, index: int, holder: Holder) -> State:
+        """Return the state with one holder replaced."""
+        holders = (*self.holders[:index], holder, *self.holders[index + 1 :])
         return self._replace(holders=holders)
 
-    def drop(self, number: int) -> State:
-        """Forget a holder that will never publish; its place may stay, and does no harm."""
-        below = (1 << number) - 1
+    def without_holder(self, index: int) -> State:
+        """Remove a holder that will never publish. Any directory that it leaves is harmless."""
+        below = (1 << index) - 1
         holders = tuple(
             holder._replace(listed=holder.listed & below | holder.listed >> 1 & ~below)
-            for holder in self.holders[:number] + self.holders[number + 1 :]
+            for holder in self.holders[:index] + self.holders[index + 1 :]
         )
-        return State(holders, self.newest and number < len(holders))
+        return State(holders, self.last_has_lease and index < len(holders))
 
 
-class Move(NamedTuple):
-    """What a holder can do next, and the state that leads to; or what it breaks."""
+class Transition(NamedTuple):
+    """One action, the resulting state, and the safety violation that it causes, if any."""
 
     name: str
     state: State
-    broken: str = ""
+    violation: str = ""
 
 
-def moves(state: State, order: tuple[str, ...]) -> Iterator[Move]:
-    """Return all that can happen next. Any lease may have run out, so a claim is always granted."""
+def transitions(state: State, order: tuple[str, ...]) -> Iterator[Transition]:
+    """Yield all possible transitions. A lease can expire at any time, so claims always succeed."""
     if len(state.holders) < HOLDERS:
-        yield Move("claim", State((*state.holders, Holder()), True))
-    for number in range(len(state.holders)):
-        yield Move("killed", state.drop(number))
-        yield from steps(state, number, order)
+        yield Transition("claim", State((*state.holders, Holder()), True))
+    for index in range(len(state.holders)):
+        yield Transition("killed", state.without_holder(index))
+        yield from holder_transitions(state, index, order)
 
 
-def steps(state: State, number: int, order: tuple[str, ...]) -> Iterator[Move]:
-    """Return what the next step of one holder can come to, first what leads on."""
-    holder = state.holders[number]
-    name = order[holder.done] if holder.done < len(order) else "publish"
+def holder_transitions(state: State, index: int, order: tuple[str, ...]) -> Iterator[Transition]:
+    """Yield the possible transitions of one holder. The first one always makes progress."""
+    holder = state.holders[index]
+    name = order[holder.steps_done] if holder.steps_done < len(order) else "publish"
     if name == "publish":
-        yield Move(name, state.drop(number), STALE * (holder.placed and holder.late))
+        yield Transition(
+            name,
+            state.without_holder(index),
+            STALE_PUBLISH * (holder.has_dir and holder.is_superseded),
+        )
         return
-    after = state.put(number, holder._replace(done=holder.done + 1, looking=False))
-    if holder.done + 1 == len(order):  # from now on it works, and everybody older is too late
-        for older in range(number):
-            after = after.put(older, after.holders[older]._replace(late=True))
+    after = state.with_holder(
+        index, holder._replace(steps_done=holder.steps_done + 1, is_listing=False)
+    )
+    if holder.steps_done + 1 == len(order):  # its work starts, superseding all older holders
+        for older in range(index):
+            after = after.with_holder(older, after.holders[older]._replace(is_superseded=True))
     if name == "create_staging_dir":
-        yield Move(name, after.put(number, after.holders[number]._replace(placed=True)))
+        yield Transition(
+            name, after.with_holder(index, after.holders[index]._replace(has_dir=True))
+        )
     elif name == "confirm_lease":
-        held = state.newest and number == len(state.holders) - 1
-        yield Move(name, after if held else state.drop(number))
+        held = state.last_has_lease and index == len(state.holders) - 1
+        yield Transition(name, after if held else state.without_holder(index))
     elif name == "list_earlier_dirs":
-        yield from look(state, number, after)
+        yield from listing_transitions(state, index, after)
     elif name == "remove_earlier_dirs":
-        yield from clear(state, number, after)
+        yield from removal_transitions(state, index, after)
 
 
-def look(state: State, number: int, after: State) -> Iterator[Move]:
-    """List the places that are there; of those made meanwhile, any may be in the list."""
-    holder = state.holders[number]
-    others = [n for n, other in enumerate(state.holders) if other.placed and n != number]
-    if not holder.looking:
-        begun = holder._replace(looking=True, listed=sum(1 << other for other in others))
-        yield Move("begin to look", state.put(number, begun))
+def listing_transitions(state: State, index: int, after: State) -> Iterator[Transition]:
+    """List the staging directories. One created during the listing may or may not appear."""
+    holder = state.holders[index]
+    others = [n for n, other in enumerate(state.holders) if other.has_dir and n != index]
+    if not holder.is_listing:
+        started = holder._replace(is_listing=True, listed=sum(1 << other for other in others))
+        yield Transition("start listing", state.with_holder(index, started))
         return
-    yield Move("list_earlier_dirs", after)
+    yield Transition("list_earlier_dirs", after)
     for other in others:
         if not holder.listed & 1 << other:
-            more = holder._replace(listed=holder.listed | 1 << other)
-            yield Move("see one more", state.put(number, more))
+            extended = holder._replace(listed=holder.listed | 1 << other)
+            yield Transition("list a new directory", state.with_holder(index, extended))
 
 
-def clear(state: State, number: int, after: State) -> Iterator[Move]:
-    """Take the listed places away, one after the other."""
-    holder = state.holders[number]
+def removal_transitions(state: State, index: int, after: State) -> Iterator[Transition]:
+    """Remove the listed directories one at a time, in any order."""
+    holder = state.holders[index]
     if not holder.listed:
-        yield Move("remove_earlier_dirs", after)
-    for other, theirs in enumerate(state.holders):
+        yield Transition("remove_earlier_dirs", after)
+    for other, other_holder in enumerate(state.holders):
         if holder.listed & 1 << other:
-            left = holder._replace(listed=holder.listed & ~(1 << other))
-            taken = state.put(other, theirs._replace(placed=False)).put(number, left)
-            yield Move("take one away", taken, ROBBED * (other > number and theirs.placed))
+            remover = holder._replace(listed=holder.listed & ~(1 << other))
+            removed = state.with_holder(other, other_holder._replace(has_dir=False)).with_holder(
+                index, remover
+            )
+            yield Transition(
+                "remove a directory",
+                removed,
+                NEWER_DIR_REMOVED * (other > index and other_holder.has_dir),
+            )
 
 
-def search(order: tuple[str, ...], found: set[State]) -> Iterator[str]:
-    """Visit every state that an order of steps can lead to; say what breaks on the way."""
-    waiting = [State()]
-    while waiting:
-        for move in moves(waiting.pop(), order):
-            if move.broken:
-                yield move.broken
-            elif move.state not in found:
-                found.add(move.state)
-                waiting.append(move.state)
+def violations(order: tuple[str, ...], visited: set[State]) -> Iterator[str]:
+    """Yield the violations that `order` allows, and add each reachable state to `visited`."""
+    pending = [State()]
+    while pending:
+        for transition in transitions(pending.pop(), order):
+            if transition.violation:
+                yield transition.violation
+            elif transition.state not in visited:
+                visited.add(transition.state)
+                pending.append(transition.state)
 
 
-def without(name: str) -> tuple[str, ...]:
+def order_without(name: str) -> tuple[str, ...]:
     """Return the order with one step left out."""
     return tuple(step for step in ORDER if step != name)
 
 
-class OrderTest(unittest.TestCase):
-    """Every state of three holders, of whom any may be killed, or lose its lease, at any moment."""
+class StagingOrderTest(unittest.TestCase):
+    """Any holder can be killed or lose its lease at any step."""
 
-    def test_the_order_of_the_code_holds(self) -> None:
-        found = set[State]()
-        self.assertEqual([*search(ORDER, found)], [])
-        self.assertEqual(len(found), 8_909)  # the holders' names don't count
+    def test_implemented_order_is_safe(self) -> None:
+        visited = set[State]()
+        self.assertEqual([*violations(ORDER, visited)], [])
+        self.assertEqual(len(visited), 8_909)  # holders are identified only by claim order
 
-    def test_without_confirming_a_newer_place_is_taken(self) -> None:
-        self.assertIn(ROBBED, search(without("confirm_lease"), set()))
+    def test_skipping_confirmation_removes_a_newer_directory(self) -> None:
+        self.assertIn(NEWER_DIR_REMOVED, violations(order_without("confirm_lease"), set()))
 
-    def test_listing_after_confirming_takes_a_newer_place(self) -> None:
+    def test_listing_after_confirmation_removes_a_newer_directory(self) -> None:
         self.assertIn(
-            ROBBED,
-            search(
+            NEWER_DIR_REMOVED,
+            violations(
                 (
                     "claim",
                     "create_staging_dir",
@@ -163,13 +174,13 @@ class OrderTest(unittest.TestCase):
             ),
         )
 
-    def test_without_clearing_an_older_one_publishes(self) -> None:
-        self.assertIn(STALE, search(without("remove_earlier_dirs"), set()))
+    def test_skipping_removal_lets_a_stale_holder_publish(self) -> None:
+        self.assertIn(STALE_PUBLISH, violations(order_without("remove_earlier_dirs"), set()))
 
-    def test_a_place_made_after_confirming_escapes(self) -> None:
+    def test_creating_the_directory_after_confirmation_lets_a_stale_holder_publish(self) -> None:
         self.assertIn(
-            STALE,
-            search(
+            STALE_PUBLISH,
+            violations(
                 (
                     "claim",
                     "list_earlier_dirs",
@@ -182,81 +193,80 @@ class OrderTest(unittest.TestCase):
         )
 
 
-class Claim(LeaseKeeper):
-    """A lease on the file in a table that knows the newest claim alone."""
+class FakeKeeper(LeaseKeeper):
+    """A keeper without a database, whose lease is valid until the next one is created."""
 
-    newest = 0
+    latest_epoch = 0
     busy_timeout_seconds = 0
 
     def __init__(self) -> None:
-        Claim.newest += 1
-        self._number = Claim.newest
-        self.lease = Lease("file", "A", self._number, 1)
+        FakeKeeper.latest_epoch += 1
+        self._epoch = FakeKeeper.latest_epoch
+        self.lease = Lease("file", "A", self._epoch, 1)
 
     def confirm(self) -> None:
         """Raise LeaseLost unless this is the newest claim."""
-        if self._number != Claim.newest:
+        if self._epoch != FakeKeeper.latest_epoch:
             raise self.describe_loss()
 
     def describe_loss(self) -> LeaseLost:
-        """Return the error."""
-        return LeaseLost("file", self._number, Claim.newest)
+        return LeaseLost("file", self._epoch, FakeKeeper.latest_epoch)
 
 
-class CodeTest(unittest.TestCase):
-    """What the search takes a step for is what the code does in a real folder."""
+class ModelFidelityTest(unittest.TestCase):
+    """The model agrees with `StagedFile` on a real file system."""
 
-    def test_random_schedules_end_as_the_search_says(self) -> None:
-        dice = random.Random(1)
-        endings = set[str]()
+    def test_random_schedules_match_the_model(self) -> None:
+        rng = random.Random(1)
+        outcomes = set[str]()
         for _ in range(50):
             with tempfile.TemporaryDirectory() as folder, mock.patch("os.fsync"):
-                endings |= self.replay(Path(folder, "report.md"), dice)
-        self.assertEqual(endings, {"published", "lost as it began", "lost at the end"})
+                outcomes |= self.replay(Path(folder, "report.md"), rng)
+        self.assertEqual(outcomes, {"published", "lost while staging", "lost while publishing"})
 
-    def replay(self, file: Path, dice: random.Random) -> set[str]:
-        """Let holders take their steps in any order, and compare the places after each."""
-        state, outputs, endings = State(), list[StagedFile](), set[str]()
+    def replay(self, file: Path, rng: random.Random) -> set[str]:
+        """Run a random schedule on both, compare them after each step, and return the outcomes."""
+        state, outputs, outcomes = State(), list[StagedFile](), set[str]()
         for _ in range(40):
-            number = dice.randrange(HOLDERS)
-            if number >= len(outputs):
-                state = next(moves(state, ORDER)).state
+            index = rng.randrange(HOLDERS)
+            if index >= len(outputs):
+                state = next(transitions(state, ORDER)).state
                 outputs.append(StagedFile(file, None))
-                outputs[-1].keeper = Claim()
-            elif dice.random() < 0.1:
-                state = state.drop(number)
-                outputs.pop(number)
-            elif state.holders[number].done == len(ORDER):
-                placed = state.holders[number].placed
-                state = state.drop(number)
-                endings.add(self.publish(outputs.pop(number), file, placed))
+                outputs[-1].keeper = FakeKeeper()
+            elif rng.random() < 0.1:
+                state = state.without_holder(index)
+                outputs.pop(index)
+            elif state.holders[index].steps_done == len(ORDER):
+                has_dir = state.holders[index].has_dir
+                state = state.without_holder(index)
+                outcomes.add(self.publish(outputs.pop(index), file, has_dir))
             else:
-                take = STAGING_STEPS[state.holders[number].done - 1]
-                state = whole_step(state, number)
+                step = STAGING_STEPS[state.holders[index].steps_done - 1]
+                state = finish_step(state, index)
                 if len(state.holders) == len(outputs):
-                    take(outputs[number])
+                    step(outputs[index])
                 else:
-                    self.assertRaises(LeaseLost, take, outputs.pop(number))
-                    endings.add("lost as it began")
+                    self.assertRaises(LeaseLost, step, outputs.pop(index))
+                    outcomes.add("lost while staging")
             for holder, output in zip(state.holders, outputs, strict=True):
-                if holder.done > ORDER.index("create_staging_dir"):
-                    self.assertEqual(output.path.parent.is_dir(), holder.placed)
-        return endings
+                if holder.steps_done > ORDER.index("create_staging_dir"):
+                    self.assertEqual(output.path.parent.is_dir(), holder.has_dir)
+        return outcomes
 
-    def publish(self, output: StagedFile, file: Path, placed: bool) -> str:
-        """Replace the file where the place is still there; otherwise be refused."""
-        if not placed:
+    def publish(self, output: StagedFile, file: Path, has_dir: bool) -> str:
+        """Assert that publishing succeeds only if the staging directory still exists."""
+        if not has_dir:
             self.assertRaises(LeaseLost, output.publish)
-            return "lost at the end"
+            return "lost while publishing"
         output.path.write_text(str(output.path))
         output.publish()
         self.assertEqual(file.read_text(), str(output.path))
         return "published"
 
 
-def whole_step(state: State, number: int) -> State:
-    """Take one step without anybody else between its parts."""
-    count, done = len(state.holders), state.holders[number].done
-    while len(state.holders) == count and state.holders[number].done == done:
-        state = next(steps(state, number, ORDER)).state
+def finish_step(state: State, index: int) -> State:
+    """Run one holder's next step to completion, without interleaving."""
+    count, steps_done = len(state.holders), state.holders[index].steps_done
+    while len(state.holders) == count and state.holders[index].steps_done == steps_done:
+        state = next(holder_transitions(state, index, ORDER)).state
     return state

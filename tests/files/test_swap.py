@@ -21,7 +21,7 @@ from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 from unittest import mock
 
-from leasekit.files import swap as exchange
+from leasekit.files import swap
 from leasekit.files.swap import OPEN_FOR_WRITING, file_digest
 from tests.support.holds import HoldTest
 
@@ -94,7 +94,7 @@ class Search:
         try:
             self.begun = self.ask("content", FILE, False)
             self.ask("make", who, self.begun | {who})
-            return exchange.replace_if_unchanged(who, FILE, self.begun)
+            return swap.replace_if_unchanged(who, FILE, self.begun)
         except Unanswered as question:
             return question.args
 
@@ -132,7 +132,7 @@ class Search:
             "exchange": self.swap,
         }
         for name, value in changed.items():
-            stack.enter_context(mock.patch.object(exchange, name, value))
+            stack.enter_context(mock.patch.object(swap, name, value))
         return stack
 
     def moves(self, state: State) -> Iterator[State]:
@@ -193,7 +193,7 @@ def answered(state: State, call: str, name: str, more: Any = None) -> tuple[Stat
         return state, here >= 0
     if call == "content":
         is_open = more and state.open == here >= 0
-        return state, exchange.OPEN_FOR_WRITING if is_open else state.words(name)
+        return state, swap.OPEN_FOR_WRITING if is_open else state.words(name)
     if call == "unlink":
         return state.lead(**{name: -1}), None
     there = state.at(more)
@@ -219,31 +219,31 @@ def careless(state: State, most: int) -> Iterator[State]:
             yield begun._replace(open=here).destroy(old).write(here, NONE)
 
 
-class OrderTest(unittest.TestCase):
+class SwapInterleavingTest(unittest.TestCase):
     """What anybody has written completely is in the file, or somebody is told where."""
 
-    def test_nothing_is_lost_unseen(self) -> None:
+    def test_no_write_is_lost_silently(self) -> None:
         search = Search(writes=2)
         self.assertEqual(search.search("old"), set())
         self.assertGreater(search.found, 30_000)
         self.assertEqual({end.partition(",")[0] for end in search.ends}, ENDS)
         self.assertTrue(any("a simultaneous write" in end for end in search.ends))
 
-    def test_nor_where_there_was_no_file(self) -> None:
+    def test_no_write_is_lost_if_the_file_did_not_exist(self) -> None:
         self.assertEqual(Search().search(), set())
 
-    def test_without_an_exchange_what_comes_in_that_moment_is(self) -> None:
+    def test_plain_rename_loses_concurrent_writes(self) -> None:
         self.assertLessEqual({"A", "1"}, Search(swaps=False).search("old"))
 
-    def test_without_a_look_at_what_was_replaced_it_is(self) -> None:
+    def test_skipping_the_second_comparison_loses_concurrent_writes(self) -> None:
         self.assertLessEqual({"A", "1"}, Search(looks=False).search("old"))
 
-    def test_where_nobody_tells_who_writes_late_writes_are(self) -> None:
+    def test_undetected_open_writer_loses_its_write(self) -> None:
         self.assertEqual(Search(tells=False).search("old"), {"1"})
 
 
-class SystemTest(HoldTest):
-    """What the search takes for granted of the system's calls."""
+class SystemCallTest(HoldTest):
+    """The real system calls behave as the model in test_swap_interleavings.py assumes."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -251,53 +251,57 @@ class SystemTest(HoldTest):
         self.new = self.folder / "new.md"
         self.new.write_text("new")
 
-    def test_each_byte_counts(self) -> None:
+    def test_digest_covers_more_than_the_first_chunk(self) -> None:
         for path, last in (self.file, b"a"), (self.new, b"b"):
             path.write_bytes(bytes(1 << 20) + last)
         self.assertNotEqual(file_digest(self.file), file_digest(self.new))
 
-    def test_what_is_no_regular_file_has_no_content(self) -> None:
+    def test_non_regular_file_has_no_digest(self) -> None:
         link, pipe = self.folder / "link", self.folder / "pipe"
         link.symlink_to(self.file)
         os.mkfifo(pipe)
-        before = signal.signal(signal.SIGALRM, lambda *_: self.fail("it waits for a writer"))
-        self.addCleanup(signal.signal, signal.SIGALRM, before)
+        previous_handler = signal.signal(
+            signal.SIGALRM, lambda *_: self.fail("blocked on the FIFO")
+        )
+        self.addCleanup(signal.signal, signal.SIGALRM, previous_handler)
         self.addCleanup(signal.alarm, 0)
         signal.alarm(10)
         self.assertEqual([file_digest(path) for path in (link, pipe, self.folder)], [b""] * 3)
 
     @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "it requires Linux")
-    def test_who_comes_to_write_as_it_is_read_waits_and_is_noticed(self) -> None:
-        def read(_: bytes) -> None:
+    def test_writer_that_opens_during_the_read_is_blocked_and_detected(self) -> None:
+        def start_writer(_: bytes) -> None:
             writer.start()
-            self.wait_until(lambda: bool(waits))
+            self.wait_until(lambda: bool(lease_breaks))
 
-        waits = list[int]()
+        lease_breaks = list[int]()
         writer = threading.Thread(target=self.file.write_text, args=["new"])
-        before = signal.signal(signal.SIGURG, lambda number, _: waits.append(number))
-        self.addCleanup(signal.signal, signal.SIGURG, before)
-        with mock.patch.object(exchange, "sha256") as digest:
-            digest().update = read
+        previous_handler = signal.signal(
+            signal.SIGURG, lambda signum, _: lease_breaks.append(signum)
+        )
+        self.addCleanup(signal.signal, signal.SIGURG, previous_handler)
+        with mock.patch.object(swap, "sha256") as digest:
+            digest().update = start_writer
             self.assertEqual(file_digest(self.file, check_writers=True), OPEN_FOR_WRITING)
         writer.join()
         self.assertEqual(self.file.read_text(), "new")
 
-    def test_who_writes_is_asked_for_only_where_that_counts_and_can_be_known(self) -> None:
-        known = file_digest(self.file)
+    def test_writers_are_ignored_unless_the_check_is_requested_and_supported(self) -> None:
+        digest = file_digest(self.file)
         with self.file.open("a"):
-            self.assertEqual(file_digest(self.file), known)
+            self.assertEqual(file_digest(self.file), digest)
         with mock.patch("fcntl.fcntl", side_effect=OSError(errno.EINVAL, "no leases here")):
-            self.assertEqual(file_digest(self.file, check_writers=True), known)
+            self.assertEqual(file_digest(self.file, check_writers=True), digest)
 
-    def test_a_file_that_was_removed_is_not_made_anew(self) -> None:
+    def test_exchange_does_not_recreate_a_deleted_file(self) -> None:
         self.file.unlink()
-        self.assertRaises(FileNotFoundError, exchange.exchange, str(self.new), str(self.file))
+        self.assertRaises(FileNotFoundError, swap.exchange, str(self.new), str(self.file))
         self.assertTrue(self.new.exists())
 
-    def test_macos_has_another_name_for_it(self) -> None:
-        system = mock.Mock(**{"renameatx_np.return_value": 0}, spec=["renameatx_np"])
-        with mock.patch("ctypes.CDLL", return_value=system):
-            self.assertTrue(exchange.exchange("new", "file"))
+    def test_exchange_uses_renameatx_np_on_macos(self) -> None:
+        libc = mock.Mock(**{"renameatx_np.return_value": 0}, spec=["renameatx_np"])
+        with mock.patch("ctypes.CDLL", return_value=libc):
+            self.assertTrue(swap.exchange("new", "file"))
 
 
 if __name__ == "__main__":

@@ -26,20 +26,20 @@ class WindowsOutputTest(QueueTest):
             with self.subTest(name), self.assertRaisesRegex(ValueError, "file name on Windows"):
                 hold("job", output=f"{self.folder}/{name}")
 
-    def test_a_job_with_an_invalid_file_name_does_not_stop_the_worker(self) -> None:
+    def test_job_with_an_invalid_file_name_does_not_stop_the_worker(self) -> None:
         (self.folder / "out").mkdir()
         add(*INVALID_NAMES, "console", "report")
         failed = self.work(lambda held: write(held, "new"), output=self.folder / "out/{name}")
         self.assertEqual(failed, [*INVALID_NAMES])
         self.assertCountEqual(os.listdir(self.folder / "out"), ["console", "report"])
 
-    def test_an_invalid_output_pattern_fails_no_job(self) -> None:
+    def test_invalid_output_pattern_fails_no_job(self) -> None:
         add("a")
         with self.assertRaisesRegex(ValueError, "file name on Windows"):
             self.work(self.fail, output=self.folder / "{name}?")
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
-    def test_an_open_output_file_is_kept_and_the_job_can_be_retried(self) -> None:
+    def test_open_output_file_is_kept_and_the_job_can_be_retried(self) -> None:
         self.file.write_text("old")
         with self.file.open(), self.assertRaises(PermissionError) as caught:
             with hold("job", output=self.file, once=True) as held:
@@ -92,7 +92,7 @@ class WindowsCommandTest(CommandTest):
         self.db = self.folder / "copy.db"
         self.assertEqual(self.stored("SELECT name FROM leases_job"), [("a",)])
 
-    def test_an_interrupt_exits_with_status_130(self) -> None:
+    def test_interrupt_exits_with_status_130(self) -> None:
         interrupt = (
             "import signal; from leasekit.queue import api; "
             "api.add = lambda *_, **__: signal.default_int_handler(signal.SIGINT, None)"
@@ -100,5 +100,5 @@ class WindowsCommandTest(CommandTest):
         program = sys.executable, "-c", CHANGED.format(interrupt)
         self.assertEqual(self.leases("add", "a", program=program), (130, "", ""))
 
-    def test_the_process_option_keeps_backslashes(self) -> None:
+    def test_process_option_keeps_backslashes(self) -> None:
         self.assertEqual(split_command(r'bin\store.exe "a b\c"'), [r"bin\store.exe", r"a b\c"])
