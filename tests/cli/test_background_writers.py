@@ -6,10 +6,10 @@ import signal
 import sys
 import unittest
 
-from tests.support.commands import CHANGED, LEASES, LIMIT, CommandTest, Terminal
+from tests.support.commands import LEASES, LIMIT, CommandTest, Terminal, patched_leases
 
-SHORT_WRITER_WAIT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 0.2")
-LONG_WRITER_WAIT = sys.executable, "-c", CHANGED.format("child.WRITER_WAIT_SECONDS = 1000")
+SHORT_WRITER_WAIT = patched_leases("child.WRITER_WAIT_SECONDS = 0.2")
+LONG_WRITER_WAIT = patched_leases("child.WRITER_WAIT_SECONDS = 1000")
 RUN = "run", "a", "--output", "out"
 OPEN = 'exec > "$LEASE_OUTPUT"; echo first'
 WRITE = 'echo first > "$LEASE_OUTPUT"'
@@ -80,13 +80,13 @@ class BackgroundWriterTest(CommandTest):
             "os.path.isdir = lambda p, real=os.path.isdir: p != '/proc/self/fd' and real(p)",
         ):
             setup = f"import os; from unittest import mock; child.WRITER_WAIT_SECONDS = 0; {patch}"
-            program = sys.executable, "-c", CHANGED.format(setup)
+            program = patched_leases(setup)
             status, _, stderr = self.leases(*RUN, *background(WRITE, IDLE), program=program)
             self.assertEqual((status, self.output.read_text()), (125, "old\n"))
             self.assertIn("background process", stderr)
 
     def test_background_process_is_awaited_without_an_output_file(self):
-        program = sys.executable, "-c", CHANGED.format("child.BACKGROUND_WAIT_SECONDS = 1000")
+        program = patched_leases("child.BACKGROUND_WAIT_SECONDS = 1000")
         command = background(":", "sleep 0.2; echo finished")
         self.assertEqual(self.leases("run", "a", *command, program=program), (0, "finished\n", ""))
 

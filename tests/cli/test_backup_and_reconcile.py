@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import os
 import sqlite3
-import sys
 from contextlib import closing
 
-from leases import FencedSink, LeaseTable
-from tests.support.commands import CHANGED, LIMIT, CommandTest
+from leases import LARGEST, FencedSink, LeaseTable
+from tests.support.commands import LIMIT, CommandTest, patched_leases
 
 
 class BackupTest(CommandTest):
@@ -41,8 +40,13 @@ class BackupTest(CommandTest):
         rows = self.stored("SELECT * FROM lease")
         with LeaseTable(self.folder / "other.db"):
             for name, expected in {
-                **dict.fromkeys(("jobs.db", "./hard.db", "soft.db", "jobs.db-wal"), 2),
-                **dict.fromkeys(("report.md", "other.db", "no folder/copy.db"), 125),
+                "jobs.db": 2,
+                "./hard.db": 2,
+                "soft.db": 2,
+                "jobs.db-wal": 2,
+                "report.md": 125,
+                "other.db": 125,
+                "no folder/copy.db": 125,
             }.items():
                 status, _, stderr = self.leases("backup", name)
                 self.assertEqual((status, stderr.count("\n")), (expected, 1), stderr)
@@ -51,12 +55,14 @@ class BackupTest(CommandTest):
 
     def test_stale_backup_does_not_replace_a_newer_one(self) -> None:
         pause_after_copy = """
-from leasekit.cli import backup; copy = backup._copy
-def slow(database, file): copy(database, file); print("copied", flush=True); input()
-backup._copy = slow"""
-        program = sys.executable, "-c", CHANGED.format(pause_after_copy)
+from leasekit.cli import backup
+def copy_then_pause(database, file, copy=backup._copy):
+    copy(database, file)
+    print("copied", flush=True)
+    input()
+backup._copy = copy_then_pause"""
+        program = patched_leases(pause_after_copy)
         older = self.start("backup", "copy.db", program=program)
-        assert older.stdout
         self.assertEqual(older.stdout.readline(), "copied\n")
         status, _, stderr = self.here("backup", "copy.db")
         self.assertEqual(status, 75)
@@ -114,7 +120,7 @@ class ReconcileTest(CommandTest):
             lease = leases.claim("value", "A", now=0, ttl=9)
             assert lease
             leases.complete(lease, "x", now=1)
-            leases.advance("worn out", 2**63 - 1)
+            leases.advance("worn out", LARGEST)
         lines = [line.split(": ") for line in self.here("reconcile")[1].splitlines()]
         names = ["'older\\nfence'", "'older lease'", "'value'", "'value'", "'worn out'"]
         self.assertEqual([line[0] for line in lines[:5]], names)

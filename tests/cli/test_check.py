@@ -5,6 +5,7 @@ python3 -m unittest tests.cli.test_check
 
 from __future__ import annotations
 
+import locale
 import re
 import shutil
 import sqlite3
@@ -29,7 +30,7 @@ class DatabaseTestCase(CommandTest):
     def execute(self, script):
         with closing(sqlite3.connect(self.db)) as connection:
             connection.create_function("custom", 1, str, deterministic=True)
-            connection.create_collation("custom", lambda a, b: (a > b) - (a < b))
+            connection.create_collation("custom", locale.strcoll)
             connection.executescript(script)
 
     def files(self):
@@ -57,9 +58,9 @@ class DatabaseTestCase(CommandTest):
 
     def assert_refused(self, *argv, message, status=125):
         before = self.files()
-        result = self.here(*argv)
-        self.assertEqual(result[:2], (status, ""))
-        self.assertIn(message, result[2])
+        actual_status, stdout, stderr = self.here(*argv)
+        self.assertEqual((actual_status, stdout), (status, ""))
+        self.assertIn(message, stderr)
         self.assertEqual(self.files(), before)
 
 
@@ -67,8 +68,17 @@ class HealthyTest(DatabaseTestCase):
     def test_passes_after_each_subcommand_and_changes_no_file(self):
         (self.folder / "plan").write_text("text")
         for command in (
-            *("add a b", "cancel b", "work --attempts 1 false", "cancel a", "retry a", "work true"),
-            *("run c --once true", "forget a b c", "add a", "edit plan true", "backup copy.db"),
+            "add a b",
+            "cancel b",
+            "work --attempts 1 false",
+            "cancel a",
+            "retry a",
+            "work true",
+            "run c --once true",
+            "forget a b c",
+            "add a",
+            "edit plan true",
+            "backup copy.db",
             "reconcile",
         ):
             self.assertIn(self.here(*command.split())[0], (0, 123), command)
@@ -217,7 +227,8 @@ class DamageTest(DatabaseTestCase):
         self.assert_refused("backup", "copy.db", message="no lease tables")
 
     def test_damage_during_a_backup_keeps_the_previous_one(self):
-        before, original = self.files()["copy.db"], backup._copy
+        before = self.files()["copy.db"]
+        original = backup._copy
 
         def damage_and_copy(*arguments):
             self.execute("UPDATE sink SET fence = 9 WHERE resource = 'name0000'")
@@ -276,7 +287,8 @@ class SalvageTest(DatabaseTestCase):
     def test_rows_around_an_unreadable_page_are_kept(self):
         self.populate(2000)
         data = bytearray(self.db.read_bytes())
-        data[data.rindex(b"name1000worker") // PAGE_SIZE * PAGE_SIZE] = 0
+        page_start = data.rindex(b"name1000worker") // PAGE_SIZE * PAGE_SIZE
+        data[page_start] = 0  # an invalid page type
         self.db.write_bytes(data)
         self.assertIn("partly unreadable", self.salvage())
         self.assertGreater(len(self.stored("SELECT * FROM lease")), 1700)
@@ -296,11 +308,14 @@ class SalvageTest(DatabaseTestCase):
             CREATE VIEW v AS SELECT 1; PRAGMA user_version = 4""")
         self.db.chmod(0o640)
         queries = [f'SELECT * FROM "{name}"' for name in ("a b", "leases_job", "sqlite_sequence")]
-        queries += "SELECT sql FROM sqlite_master ORDER BY name", "PRAGMA journal_mode"
-        queries.append("PRAGMA user_version")
-        before = [*map(self.stored, queries)]
+        queries += [
+            "SELECT sql FROM sqlite_master ORDER BY name",
+            "PRAGMA journal_mode",
+            "PRAGMA user_version",
+        ]
+        before = list(map(self.stored, queries))
         self.assertEqual(self.salvage(), "")
-        self.assertEqual([*map(self.stored, queries)], before)
+        self.assertEqual(list(map(self.stored, queries)), before)
         self.assertEqual(self.db.stat().st_mode & 0o777, 0o640)
 
     def test_unsupported_objects_are_reported(self):

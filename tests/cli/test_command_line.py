@@ -8,7 +8,13 @@ import sys
 
 from leasekit.__main__ import SUBCOMMANDS
 from leases import LeaseTable, __version__
-from tests.support.commands import CHANGED, LIMIT, CommandTest
+from tests.support.commands import LIMIT, CommandTest, patched_leases
+
+INTERRUPT_RECONCILE = """
+import leases, signal
+def interrupt(*args, **kwargs):
+    signal.raise_signal(signal.SIGINT)
+leases.reconcile = interrupt"""
 
 
 class ArgumentsTest(CommandTest):
@@ -125,18 +131,24 @@ class MessageTest(CommandTest):
         os.close(write_fd)
 
     def test_internal_error_exits_125_with_a_traceback(self) -> None:
-        program = sys.executable, "-c", CHANGED.format("run.hold = None")
+        program = patched_leases("run.hold = None")
         status, _, stderr = self.leases("run", "a", "true", program=program)
         self.assertEqual(status, 125)
         self.assertIn("Traceback", stderr)
 
     def test_unset_leases_db_is_a_one_line_usage_error(self) -> None:
         del self.environment["LEASES_DB"]
-        arguments = {"run": ("a", "true"), "work": ("true",), "backup": ("b",), "salvage": ("b",)}
+        required_arguments = {
+            "add": ["a"],
+            "backup": ["b"],
+            "cancel": ["a"],
+            "forget": ["a"],
+            "run": ["a", "true"],
+            "salvage": ["b"],
+            "work": ["true"],
+        }
         for subcommand in SUBCOMMANDS.keys() - {"edit"}:  # `edit` needs no database
-            argv = arguments.get(
-                subcommand, ("a",) if subcommand in ("add", "cancel", "forget") else ()
-            )
+            argv = required_arguments.get(subcommand, [])
             status, stdout, stderr = self.here(subcommand, *argv)
             self.assertEqual((status, stdout, stderr.count("\n")), (2, "", 1), subcommand)
             self.assertIn("LEASES_DB", stderr)
@@ -144,9 +156,7 @@ class MessageTest(CommandTest):
 
     def test_sigint_prints_no_traceback(self) -> None:
         with LeaseTable(self.db):
-            patch = "import leases, signal; leases.reconcile = "
-            interrupt = "lambda *_, **__: signal.raise_signal(signal.SIGINT)"
-            program = sys.executable, "-c", CHANGED.format(patch + interrupt)
+            program = patched_leases(INTERRUPT_RECONCILE)
             self.assertEqual(self.leases("reconcile", program=program), (-signal.SIGINT, "", ""))
 
     def test_error_names_the_damaged_database(self) -> None:
@@ -157,7 +167,7 @@ class MessageTest(CommandTest):
 
     def test_run_and_edit_report_that_they_require_posix(self) -> None:
         patch = "from types import SimpleNamespace; execution.os = SimpleNamespace(name='nt')"
-        program = sys.executable, "-c", CHANGED.format(patch)
+        program = patched_leases(patch)
         status, _, stderr = self.leases("run", "a", "true", program=program)
         self.assertEqual((status, stderr.count("\n")), (125, 1))
         self.assertIn("use leasekit.hold from Python", stderr)

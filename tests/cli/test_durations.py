@@ -13,7 +13,8 @@ from tests.support.commands import LIMIT, CommandTest
 from tests.support.holds import enter, write
 from tests.support.queues import QueueTest
 
-HOUR, INSTANT = timedelta(hours=1), timedelta(milliseconds=10)
+HOUR = timedelta(hours=1)
+INSTANT = timedelta(milliseconds=10)
 
 
 class CommandLineDurationTest(CommandTest):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import itertools
 import os
+import re
 import shutil
 import signal
 import stat
@@ -19,13 +20,18 @@ from leasekit import hold
 from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.exits import CommandError
 from leasekit.files import copies, swap
-from tests.support.commands import CHANGED, LIMIT, LIMIT_AFTER_START, CommandTest
+from tests.support.commands import LIMIT, LIMIT_AFTER_START, CommandTest, patched_leases
 
 if os.name == "posix":
     from fcntl import LOCK_SH, flock
 
 OLD = "one\ntwo\nthree\n"
 EDITOR = 'echo > begun; read line; echo late > "$LEASE_OUTPUT"; exec < /dev/null; echo > saved'
+
+
+def quoted_paths(message: str) -> list[Path]:
+    """Return the paths that a message names in single quotes."""
+    return [Path(path) for path in re.findall("'([^']*)'", message)]
 
 
 class EditCommandTestCase(CommandTest):
@@ -39,9 +45,8 @@ class EditCommandTestCase(CommandTest):
 
     def edit(self, *argv: str, status: int = 0, message: str = "") -> None:
         """Run `leases edit plan.md`, and assert its exit status and message."""
-        self.assertEqual(
-            self.here("edit", "plan.md", *argv), (status, "", message and f"leases: {message}\n")
-        )
+        stderr = f"leases: {message}\n" if message else ""
+        self.assertEqual(self.here("edit", "plan.md", *argv), (status, "", stderr))
 
     def file_names(self) -> set[str]:
         return {path.name for path in self.folder.iterdir()}
@@ -70,7 +75,7 @@ class EditCommandTest(EditCommandTestCase):
         script = 'echo new > plan.md; echo ours > "$LEASE_OUTPUT"'
         status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
         self.assertEqual((status, self.file.read_text(), stderr.count("\n")), (76, "new\n", 1))
-        ours, base = (Path(path) for path in stderr.split("'")[3::2])
+        _, ours, base = quoted_paths(stderr)
         self.assertEqual((ours.read_text(), base.read_text()), ("ours\n", OLD))
         self.edit("--end", str(ours), "--union")
         self.assertEqual(self.file.read_text(), "new\nours\n")
@@ -98,7 +103,7 @@ class EditCommandTest(EditCommandTestCase):
             "edit", "plan.md", "--", "sh", "-c", 'echo a > "$LEASE_OUTPUT"; exit 3'
         )
         self.assertEqual((status, self.file.read_text()), (3, OLD))
-        self.assertEqual(Path(stderr.split("'")[1]).read_text(), "a\n")
+        self.assertEqual(quoted_paths(stderr)[0].read_text(), "a\n")
 
     def test_editor_can_still_save_after_leases_is_killed(self) -> None:
         read_fd, write_fd = os.pipe()  # the editor blocks until the pipe is closed
@@ -119,13 +124,14 @@ class EditCommandTest(EditCommandTestCase):
         script = 'chmod u+w "$LEASE_INPUT"; echo four >> "$LEASE_INPUT"'
         status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
         self.assertEqual((status, self.file.read_text()), (125, OLD))
-        self.edit("--end", stderr.split("'")[1])
+        self.edit("--end", str(quoted_paths(stderr)[0]))
         self.edit("--", "true")
         self.assertEqual((self.file.read_text(), self.file_names()), (f"{OLD}four\n", {"plan.md"}))
 
     def test_begin_checks_permissions_before_creating_the_copy(self) -> None:
         with mock.patch(
-            "leasekit.files.publish.copy_permissions", side_effect=PermissionError(1, "no")
+            "leasekit.files.publish.copy_permissions",
+            side_effect=PermissionError(errno.EPERM, "no"),
         ):
             self.assertEqual(self.here("edit", "plan.md", "--begin", "mine.md")[0], 125)
         self.assertEqual(self.file_names(), {"plan.md"})
@@ -158,6 +164,12 @@ class BeginEndTest(EditCommandTestCase):
         super().setUp()
         self.copy = self.folder / "mine.md"
         self.edit("--begin", "mine.md")
+
+    def abandon_edit(self, line: str) -> Path:
+        """Append `line` with a command that then fails, and return the path of its copy."""
+        script = f'echo {line} >> "$LEASE_OUTPUT"; exit 3'
+        _, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
+        return quoted_paths(stderr)[0]
 
     def test_both_changes_are_merged(self) -> None:
         self.assertEqual(stat.S_IMODE(self.copy.stat().st_mode), 0o600)
@@ -222,7 +234,8 @@ class BeginEndTest(EditCommandTestCase):
             self.file.write_text(f"<<<<<<< others\n{old}")
             self.edit("--begin", "mine.md")
             self.copy.write_text(f"<<<<<<< others\n{ours}")
-            self.file.write_text(text := f"<<<<<<< others\n{theirs}")
+            text = f"<<<<<<< others\n{theirs}"
+            self.file.write_text(text)
             for _ in range(2):
                 self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
                 self.assertEqual(self.file.read_text(), text)
@@ -301,7 +314,8 @@ class BeginEndTest(EditCommandTestCase):
         self.copy.write_text("ours")
         (self.folder / "sub").mkdir()
         for name in "other.md", "sub/plan.md":
-            (other := self.folder / name).write_text("other")
+            other = self.folder / name
+            other.write_text("other")
             status, _, stderr = self.here("edit", name, "--end", "mine.md")
             self.assertEqual((status, other.read_text()), (2, "other"))
             self.assertIn("'mine.md' is not an active copy of", stderr)
@@ -318,9 +332,8 @@ class BeginEndTest(EditCommandTestCase):
                 return real_exchange(new, file)
 
         real_exchange = swap.exchange
-        failing_script = 'echo four >> "$LEASE_OUTPUT"; exit 3'
-        _, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", failing_script)
-        for copy in Path(stderr.split("'")[1]), self.copy:  # the first is subject to pruning
+        kept_copy = self.abandon_edit("four")
+        for copy in kept_copy, self.copy:  # the first is subject to pruning
             self.file.write_text(OLD)
             self.copy.write_text(f"{OLD}four\n")
             clock = mock.Mock(wraps=time, sleep=mock.Mock())
@@ -337,48 +350,47 @@ class BeginEndTest(EditCommandTestCase):
         self.copy.write_text("ours")
         self.file.write_text("theirs")
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 127)  # without git
-        (git := tools / "git").write_text('#!/bin/sh\nshift $(($# - 3)); : > "$1"; exit 255\n')
+        git = tools / "git"
+        git.write_text('#!/bin/sh\nshift $(($# - 3)); : > "$1"; exit 255\n')
         git.chmod(0o700)
         self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
         self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs", "ours"))
 
     def test_resolved_copy_is_not_pruned(self) -> None:
-        failing_script = 'echo ours >> "$LEASE_OUTPUT"; exit 3'
-        kept_copy = Path(
-            self.here("edit", "plan.md", "--", "sh", "-c", failing_script)[2].split("'")[1]
-        )
+        kept_copy = self.abandon_edit("ours")
         for theirs in "theirs", "theirs again":  # round two first merges the resolved copy
             self.file.write_text(f"{OLD}{theirs}\n")
             self.assertEqual(self.here("edit", "plan.md", "--end", str(kept_copy))[0], 76)
-            kept_copy.write_text(f"{OLD}mended\n")
+            kept_copy.write_text(f"{OLD}resolved\n")
         self.edit("--", "true", message=f"unpublished changes are kept in {str(kept_copy)!r}")
-        self.assertEqual(kept_copy.read_text(), f"{OLD}mended\n")
+        self.assertEqual(kept_copy.read_text(), f"{OLD}resolved\n")
 
     def test_copy_is_not_pruned_while_end_publishes_it(self) -> None:
         def prune_then_exchange(new: str, file: str) -> bool:
-            before, text = self.file.read_text(), kept_copy.read_text()
+            before = self.file.read_text()
+            text = kept_copy.read_text()
             self.file.write_text(text)  # makes the copy look redundant
             copies.prune_unpublished(file)
             self.file.write_text(before)
-            return real_exchange(new, file) and kept_copy.read_text() == text
+            self.assertEqual(kept_copy.read_text(), text)
+            return real_exchange(new, file)
 
         real_exchange = swap.exchange
-        failing_script = 'echo four >> "$LEASE_OUTPUT"; exit 3'
-        kept_copy = Path(
-            self.here("edit", "plan.md", "--", "sh", "-c", failing_script)[2].split("'")[1]
-        )
+        kept_copy = self.abandon_edit("four")
         with mock.patch.object(swap, "exchange", prune_then_exchange):
             self.assertEqual(self.here("edit", "plan.md", "--end", str(kept_copy))[0], 0)
         self.assertEqual(self.file.read_text(), f"{OLD}four\n")
 
     def test_end_stops_retrying_when_the_wait_expires(self) -> None:
         def write_then_exchange(new: str, file: str) -> bool:
-            if "ours" not in self.file.read_text() and len(calls) < 9:  # or ours is taken back
+            is_undo = "ours" in self.file.read_text()
+            if not is_undo and len(calls) < 9:  # bounded, so that endless retries fail the test
                 self.file.write_text(f"{len(calls)}\n{OLD}")
             calls.append(new)
             return real_exchange(new, file)
 
-        calls, real_exchange = list[str](), swap.exchange
+        calls = []
+        real_exchange = swap.exchange
         self.copy.write_text(f"{OLD}ours\n")
         message = "another process changed it; keep 'mine.md', wait a moment, and run --end again"
         with mock.patch.object(swap, "exchange", write_then_exchange):
@@ -400,13 +412,22 @@ class MergeResultTest(EditCommandTestCase):
 
     def merge(self, base: str, theirs: str, ours: str, *options: str) -> tuple[int, str]:
         """Return the exit status and the merged text, which is in the copy after a conflict."""
-        (copy := self.folder / "mine.md").unlink(missing_ok=True)
+        copy = self.folder / "mine.md"
+        copy.unlink(missing_ok=True)
         self.file.write_text(base)
         self.edit("--begin", str(copy))
         self.file.write_text(theirs)
         copy.write_text(ours)
         status = self.here("edit", "plan.md", "--end", str(copy), *options)[0]
         return status, (copy if status else self.file).read_text()
+
+    def write_before_publishing(self, text: str):
+        """Return a patch that overwrites the file between the merge and its publication."""
+
+        def write() -> None:
+            self.file.write_text(text)
+
+        return mock.patch("leasekit.files.edit.Editing.confirm", side_effect=write)
 
     def assert_default_merge(self) -> None:
         versions = OLD, f"{OLD}a\ndone\n", f"{OLD}b\ndone\n"
@@ -432,8 +453,7 @@ class MergeResultTest(EditCommandTestCase):
             self.assertEqual(self.merge("0\n", "1\n", "1\n", *options), (0, "1\n"))
 
     def test_identical_change_during_the_merge_needs_no_retry(self) -> None:
-        with mock.patch("leasekit.files.edit.Editing.confirm") as confirm:
-            confirm.side_effect = lambda: self.file.write_text("1\n")
+        with self.write_before_publishing("1\n"):
             self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (0, "1\n"))
 
     def test_git_configuration_is_ignored(self) -> None:
@@ -447,8 +467,10 @@ class MergeResultTest(EditCommandTestCase):
 
     def test_system_configuration_and_a_repository_at_the_root_are_ignored(self) -> None:
         subprocess.run(["git", "init", "-q", self.folder], env=self.environment, check=True)
-        (config := self.folder / ".git/config").write_text("[invalid")
-        (wrapper := self.folder / "git").write_text(  # stands in for /etc/gitconfig and /.git
+        config = self.folder / ".git/config"
+        config.write_text("[invalid")
+        wrapper = self.folder / "git"
+        wrapper.write_text(  # stands in for /etc/gitconfig and /.git
             f"#!/bin/sh\ncd '{self.folder}'\n"
             f"GIT_CONFIG_SYSTEM='{config}' exec '{shutil.which('git')}' \"$@\"\n"
         )
@@ -457,8 +479,7 @@ class MergeResultTest(EditCommandTestCase):
         self.assert_default_merge()
 
     def test_refused_merge_leaves_no_staging_directory(self) -> None:
-        with mock.patch("leasekit.files.edit.Editing.confirm") as confirm:
-            confirm.side_effect = lambda: self.file.write_text("2\n")
+        with self.write_before_publishing("2\n"):
             self.assertEqual(self.merge("0\n", "0\n", "1\n", "--wait", "0"), (76, "1\n"))
         self.assertEqual(self.file_names(), {"plan.md", "mine.md", ".mine.md.begun"})
 
@@ -468,7 +489,8 @@ class MergeResultTest(EditCommandTestCase):
 
     def test_working_directory_may_be_deleted(self) -> None:
         self.edit("--begin", "mine.md")
-        (copy := self.folder / "mine.md").write_text(f"{OLD}four\n")
+        copy = self.folder / "mine.md"
+        copy.write_text(f"{OLD}four\n")
         self.file.write_text(f"zero\n{OLD}")
         script = 'mkdir gone; cd gone; rmdir ../gone; exec "$0" -m leasekit "$@"'
         program = "sh", "-c", script, sys.executable
@@ -524,7 +546,7 @@ class MergeProcessTest(EditCommandTestCase):
 
     def test_limit_terminates_git(self):
         self.install_git(self.HANG)
-        program = sys.executable, "-c", CHANGED.format(LIMIT_AFTER_START)
+        program = patched_leases(LIMIT_AFTER_START)
         self.assert_stopped(self.start(*self.END, "--limit", "0.1", program=program), 124)
 
     def test_cancel_terminates_git(self):
@@ -548,7 +570,3 @@ class MergeProcessTest(EditCommandTestCase):
         self.read("begun")
         process.terminate()
         self.assert_stopped(process, 128 + signal.SIGTERM)
-
-
-if __name__ == "__main__":
-    unittest.main()

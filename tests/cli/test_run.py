@@ -12,28 +12,23 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from tests.support.commands import CHANGED, CommandTest
+from tests.support.commands import LIMIT, CommandTest, patched_leases
 
 PRINT_ARGV: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.argv[1:]))")
-SPECIAL_ARGUMENTS: Final = (
-    'it\'s "odd"\n$(id) {name} ',
-    "-rf",
-    "--once",
-    "--",
-    "",
-    "отчёт 报告",
-    "a=b={name}",
-)
+SPECIAL_NAMES: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "отчёт 报告"
+SPECIAL_ARGUMENTS: Final = *SPECIAL_NAMES, "--", "", "a=b={name}"
 CANCEL_AFTER_RENAME: Final = """
 from leasekit import cancel
 from leasekit.files.publish import StagedFile
-replace = StagedFile.replace
-StagedFile.replace = lambda output: (replace(output), cancel("a"))"""
+def replace_then_cancel(staged, replace=StagedFile.replace):
+    replace(staged)
+    cancel("a")
+StagedFile.replace = replace_then_cancel"""
 
 
 class LateLossTest(CommandTest):
     def test_loss_between_publishing_and_completion_reports_the_published_file(self):
-        program = sys.executable, "-c", CHANGED.format(CANCEL_AFTER_RENAME)
+        program = patched_leases(CANCEL_AFTER_RENAME)
         command = "sh", "-c", 'echo new > "$LEASE_OUTPUT"'
         status, _, stderr = self.leases(
             "run", "a", "--once", "--output", "f", *command, program=program
@@ -61,7 +56,7 @@ class GivenTest(CommandTest):
             self.assertEqual((self.folder / report).read_text(), f"a b {epoch}\n")
 
     def test_arguments_are_passed_verbatim(self) -> None:
-        for name in (*SPECIAL_ARGUMENTS[:3], SPECIAL_ARGUMENTS[5]):
+        for name in SPECIAL_NAMES:
             status, stdout, stderr = self.leases(
                 "run", "-q", "--", name, "--", *PRINT_ARGV, *SPECIAL_ARGUMENTS
             )
@@ -200,10 +195,9 @@ class RivalTest(CommandTest):
     def test_waiter_runs_after_the_holder_exits(self) -> None:
         self.start_holder("a")
         waiter = self.start("run", "a", "--wait", "1m", "echo", "worked")
-        assert waiter.stderr
         self.assertRegex(waiter.stderr.readline(), "^leases: 'a' is held by .*; waiting\n$")
         (self.folder / "go").write_text("0\n")
-        self.assertEqual(waiter.communicate(timeout=30), ("worked\n", ""))
+        self.assertEqual(waiter.communicate(timeout=LIMIT), ("worked\n", ""))
 
     def test_lost_lease_exits_76_even_if_the_command_failed(self) -> None:
         for status in "0", "1":
@@ -212,19 +206,19 @@ class RivalTest(CommandTest):
             self.assertEqual(self.here("run", "a", "--wait", "9", "-q", "true"), (0, "", ""))
             (self.folder / "go").write_text(f"{status}\n")
             holder.send_signal(signal.SIGCONT)
-            stderr = holder.communicate(timeout=30)[1]
+            stderr = holder.communicate(timeout=LIMIT)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1))
 
     def test_loss_between_renewals_is_detected_at_exit(self) -> None:
         report = "--output", "report.md"
         for status in "0", "1":
             holder = self.start_holder("a", *report, "--ttl", "1h")
-            with closing(sqlite3.connect(self.db, timeout=30)) as connection, connection:
+            with closing(sqlite3.connect(self.db, timeout=LIMIT)) as connection, connection:
                 connection.execute("UPDATE lease SET deadline = 0")
             copy = "cp", "/dev/null", "{output}"
             self.assertEqual(self.here("run", "a", *report, *copy), (0, "", ""))
             (self.folder / "go").write_text(f"{status}\n")
-            stderr = holder.communicate(timeout=30)[1]
+            stderr = holder.communicate(timeout=LIMIT)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)
 
     def test_exceeding_the_limit_exits_124(self) -> None:

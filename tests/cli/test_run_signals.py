@@ -10,18 +10,21 @@ from unittest import mock
 
 from leasekit.cli.exits import Interrupted
 from leasekit.cli.signals import Signals
-from tests.support.commands import CHANGED, LEASES, LIMIT, LIMIT_AFTER_START, CommandTest, Process
+from tests.support.commands import (
+    LEASES,
+    LIMIT,
+    LIMIT_AFTER_START,
+    CommandTest,
+    Process,
+    patched_leases,
+)
 
 # On a signal, prints its name and exits with status 7.
 REPORT_SIGNAL: Final = """
 for name in TERM HUP USR1; do trap "echo $name; exit 7" $name; done
 echo > begun; while :; do sleep 0.02; done"""
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
-SHORT_GRACE: Final = (
-    sys.executable,
-    "-c",
-    CHANGED.format("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START),
-)
+SHORT_GRACE: Final = patched_leases("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
 LIMIT_AFTER_STOP: Final = f"""
 from leasekit.lease.block import LeasedBlock
 def expire_after_stop(block, expire=LeasedBlock._expire):
@@ -30,7 +33,12 @@ def expire_after_stop(block, expire=LeasedBlock._expire):
 LeasedBlock._expire = expire_after_stop{LIMIT_AFTER_START}"""
 # PR_SET_CHILD_SUBREAPER (36) makes a process adopt orphans, as PID 1 of a container does.
 BECOME_SUBREAPER: Final = "import ctypes, os, subprocess, sys; ctypes.CDLL(None).prctl(36, 1)"
-MACOS: Final = (sys.executable, "-c", CHANGED.format("sys.platform = 'darwin'"))
+DENY_SIGNALS: Final = """
+import os
+def deny(pid, signum):
+    raise PermissionError
+os.kill = os.killpg = deny"""
+MACOS: Final = patched_leases("sys.platform = 'darwin'")
 
 
 class ScriptTestCase(CommandTest):
@@ -63,7 +71,6 @@ class SignalTest(ScriptTestCase):
         self.start_script(REPORT_SIGNAL)
         for signum in signal.SIGTERM, signal.SIGINT:
             waiter = self.start("run", "a", "--wait", "1d", "true")
-            assert waiter.stderr
             waiter.stderr.readline()
             waiter.send_signal(signum)
             self.assertEqual(waiter.communicate(timeout=LIMIT), ("", ""))
@@ -84,10 +91,11 @@ class SignalTest(ScriptTestCase):
     def test_command_inherits_the_original_signal_mask(self) -> None:
         before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         self.addCleanup(signal.pthread_sigmask, signal.SIG_SETMASK, before)
-        for blocked in 0, 1 << signal.SIGTSTP - 1:  # but to those that we were started deaf to
-            result = self.leases("run", "a", "--", "grep", "SigBlk", "/proc/self/status")
-            self.assertEqual(result, (0, f"SigBlk:\t{blocked:016x}\n", ""))
-            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP})
+        argv = "run", "a", "--", "grep", "SigBlk", "/proc/self/status"
+        self.assertEqual(self.leases(*argv), (0, f"SigBlk:\t{0:016x}\n", ""))
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP})
+        mask = 1 << (signal.SIGTSTP - 1)
+        self.assertEqual(self.leases(*argv), (0, f"SigBlk:\t{mask:016x}\n", ""))
 
     def test_command_does_not_inherit_ignored_sigpipe(self) -> None:
         result = self.leases("run", "a", "--", "sh", "-c", "kill -PIPE $$; echo went on")
@@ -154,29 +162,28 @@ class CleanupTest(ScriptTestCase):
 
     def test_stopped_command_is_resumed_to_handle_sigterm(self) -> None:
         command = "trap 'echo heard; exit' TERM; echo > begun; kill -STOP $$"
-        program = sys.executable, "-c", CHANGED.format(LIMIT_AFTER_STOP)
+        program = patched_leases(LIMIT_AFTER_STOP)
         argv = "run", "a", "-q", "--limit", "0.2", "--", "sh", "-c", command
         self.assertEqual(self.leases(*argv, program=program)[:2], (124, "heard\n"))
 
     @unittest.skipUnless(sys.platform == "linux", "subreapers require Linux")
     def test_unreaped_zombies_are_not_awaited(self) -> None:
         init_without_reaping = f"{BECOME_SUBREAPER}; sys.exit(subprocess.call(sys.argv[1:]))"
-        long_grace = CHANGED.format("child.KILL_GRACE_SECONDS = 1000")
-        program = sys.executable, "-c", init_without_reaping, sys.executable, "-c", long_grace
+        long_grace = patched_leases("child.KILL_GRACE_SECONDS = 1000")
+        program = sys.executable, "-c", init_without_reaping, *long_grace
         argv = "run", "a", "--", "sh", "-c", "sleep 60 & exit 3"
         self.assertEqual(self.leases(*argv, program=program)[0], 3)
 
     @unittest.skipUnless(sys.platform == "linux", "subreapers require Linux")
     def test_adopted_orphans_are_reaped(self) -> None:
         wait_at_exit = "import atexit; atexit.register(lambda: os.waitpid(-1, os.WNOHANG))"
-        program = sys.executable, "-c", CHANGED.format(f"{BECOME_SUBREAPER}; {wait_at_exit}")
+        program = patched_leases(f"{BECOME_SUBREAPER}; {wait_at_exit}")
         status, _, stderr = self.leases("run", "a", "--", "sh", "-c", "sleep 60 &", program=program)
         self.assertEqual(status, 0)
         self.assertIn("No child processes", stderr)
 
     def test_wait_for_an_unkillable_process_is_bounded(self) -> None:
-        deny = "child.os.kill = child.os.killpg = lambda *_: exec('raise PermissionError')"
-        program = sys.executable, "-c", CHANGED.format(f"child.KILL_GRACE_SECONDS = 0.1; {deny}")
+        program = patched_leases("child.KILL_GRACE_SECONDS = 0.1" + DENY_SIGNALS)
         self.assertEqual(self.leases("run", "a", "-q", "true", program=program), (0, "", ""))
 
     def test_orphaned_command_cannot_publish_after_a_takeover(self) -> None:

@@ -6,6 +6,7 @@ import io
 import json
 import os
 import sqlite3
+import stat
 import unittest
 from contextlib import closing, redirect_stdout
 from pathlib import Path
@@ -18,12 +19,14 @@ from tests.support.commands import CommandTest
 from tests.support.holds import write
 from tests.support.queues import QueueTest
 
+NOBODY_UID = 65534
+
 
 class StateTest(QueueTest):
     def test_states_follow_the_job_lifecycle(self) -> None:
         add("done", "bad", "ended", "died", "late", "new")
         cancel("ended")
-        observed = list[dict[str, str]]()
+        observed = []
 
         def handler(held: Held) -> None:
             states = status()
@@ -45,10 +48,18 @@ class StateTest(QueueTest):
         self.clock.sleep(1)
         self.assertEqual(status().jobs[1].state, "free again")
         work(handler, attempts=2)
-        self.assertEqual(status().counts, {
-            "done": 4, "running": 0, "free again": 0, "waiting": 0, "given up": 1, "cancelled": 1,
-            "held": 0,
-        })  # fmt: skip
+        self.assertEqual(
+            status().counts,
+            {
+                "done": 4,
+                "running": 0,
+                "free again": 0,
+                "waiting": 0,
+                "given up": 1,
+                "cancelled": 1,
+                "held": 0,
+            },
+        )
 
     def test_job_completed_by_hold_is_done(self) -> None:
         add("a")
@@ -99,7 +110,7 @@ class ReadOnlyTest(QueueTest):
     def test_closed_database_is_not_modified(self) -> None:
         add("a")
         before = self.files()
-        self.assertEqual([*before], ["jobs.db"])
+        self.assertEqual(list(before), ["jobs.db"])
         self.assertEqual(status().counts["waiting"], 1)
         self.assertEqual(self.files(), before)
 
@@ -114,7 +125,8 @@ class ReadOnlyTest(QueueTest):
         self.assertEqual(after, before)
 
     def test_wal_is_read_through_a_symlink(self) -> None:
-        (link := self.folder / "link.db").symlink_to(self.db)
+        link = self.folder / "link.db"
+        link.symlink_to(self.db)
         add("a")
         with hold("b"):
             self.assertEqual(status(db=link).counts["held"], 1)
@@ -123,12 +135,12 @@ class ReadOnlyTest(QueueTest):
         hasattr(os, "geteuid") and os.geteuid() == 0, "switching users requires root"
     )
     def test_database_of_another_user_can_be_read(self) -> None:
-        if not all(folder.stat().st_mode & 0o001 for folder in self.folder.parents):
+        if not all(folder.stat().st_mode & stat.S_IXOTH for folder in self.folder.parents):
             self.skipTest("other users cannot access the temporary directory")
         add("a")
         self.folder.chmod(0o755)
         self.addCleanup(os.seteuid, 0)
-        os.seteuid(65534)
+        os.seteuid(NOBODY_UID)
         self.assertEqual(status().counts["waiting"], 1)
 
 
@@ -165,12 +177,15 @@ class TableTest(CommandTest):
         return lines
 
     def test_short_queue_is_listed_in_full(self) -> None:
-        self.assertEqual(self.add_and_show("a", "b", "c"), [
-            "        3 waiting",
-            "",
-            "name  state       attempts  time left  worker or error",
-            *(f"{name}     waiting            0" for name in "abc"),
-        ])  # fmt: skip
+        self.assertEqual(
+            self.add_and_show("a", "b", "c"),
+            [
+                "        3 waiting",
+                "",
+                "name  state       attempts  time left  worker or error",
+                *(f"{name}     waiting            0" for name in "abc"),
+            ],
+        )
 
     def test_long_queue_is_truncated_except_in_json(self) -> None:
         lines = self.add_and_show(*(f"report/{number}" for number in range(30_000)))
@@ -202,7 +217,7 @@ class TableTest(CommandTest):
             connection.execute(
                 "UPDATE leases_job SET state = 'given up', reason = ?", ("why" * 40,)
             )
-        widths = list[int]()
+        widths = []
         for columns in "40", "80", "200":
             self.environment["COLUMNS"] = columns
             widths.append(max(map(len, self.on_terminal("status")[1].splitlines())))
@@ -214,13 +229,16 @@ class TableTest(CommandTest):
         work(lambda _: None, db=self.db)
         self.here("add", "d")
         lines = self.here("status", "a", "d")[1].splitlines()
-        self.assertEqual([line.split() for line in lines if line], [
-            ["1", "done"],
-            ["1", "waiting"],
-            ["name", "state", "attempts", "time", "left", "worker", "or", "error"],
-            ["d", "waiting", "0"],
-            ["a", "done", "1"],
-        ])  # fmt: skip
+        self.assertEqual(
+            [line.split() for line in lines if line],
+            [
+                ["1", "done"],
+                ["1", "waiting"],
+                ["name", "state", "attempts", "time", "left", "worker", "or", "error"],
+                ["d", "waiting", "0"],
+                ["a", "done", "1"],
+            ],
+        )
         jobs = json.loads(self.here("status", "--json", "--done")[1])["jobs"]
         self.assertEqual([job["name"] for job in jobs], ["a", "b", "c", "d"])
         self.assertEqual(len(json.loads(self.here("status", "--json")[1])["jobs"]), 1)
@@ -233,6 +251,6 @@ class TableTest(CommandTest):
             pass
         self.assertEqual(self.here("status"), (0, "the queue is empty\n", ""))
         self.assertEqual(
-            self.here("status", "--db", "no.db")[::2],
-            (125, f"leases: no such database: {str(Path(self.folder, 'no.db'))!r}\n"),
+            self.here("status", "--db", "no.db"),
+            (125, "", f"leases: no such database: {str(Path(self.folder, 'no.db'))!r}\n"),
         )

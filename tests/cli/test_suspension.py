@@ -10,6 +10,7 @@ import sys
 import unittest
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Final
 from unittest import mock
 
@@ -20,47 +21,69 @@ from leasekit.backends.lock_holder import (
     describe_lock_holder,
     explain_error,
 )
-from tests.support.commands import CHANGED, LEASES, CommandTest, Process, end
+from tests.support.commands import LEASES, CommandTest, Process, end, patched_leases
 
 # The renewal thread creates a marker file in each transaction, and pauses there.
 SLOW_TRANSACTIONS: Final = """
 import leases, pathlib, threading, time
 check = leases._Database._check_file
-def late(database):
+def pause_then_check(database):
     is_main = threading.current_thread() is threading.main_thread()
     if database.connection.in_transaction and not is_main:
-        pathlib.Path("within").touch()
+        pathlib.Path("in_transaction").touch()
         time.sleep(0.03)
     check(database)
-leases._Database._check_file = late"""
+leases._Database._check_file = pause_then_check"""
 # Every renewal is refused, as after a long pause, so the lease expires and is claimed again.
 REFUSE_RENEWALS: Final = """
-from leasekit.backends import sqlite as file
-file._SessionLeaseTable.renew = lambda *_, **__: None"""
+from leasekit.backends import sqlite
+sqlite._SessionLeaseTable.renew = lambda *_, **__: None"""
+# Creates a marker file when `leases` waits for a lease or for the database.
 REPORT_WAITING: Final = """
-sleep = child.Signals.sleep
-child.Signals.sleep = lambda *given: (open("waits", "w").close(), sleep(*given))"""
+import pathlib
+def report_then_sleep(signals, seconds, sleep=child.Signals.sleep):
+    pathlib.Path("waiting").touch()
+    sleep(signals, seconds)
+child.Signals.sleep = report_then_sleep"""
 # Handles no signal until COMMAND has exited, as can happen on a busy machine.
 DELAY_SIGNALS: Final = """
 import os
-child.Signals.poll = lambda _: os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT) and 0"""
+def wait_for_exit(signals):
+    os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)
+    return 0
+child.Signals.poll = wait_for_exit"""
 # Stops while it holds four write locks: three kinds of SQLite's own, and that of a LeaseTable.
 STOP_WITH_LOCKS: Final = """
 import os, signal, sqlite3, threading, time
 from leases import LeaseTable
 open("/proc/self/comm", "w").write("job (1)")  # a process name that is hard to parse
-plain = []
-for name, mode, how in (
+connections = []
+for name, mode, begin_mode in (
     ("log.db", "wal", "IMMEDIATE"),
     ("journal.db", "delete", "IMMEDIATE"),
     ("whole.db", "delete", "EXCLUSIVE"),
 ):
-    plain.append(sqlite3.connect(name, isolation_level=None))
-    plain[-1].execute(f"PRAGMA journal_mode = {mode}")
-    plain[-1].execute(f"BEGIN {how}")
+    connection = sqlite3.connect(name, isolation_level=None)
+    connection.execute(f"PRAGMA journal_mode = {mode}")
+    connection.execute(f"BEGIN {begin_mode}")
+    connections.append(connection)
 threading.Thread(target=time.sleep, args=(60,), daemon=True).start()
 with LeaseTable("jobs.db") as table, table.together():
     os.kill(os.getpid(), signal.SIGSTOP)"""
+
+
+@contextmanager
+def write_lock(database: Path) -> Iterator[None]:
+    """Hold SQLite's write lock during the block."""
+    with closing(sqlite3.connect(database, isolation_level=None)) as writer:
+        writer.execute("BEGIN IMMEDIATE")
+        yield
+
+
+def wait_until_stopped(test: CommandTest, process: Process) -> None:
+    """Wait until a signal has suspended `process`."""
+    flags = os.WSTOPPED | os.WNOHANG
+    test.until(lambda: os.waitid(os.P_PID, process.pid, flags), "the process is stopped")
 
 
 class SuspensionTest(CommandTest):
@@ -79,23 +102,19 @@ class SuspensionTest(CommandTest):
         self.addCleanup(end, process)
         return process
 
-    def wait_until_stopped(self, process: Process) -> None:
-        flags = os.WSTOPPED | os.WNOHANG
-        self.until(lambda: os.waitid(os.P_PID, process.pid, flags), "the process is stopped")
-
     def suspend_during_renewal(self, patch: str, *signums: signal.Signals) -> None:
         """Send each signal during a renewal, and assert that the process stops without the lock."""
-        program = sys.executable, "-c", CHANGED.format(patch)
+        program = patched_leases(patch)
         command = "until [ -e go ]; do sleep 0.02; done"
         process = self.start_as_shell_job(
             "run", "a", "--ttl", "0.3", "--", "sh", "-c", command, program=program
         )
-        marker = self.folder / "within"
+        marker = self.folder / "in_transaction"
         for signum in signums:
             marker.unlink(missing_ok=True)
             self.until(marker.exists, "a renewal is in progress")
             process.send_signal(signum)
-            self.wait_until_stopped(process)
+            wait_until_stopped(self, process)
             self.assertFalse(self.is_locked())
             process.send_signal(signal.SIGCONT)
         (self.folder / "go").touch()
@@ -109,53 +128,53 @@ class SuspensionTest(CommandTest):
 
     def test_suspension_waits_for_a_reclaim_to_commit(self) -> None:
         self.suspend_during_renewal(SLOW_TRANSACTIONS + REFUSE_RENEWALS, signal.SIGTSTP)
+        ((epoch,),) = self.stored("SELECT epoch FROM lease")
+        self.assertGreater(epoch, 1, "the lease was never claimed again")
 
     def test_waiting_process_can_be_suspended(self) -> None:
         add("a", db=self.db)
-        program = sys.executable, "-c", CHANGED.format(REPORT_WAITING)
+        program = patched_leases(REPORT_WAITING)
         run = "run", "a", "-q", "--wait", "9", "--ttl", "0.1"
         for argv, obstacle in (
             (run, hold("a", db=self.db)),
-            (run, self.write_lock()),
+            (run, write_lock(self.db)),
             (("work",), hold("a", db=self.db)),
         ):
             with obstacle:
                 process = self.start_as_shell_job(*argv, "touch", "done", program=program)
-                self.until((self.folder / "waits").exists, "the process is waiting")
+                self.until((self.folder / "waiting").exists, "the process is waiting")
                 process.send_signal(signal.SIGTSTP)
-                self.wait_until_stopped(process)
+                wait_until_stopped(self, process)
             process.send_signal(signal.SIGCONT)
             self.assertEqual(process.wait(), 0)
-            for name in "waits", "done":
+            for name in "waiting", "done":
                 (self.folder / name).unlink()
 
     def test_process_can_be_suspended_on_macos(self) -> None:
-        macos = sys.executable, "-c", CHANGED.format("sys.platform = 'darwin'" + REPORT_WAITING)
+        macos = patched_leases("sys.platform = 'darwin'" + REPORT_WAITING)
         command = "echo > begun; until [ -e go ]; do sleep 0.02; done"
         with hold("a", db=self.db):
             argv = "run", "a", "-q", "--wait", "9", "--", "sh", "-c", command
             process = self.start_as_shell_job(*argv, program=macos)
-            self.until((self.folder / "waits").exists, "the process is waiting")
+            self.until((self.folder / "waiting").exists, "the process is waiting")
             process.send_signal(signal.SIGTSTP)
-            self.wait_until_stopped(process)
+            wait_until_stopped(self, process)
         process.send_signal(signal.SIGCONT)
         self.read("begun")
         process.send_signal(signal.SIGTSTP)
-        self.wait_until_stopped(process)
+        wait_until_stopped(self, process)
         process.send_signal(signal.SIGCONT)
         (self.folder / "go").touch()
         self.assertEqual(process.wait(), 0)
 
     def test_pending_suspension_takes_effect_before_publishing(self) -> None:
-        program, file = (
-            (sys.executable, "-c", CHANGED.format(DELAY_SIGNALS)),
-            self.folder / "report.md",
-        )
+        program = patched_leases(DELAY_SIGNALS)
+        file = self.folder / "report.md"
         command = 'echo old > "$LEASE_OUTPUT"; kill -TSTP $PPID'
         process = self.start_as_shell_job(
             "run", "a", "--output", file.name, "sh", "-c", command, program=program
         )
-        self.wait_until_stopped(process)
+        wait_until_stopped(self, process)
         self.assertFalse(file.exists())
         process.send_signal(signal.SIGCONT)
         self.assertEqual((process.wait(), file.read_text()), (0, "old\n"))
@@ -171,29 +190,22 @@ class SuspensionTest(CommandTest):
             pass
         lock.__enter__.assert_not_called()  # a forked child could inherit it locked
 
-    @contextmanager
-    def write_lock(self) -> Iterator[None]:
-        """Hold SQLite's write lock during the block."""
-        with closing(sqlite3.connect(self.db, isolation_level=None)) as writer:
-            writer.execute("BEGIN IMMEDIATE")
-            yield
-
     def test_status_blocked_on_a_full_pipe_can_be_suspended(self) -> None:
         add(*(f"{number:0999}" for number in range(99)), db=self.db)  # more than a pipe holds
         process = self.start_as_shell_job("status", "--json", stdout=subprocess.PIPE)
-        assert process.stdout
         process.stdout.read(1)
         process.send_signal(signal.SIGTSTP)
-        self.wait_until_stopped(process)
+        wait_until_stopped(self, process)
         process.send_signal(signal.SIGCONT)
         self.assertIn('"jobs"', process.communicate()[0])
 
-    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+
+@unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+class LockHolderTest(CommandTest):
     def test_stopped_lock_holder_is_identified(self) -> None:
-        process = self.start(
-            "\udcff", program=(sys.executable, "-c", STOP_WITH_LOCKS)
-        )  # invalid UTF-8
-        self.wait_until_stopped(process)
+        invalid_utf8 = "\udcff"
+        process = self.start(invalid_utf8, program=(sys.executable, "-c", STOP_WITH_LOCKS))
+        wait_until_stopped(self, process)
         holder = f"process {process.pid} ({sys.executable} -c"
         advice = f"holds the write lock and is stopped; resume it with `kill -CONT {process.pid}`\n"
         (self.folder / "link.db").symlink_to("log.db")
@@ -207,10 +219,9 @@ class SuspensionTest(CommandTest):
         self.assertEqual(process.wait(), 0)
         self.assertEqual(describe_lock_holder(str(self.db)), "")
 
-    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_running_lock_holder_is_reported_only_for_lock_errors(self) -> None:
         add("a", db=self.db)
-        with self.write_lock():
+        with write_lock(self.db):
             self.assertEqual(self.here("status")[2], "")
             description = describe_lock_holder(str(self.db))
             self.assertRegex(description, rf"^process {os.getpid()} \(.+\) holds the write lock$")
@@ -221,7 +232,6 @@ class SuspensionTest(CommandTest):
             message = f"file is not a database (database: {self.db})"  # not caused by a lock
             self.assertEqual(explain_error(sqlite3.DatabaseError(message)), message)
 
-    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_lock_missing_from_one_listing_is_still_found(self) -> None:
         add("a", db=self.db)
         listings = ["1: POSIX  ADVISORY  READ 1 00:00:1 0 0\n" * 200]
@@ -229,10 +239,9 @@ class SuspensionTest(CommandTest):
         def read(path: str) -> str:
             return listings.pop() if path == "/proc/locks" and listings else _read_proc(path)
 
-        with self.write_lock(), mock.patch("leasekit.backends.lock_holder._read_proc", read):
+        with write_lock(self.db), mock.patch("leasekit.backends.lock_holder._read_proc", read):
             self.assertIn(f"process {os.getpid()} ", describe_lock_holder(str(self.db)))
 
-    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_command_summary_shows_leases_instead_of_python(self) -> None:
         pid = str(self.start("add", "-q", "--db", "jobs.db").pid)  # blocks on stdin
         self.until(lambda: _command_summary(pid), "/proc shows the command line")

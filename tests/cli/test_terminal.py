@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import signal
 import sys
 import unittest
@@ -18,16 +17,22 @@ RUN: Final = f"{sys.executable} -m leasekit run"
 # Counts SIGINTs, and waits long enough to notice a duplicate.
 COUNT_INTERRUPTS: Final = """
 import os, signal, time
-seen = []
-signal.signal(signal.SIGINT, lambda *_: seen.append(1))
-print("begun under", os.getppid(), flush=True)
-while not seen: time.sleep(0.01)
+received = []
+def record(signum, frame):
+    received.append(signum)
+signal.signal(signal.SIGINT, record)
+print("parent:", os.getppid(), flush=True)
+while not received:
+    time.sleep(0.01)
 time.sleep(0.4)
-print("interrupts:", len(seen))"""
+print("interrupts:", len(received))"""
 # Delays forwarding, because two simultaneous signals would be delivered as one.
 DELAY_FORWARDING: Final = """
-import time; send = child._Child.send_signal
-child._Child.send_signal = lambda *sent: (time.sleep(0.2), send(*sent))"""
+import time
+def send_after_delay(process, signum, send=child._Child.send_signal):
+    time.sleep(0.2)
+    send(process, signum)
+child._Child.send_signal = send_after_delay"""
 
 
 class TerminalTest(CommandTest):
@@ -44,16 +49,14 @@ class TerminalTest(CommandTest):
 
     def test_sigint_reaches_the_command_exactly_once(self) -> None:
         (self.folder / "count.py").write_text(COUNT_INTERRUPTS)
-        (self.folder / "later.py").write_text(CHANGED.format(DELAY_FORWARDING))
+        (self.folder / "patched.py").write_text(CHANGED.format(DELAY_FORWARDING))
         for from_keyboard in True, False:
-            self.terminal.type(f"{sys.executable} later.py run a {sys.executable} count.py\n")
-            under = re.search(
-                r"\d+", self.terminal.expect(r"begun under \d+\r\n").split("begun")[1]
-            )
+            self.terminal.type(f"{sys.executable} patched.py run a {sys.executable} count.py\n")
+            leases_pid = int(self.terminal.expect(r"parent: \d+\r\n").split()[-1])
             if from_keyboard:
                 self.terminal.type("\x03")
-            elif under:
-                os.kill(int(under[0]), signal.SIGINT)
+            else:
+                os.kill(leases_pid, signal.SIGINT)
             self.assertIn("interrupts: 1\r\n", self.terminal.expect("ready> "))
 
     def test_command_can_handle_ctrl_c_and_continue(self) -> None:
@@ -95,15 +98,13 @@ class TerminalTest(CommandTest):
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_limit_kills_the_descendants_of_the_command(self) -> None:
-        (self.folder / "hurried.py").write_text(
+        (self.folder / "patched.py").write_text(
             CHANGED.format("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
         )
         ignore_sigterm = 'trap "" TERM; echo $$ > begun; while :; do sleep 0.02; done'
-        (self.folder / "stubborn.sh").write_text(ignore_sigterm)
-        run = f"{sys.executable} hurried.py run a -q --limit 0.5"
-        self.assertIn(
-            "124\r\n", self.terminal.run(f"{run} -- sh -c 'sh stubborn.sh | cat'; echo $?")
-        )
+        (self.folder / "loop.sh").write_text(ignore_sigterm)
+        run = f"{sys.executable} patched.py run a -q --limit 0.5"
+        self.assertIn("124\r\n", self.terminal.run(f"{run} -- sh -c 'sh loop.sh | cat'; echo $?"))
         process_stat = Path("/proc", self.read("begun").strip(), "stat")
         with suppress(FileNotFoundError, ProcessLookupError):  # it can be reaped at any moment
             self.assertIn(") Z", process_stat.read_text())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import sys
@@ -75,7 +76,7 @@ class ForgetTest(QueueTest):
         self.assertEqual(self.here("forget", "done", "bad", "ended"), (0, "", ""))
         self.assertEqual(self.jobs(), [("new", "done", 1), ("open", "open", 0)])
         rows = self.stored("SELECT result, value FROM lease JOIN sink USING (resource)")
-        self.assertEqual(sorted(rows, key=str), [("done", "done"), *[(None, None)] * 2])
+        self.assertEqual(sorted(rows, key=str), [("done", "done"), (None, None), (None, None)])
         message = "leases: cannot forget 'open': it is unknown or unfinished\n"
         self.assertEqual(self.here("forget", "open"), (2, "", message))
 
@@ -141,9 +142,10 @@ class WorkTest(QueueTest):
         status, _, stderr = self.here(*argv)
         self.assertEqual((status, stderr), (123, "leases: 'a' was given up: exit status 3\n"))
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
-        self.assertEqual(self.here("run", "--once", "a", "true")[::2], (
-            75, "leases: 'a' was given up; requeue it with `leases retry`\n"
-        ))  # fmt: skip
+        self.assertEqual(
+            self.here("run", "--once", "a", "true"),
+            (75, "", "leases: 'a' was given up; requeue it with `leases retry`\n"),
+        )
         self.assertEqual(self.here("retry", "a"), (0, "", ""))
         self.assertEqual(self.here("work", "true"), (0, "", ""))
 
@@ -242,11 +244,11 @@ class CancelTest(QueueTest):
         stderr = worker.communicate(timeout=LIMIT)[1]
         self.assertEqual((worker.returncode, stderr), (0, "leases: 'a' was cancelled\n"))
         self.assertEqual(self.jobs(), [("a", "cancelled", 0), ("b", "done", 1)])
-        self.assertEqual({*os.listdir(self.folder)} - {"jobs.db"}, {"b.md", "begun"})
+        self.assertEqual(set(os.listdir(self.folder)) - {"jobs.db"}, {"b.md", "begun"})
 
     def test_error_on_one_name_does_not_skip_the_others(self) -> None:
         self.here("add", "a", "b")
-        error = PermissionError(13, "Permission denied", "place")
+        error = PermissionError(errno.EACCES, "Permission denied", "place")
         with mock.patch("leasekit.queue.api.cancel", side_effect=[error, None]) as cancel:
             message = "leases: 'a': Permission denied: 'place'\n"
             self.assertEqual(self.here("cancel", "a", "b"), (125, "", message))

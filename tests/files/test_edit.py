@@ -15,9 +15,11 @@ import subprocess
 import sys
 import threading
 import unittest
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 from unittest import mock
 
 from leasekit import Changed, Taken, add, cancel, coroutines, edit, hold, status
@@ -35,36 +37,38 @@ if os.name == "posix":
     from fcntl import LOCK_NB, LOCK_SH, flock
 
 
+INVALID_RENAME_FLAGS = 99  # renameat2 fails with EINVAL, as on a file system without exchange
+
+
 class EditTestCase(UnprivilegedTestCase):
     """Provide an existing file, and collect the warnings of `edit` in `self.warnings`."""
 
     def setUp(self) -> None:
         super().setUp()
         self.file.write_text("old")
-        self.warnings = list[str]()
+        self.warnings = []
         warn = mock.patch("leasekit.files.edit.StagedEdit.warn", self.warnings.append)
         warn.start()
         self.addCleanup(warn.stop)
 
     def save(self, text: str) -> None:
         """Replace the file by renaming a new one over it, as many editors do."""
-        (new := self.folder / "new").write_text(text)
+        new = self.folder / "new"
+        new.write_text(text)
         new.replace(self.file)
 
 
 class EditTest(EditTestCase):
-    def assert_refused(self, reason: str) -> Changed:
-        """Edit the file, and return what was said; our version and the old one are there."""
+    def assert_refused(self, reason: str, during: Callable[[], object] | None = None) -> Changed:
+        """Call `during` in an edit, which must raise Changed and keep its input and output."""
         with self.assertRaisesRegex(Changed, reason) as caught, edit(self.file) as held:
             write(held, "ours")
-            self.during()
+            if during:
+                during()
         changed = caught.exception
         self.assertEqual((changed.output.read_text(), changed.input.read_text()), ("ours", "old"))
         self.assertIn(f"your version is {str(changed.output)!r}", str(changed))
         return changed
-
-    def during(self) -> None:
-        """Happen while the block works."""
 
     def test_copy_replaces_the_file(self) -> None:
         self.file.chmod(0o640)
@@ -82,9 +86,9 @@ class EditTest(EditTestCase):
             self.file.write_text("new")  # the same size as before
             os.utime(self.file, ns=(times.st_atime_ns, times.st_mtime_ns))
 
-        for change in (lambda: self.save("new"), change_with_same_mtime):
-            with self.subTest(change), mock.patch.object(self, "during", change):
-                self.assert_refused("another process changed it")
+        for change in (partial(self.save, "new"), change_with_same_mtime):
+            with self.subTest(change):
+                self.assert_refused("another process changed it", during=change)
                 self.assertEqual(self.file.read_text(), "new")
                 self.file.write_text("old")
 
@@ -144,8 +148,7 @@ class EditTest(EditTestCase):
         self.assertEqual(self.file.read_text(), "new")
 
     def test_deleted_file_is_not_recreated(self) -> None:
-        with mock.patch.object(self, "during", self.file.unlink):
-            self.assert_refused("another process changed it")
+        self.assert_refused("another process changed it", during=self.file.unlink)
         self.assertFalse(self.file.exists())
 
     def test_empty_file_can_be_edited(self) -> None:
@@ -161,8 +164,9 @@ class EditTest(EditTestCase):
 
         real_copyfile = shutil.copyfile
         with mock.patch("shutil.copyfile", copy_then_save):
-            held = enter(edit(self.file))
+            enter(edit(self.file))
             self.assertEqual(self.warnings, [])
+        self.file.write_text("old")
         with mock.patch("shutil.copyfile", copy_then_save), edit(self.file) as held:
             self.assertEqual(held.input.read_text(), held.output.read_text())
 
@@ -198,7 +202,7 @@ class EditTest(EditTestCase):
         with mock.patch("shutil.copyfile", side_effect=[None, full]):
             with self.assertRaises(OSError), edit(self.file):
                 self.fail("the block must not run")
-        self.assertEqual((self.warnings, [*self.folder.glob(".*")]), ([], []))
+        self.assertEqual((self.warnings, list(self.folder.glob(".*"))), ([], []))
 
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
     def test_file_of_another_user_is_rejected_before_the_block(self) -> None:
@@ -206,7 +210,7 @@ class EditTest(EditTestCase):
         with self.as_user(), self.assertRaisesRegex(PermissionError, "owner and group"):
             with edit(self.file, db=self.folder / "other.db"):
                 self.fail("the block must not run")
-        self.assertEqual([*self.folder.glob(".*")], [])
+        self.assertEqual(list(self.folder.glob(".*")), [])
 
     def test_invalid_durations_and_windows_are_rejected_immediately(self) -> None:
         for options in {"ttl": 0.0}, {"wait": -1.0}, {"limit": 0.0}:
@@ -215,7 +219,7 @@ class EditTest(EditTestCase):
             self.assertRaisesRegex(NotImplementedError, "requires a POSIX", edit, self.file)
 
     def test_file_is_synced_before_the_exchange_and_directory_after(self) -> None:
-        steps = list[tuple[str, str]]()
+        steps = []
 
         def sync(descriptor: int) -> None:
             steps.append((stat.filemode(os.fstat(descriptor).st_mode), self.file.read_text()))
@@ -233,8 +237,8 @@ class EditTest(EditTestCase):
         self.assertEqual(self.file.read_text(), "ours")
         self.assert_given_back(str(self.file))
         self.file.write_text("old")
-        with without_exchange, mock.patch.object(self, "during", lambda: self.save("new")):
-            self.assert_refused("another process changed it")
+        with without_exchange:
+            self.assert_refused("another process changed it", during=partial(self.save, "new"))
         self.assertEqual(self.file.read_text(), "new")
 
 
@@ -304,7 +308,8 @@ class ConflictTest(EditTestCase):
 @unittest.skipUnless(sys.platform == "linux", "it models variants of Linux")
 class LinuxVariantTest(EditTestCase):
     def test_eagain_means_an_open_writer_only_on_a_local_file_system(self) -> None:
-        device, mounts = self.file.stat().st_dev, self.folder / "mountinfo"
+        device = self.file.stat().st_dev
+        mounts = self.folder / "mountinfo"
         for file_system in "", "ext4", "nfs4", "cifs":  # the first has no mount table
             if file_system:
                 mounts.write_text(
@@ -348,14 +353,14 @@ class LinuxVariantTest(EditTestCase):
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_plain_rename_warns(self) -> None:
-        with mock.patch.object(swap, "SWAP", 99), edit(self.file) as held:  # gives EINVAL
+        with mock.patch.object(swap, "SWAP", INVALID_RENAME_FLAGS), edit(self.file) as held:
             write(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
         (warning,) = self.warnings
         self.assertIn("atomic exchange is unavailable", warning)
 
     def test_modified_input_keeps_its_base_without_an_exchange(self) -> None:
-        with mock.patch.object(swap, "SWAP", 99):
+        with mock.patch.object(swap, "SWAP", INVALID_RENAME_FLAGS):
             with self.assertRaises(ValueError), edit(self.file) as held:
                 held.input.chmod(0o600)
                 held.input.write_text("ours")
@@ -446,7 +451,7 @@ class EditLeaseTest(EditTestCase):
         self.assertEqual(self.file.read_text(), "old and new")
 
     def test_async_wait_is_bounded_and_skipped_for_a_cancelled_job(self) -> None:
-        async def main(holding: Any) -> None:
+        async def main(holding) -> None:
             async with holding:
                 self.fail("the block must not run")
 
@@ -525,11 +530,12 @@ class UnpublishedCopyTest(EditTestCase):
         self.assertEqual((self.file.read_text(), self.warnings), ("ours", []))
 
     def test_copy_open_for_writing_is_not_pruned(self) -> None:
-        other, kept = self.abandon_edit("other"), self.abandon_edit("ours")
+        other = self.abandon_edit("other")
+        kept = self.abandon_edit("ours")
         with kept.open("w"), other.open("w"):
             enter(edit(self.file))
-            kept.write_text("ours, mended")
-            other.write_text("other, mended")
+            kept.write_text("ours, revised")
+            other.write_text("other, revised")
         self.warnings.clear()
         enter(edit(self.file))
         self.assertEqual(
@@ -564,7 +570,8 @@ class UnpublishedCopyTest(EditTestCase):
         kept = self.abandon_edit("ours")
         kept.with_name("report.md.new").write_text("ours")  # left by a crash while publishing
         enter(edit(self.file))
-        self.assertEqual(self.warnings[1:], self.warnings[:1])
+        first_warning, second_warning = self.warnings
+        self.assertEqual(second_warning, first_warning)
 
     def test_edit_survives_pruning_just_before_it_takes_the_lock(self) -> None:
         def prune_then_lock(lock_file: IO[bytes], operation: int) -> None:
@@ -583,7 +590,3 @@ class UnpublishedCopyTest(EditTestCase):
         (staging_dir / ".gitignore").touch()
         enter(edit(self.file))
         self.assertTrue(staging_dir.exists())
-
-
-if __name__ == "__main__":
-    unittest.main()

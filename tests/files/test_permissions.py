@@ -7,10 +7,9 @@ import os
 import stat
 import struct
 import unittest
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from unittest import mock
 
 from leasekit import hold
@@ -18,20 +17,31 @@ from leasekit.files.permissions import ACL_ATTRIBUTE
 from tests.files.test_publish import IS_ROOT, UnprivilegedTestCase
 from tests.support.holds import write
 
-OWNER, NAMED_USER, GROUP, MASK, OTHERS = 1, 2, 4, 16, 32  # ACL entry tags
-READ, NO_ID = 4, 2**32 - 1
+# ACL entry tags, from <linux/posix_acl.h>.
+OWNER = 0x01
+NAMED_USER = 0x02
+GROUP = 0x04
+MASK = 0x10
+OTHERS = 0x20
+
+READ = 0o4
+RWX = 0o7
+NO_ID = 2**32 - 1  # for entries that name no user
+READER_UID = 4321
+ACL_HEADER = struct.pack("<I", 2)  # the format version
+ACL_ENTRY = struct.Struct("<HHI")
 CAPABILITY: Final = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)  # CAP_NET_BIND_SERVICE
 
 
 def encode_acl(*entries: tuple[int, int, int]) -> bytes:
     """Encode (tag, permissions, user ID) entries as a Linux ACL attribute."""
-    return struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *entry) for entry in entries)
+    return ACL_HEADER + b"".join(ACL_ENTRY.pack(*entry) for entry in entries)
 
 
 # user:4321:r--, group::---, mask::r--
 ONE_READER_ACL: Final = encode_acl(
-    (OWNER, 7, NO_ID),  # keeps a directory that inherits this ACL writable
-    (NAMED_USER, READ, 4321),
+    (OWNER, RWX, NO_ID),  # keeps a directory that inherits this ACL writable
+    (NAMED_USER, READ, READER_UID),
     (GROUP, 0, NO_ID),
     (MASK, READ, NO_ID),
     (OTHERS, 0, NO_ID),
@@ -42,11 +52,14 @@ def effective_permissions(path: Path, tag: int) -> int:
     """Return the effective permission bits of GROUP or OTHERS."""
     mode = path.stat().st_mode
     try:
-        entries = [*struct.iter_unpack("<HHI", os.getxattr(path, ACL_ATTRIBUTE)[4:])]
+        acl = os.getxattr(path, ACL_ATTRIBUTE)
     except OSError:
-        return mode >> 3 & 7 if tag == GROUP else mode & 7
-    permissions: dict[int, int] = {entry[0]: entry[1] for entry in entries}
-    return permissions[tag] & (permissions[MASK] if tag == GROUP else 7)
+        return (mode & stat.S_IRWXG) >> 3 if tag == GROUP else mode & stat.S_IRWXO
+    entries = ACL_ENTRY.iter_unpack(acl.removeprefix(ACL_HEADER))
+    permissions = {entry_tag: bits for entry_tag, bits, _ in entries}
+    if tag == GROUP:
+        return permissions[GROUP] & permissions[MASK]
+    return permissions[tag]
 
 
 @unittest.skipUnless(hasattr(os, "setxattr"), "extended attributes require Linux")
@@ -102,13 +115,19 @@ class PermissionsTest(UnprivilegedTestCase):
                 self.fail("the block must not run")
 
     def test_access_is_never_widened_while_permissions_are_copied(self) -> None:
-        entries = (OWNER, NO_ID), (NAMED_USER, 4321), (GROUP, NO_ID), (MASK, NO_ID), (OTHERS, NO_ID)
-        default = encode_acl(*((tag, 7, user) for tag, user in entries))
+        entries = (
+            (OWNER, NO_ID),
+            (NAMED_USER, READER_UID),
+            (GROUP, NO_ID),
+            (MASK, NO_ID),
+            (OTHERS, NO_ID),
+        )
+        default = encode_acl(*((tag, RWX, user) for tag, user in entries))
         self.set_attribute("system.posix_acl_default", default, self.folder)
-        observed = list[tuple[int, int]]()
+        observed = []
 
-        def recording(call: Callable[..., Any]) -> Callable[..., Any]:
-            def wrapper(path: Path, *rest: Any) -> None:
+        def recording(call):
+            def wrapper(path: Path, *rest: object) -> None:
                 call(path, *rest)
                 if os.path.isfile(path):
                     observed.append(
@@ -128,7 +147,7 @@ class PermissionsTest(UnprivilegedTestCase):
                     call = recording(getattr(os, name))
                     patches.enter_context(mock.patch(f"leasekit.files.permissions.os.{name}", call))
             self.set_attribute(ACL_ATTRIBUTE, ONE_READER_ACL)
-        self.assertEqual({*observed}, {(0, 0)})
+        self.assertEqual(set(observed), {(0, 0)})
 
     def test_default_acl_of_the_directory_is_not_inherited(self) -> None:
         before = self.attributes()
@@ -157,13 +176,9 @@ class PermissionsTest(UnprivilegedTestCase):
             write(held, "new")
             self.set_attribute("security.selinux", b"as its folder has\0", held.output)
         self.assertEqual(self.attributes(), before)
-        with mock.patch("os.setxattr", side_effect=PermissionError(1, "no")):
+        with mock.patch("os.setxattr", side_effect=PermissionError(errno.EPERM, "no")):
             with self.assertRaisesRegex(
                 PermissionError, "no permission to preserve .* security label"
             ):
                 with hold("job", output=self.file):
                     self.fail("the block must not run")
-
-
-if __name__ == "__main__":
-    unittest.main()

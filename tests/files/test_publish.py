@@ -20,7 +20,8 @@ from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTest, enter, write
 
 IS_ROOT: Final = hasattr(os, "geteuid") and os.geteuid() == 0
-USER, OTHER_USER = 1234, 2345
+USER = 1234
+OTHER_USER = 2345
 MOUNT_SMALL_DISK: Final = 'mount -t tmpfs -o size=64k none "$0" && echo old > "$0/report.md"'
 PUBLISH_LARGE_FILE: Final = """
 import os, sys
@@ -98,23 +99,21 @@ class OutputPathTest(HoldTest):
                     self.assertRaises(Taken, enter, hold("other", output=self.folder / name))
                     write(held, name)
                 self.assertEqual((self.folder / name).read_text(encoding="utf-8"), name)
-        self.assertEqual(len(self.rows("SELECT * FROM lease WHERE deadline = 0")), 15)
-        self.assertEqual([*self.folder.glob(".*")], [])
+        released = self.rows("SELECT * FROM lease WHERE deadline = 0")
+        self.assertEqual(len(released), 2 * len(names) + 1)  # each name, its file, and "other"
+        self.assertEqual(list(self.folder.glob(".*")), [])
 
     def test_paths_that_resemble_staging_directories_are_kept(self) -> None:
-        others = [
-            ".report.md.leases-notes",
-            ".report.md.leases-1.leases-abc",
-            ".xreport.md.leases-a",
-        ]
-        (self.folder / others[0]).write_text("a file of the user's")
-        for name in others[1:]:
+        file = ".report.md.leases-notes"
+        link = ".report.md.leases-link"
+        directories = ".report.md.leases-1.leases-abc", ".xreport.md.leases-a"
+        (self.folder / file).write_text("a file of the user's")
+        (self.folder / link).symlink_to(self.folder)
+        for name in directories:
             (self.folder / name).mkdir()
-        others.append(".report.md.leases-link")
-        (self.folder / others[-1]).symlink_to(self.folder)
         with hold("job", output=self.file) as held:
             write(held, "new")
-        self.assertEqual({path.name for path in self.folder.glob(".*")}, {*others})
+        self.assertEqual({path.name for path in self.folder.glob(".*")}, {file, link, *directories})
 
 
 class ReplacementTest(UnprivilegedTestCase):
@@ -128,12 +127,12 @@ class ReplacementTest(UnprivilegedTestCase):
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
     def test_owner_and_setuid_bit_are_preserved(self) -> None:
         self.file.write_text("old")
-        os.chown(self.file, 1234, 2345)
+        os.chown(self.file, USER, OTHER_USER)
         self.file.chmod(0o4750)
         with hold("job", output=self.file) as held:
             write(held, "new")
         metadata = self.file.stat()
-        self.assertEqual((metadata.st_uid, metadata.st_gid), (1234, 2345))
+        self.assertEqual((metadata.st_uid, metadata.st_gid), (USER, OTHER_USER))
         self.assertEqual(stat.S_IMODE(metadata.st_mode), 0o4750)
 
     def test_write_only_mode_is_preserved(self) -> None:
@@ -177,7 +176,8 @@ class UnusableOutputTest(UnprivilegedTestCase):
 
     @unittest.skipUnless(IS_ROOT, "switching users requires root")
     def test_inaccessible_database_directory_is_reported(self) -> None:
-        (folder := self.folder / "closed").mkdir(mode=0o755)
+        folder = self.folder / "closed"
+        folder.mkdir(mode=0o755)
         enter(hold("job", db=folder / "jobs.db"))
         (folder / "jobs.db").chmod(0o666)
         with (
@@ -199,21 +199,23 @@ class UnusableOutputTest(UnprivilegedTestCase):
             for text in ("new", "newer"):
                 with hold("job", output=self.file) as held:
                     write(held, text)
-                self.assertEqual([*self.folder.glob(".*")], [Path(f"{staging_dir}-")])
+                self.assertEqual(list(self.folder.glob(".*")), [Path(f"{staging_dir}-")])
         self.assertEqual(self.file.read_text(), "newer")
         with hold("job", output=self.file) as held:  # root is allowed to remove it
             write(held, "newest")
-        self.assertEqual([*self.folder.glob(".*")], [])
+        self.assertEqual(list(self.folder.glob(".*")), [])
 
     def test_unwritable_directory_is_rejected_before_the_block(self) -> None:
-        (folder := self.folder / "closed").mkdir(mode=0o555)
+        folder = self.folder / "closed"
+        folder.mkdir(mode=0o555)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "closed"):
             with hold("job", output=folder / "report.md"):
                 self.fail("the block must not run")
         self.assert_given_back("job")
 
     def test_moved_directory_is_not_reported_as_a_lost_lease(self) -> None:
-        (folder := self.folder / "sub").mkdir()
+        folder = self.folder / "sub"
+        folder.mkdir()
         with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wsub'"):
             with hold("job", output=folder / "report.md") as held:
                 write(held, "new")
@@ -276,7 +278,8 @@ class UnusableOutputTest(UnprivilegedTestCase):
 
     def publish_with_mounts(self, mounts: str) -> str:
         """Run `mounts` and then a hold in a private mount namespace, and return the output."""
-        (folder := self.folder / "a b").mkdir()
+        folder = self.folder / "a b"
+        folder.mkdir()
         child = sys.executable, "-c", PUBLISH_LARGE_FILE, str(folder / "report.md")
         result = run_with_mounts(self, folder, mounts, *child)
         self.assertEqual(result.stderr, "")

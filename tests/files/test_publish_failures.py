@@ -20,6 +20,7 @@ from tests.support.commands import CommandTest
 from tests.support.holds import later, write
 from tests.support.queues import QueueTest
 
+F_FULLFSYNC = 51  # its value on macOS
 posix_only = unittest.skipUnless(os.name == "posix", "it requires POSIX")
 
 
@@ -162,7 +163,11 @@ class RetryTest(PublishTestCase):
         self.assertEqual(self.file.read_text(), "old")
 
     def test_time_limit_stops_the_retries_and_keeps_the_output(self) -> None:
-        with mock.patch("threading.Timer") as timer, self.reader(lambda: timer.call_args.args[1]()):
+        def exceed_limit() -> None:
+            _, on_timeout = timer.call_args.args
+            on_timeout()
+
+        with mock.patch("threading.Timer") as timer, self.reader(exceed_limit):
             with self.assertRaises(PermissionError) as caught:
                 with hold("job", output=self.file, limit=1) as held:
                     write(held, "new")
@@ -191,16 +196,22 @@ class FullSyncTest(PublishTestCase):
         from fcntl import fcntl
 
         def model(descriptor: int, command: int, *args: bytes) -> object:
-            return full_sync(descriptor) if command == 51 else fcntl(descriptor, command, *args)
+            if command == F_FULLFSYNC:
+                return full_sync(descriptor)
+            return fcntl(descriptor, command, *args)
 
         self.publish(
             mock.patch.object(durability, "sys", platform="darwin"),
-            mock.patch.multiple("fcntl", create=True, F_FULLFSYNC=51, fcntl=model),
+            mock.patch.multiple("fcntl", create=True, F_FULLFSYNC=F_FULLFSYNC, fcntl=model),
         )
 
     def test_file_is_flushed_before_the_rename_and_directory_after(self) -> None:
-        steps = list[tuple[bool, str]]()
-        self.publish_on_macos(lambda fd: steps.append((os.path.isdir(fd), self.file.read_text())))
+        steps = []
+
+        def record(descriptor: int) -> None:
+            steps.append((os.path.isdir(descriptor), self.file.read_text()))
+
+        self.publish_on_macos(record)
         self.assertEqual(steps, [(False, "old"), (True, "new")])
 
     def test_only_lack_of_support_is_ignored(self) -> None:

@@ -25,7 +25,7 @@ class Holder(NamedTuple):
 
     steps_done: int = 1  # the claim is the first step
     has_dir: bool = False  # its staging directory exists
-    listed: int = 0  # indexes of the holders whose directories it listed
+    listed: frozenset[int] = frozenset()  # indexes of the holders whose directories it listed
     is_listing: bool = False
     is_superseded: bool = False  # a newer holder has started its work
 
@@ -36,19 +36,21 @@ class State(NamedTuple):
     holders: tuple[Holder, ...] = ()
     last_has_lease: bool = False  # the last holder made the most recent claim
 
-    def with_holder(self, index: int, holder: Holder) -> State:
-        """Return the state with one holder replaced."""
-        holders = (*self.holders[:index], holder, *self.holders[index + 1 :])
-        return self._replace(holders=holders)
+    def with_holder(self, index: int, **changes: object) -> State:
+        """Return the state with some fields of one holder changed."""
+        holders = list(self.holders)
+        holders[index] = holders[index]._replace(**changes)
+        return self._replace(holders=tuple(holders))
 
     def without_holder(self, index: int) -> State:
         """Remove a holder that will never publish. Any directory that it leaves is harmless."""
-        below = (1 << index) - 1
-        holders = tuple(
-            holder._replace(listed=holder.listed & below | holder.listed >> 1 & ~below)
-            for holder in self.holders[:index] + self.holders[index + 1 :]
-        )
-        return State(holders, self.last_has_lease and index < len(holders))
+        holders = []
+        for holder in self.holders[:index] + self.holders[index + 1 :]:
+            renumbered = (
+                other - 1 if other > index else other for other in holder.listed - {index}
+            )
+            holders.append(holder._replace(listed=frozenset(renumbered)))
+        return State(tuple(holders), self.last_has_lease and index < len(holders))
 
 
 class Transition(NamedTuple):
@@ -62,7 +64,7 @@ class Transition(NamedTuple):
 def transitions(state: State, order: tuple[str, ...]) -> Iterator[Transition]:
     """Yield all possible transitions. A lease can expire at any time, so claims always succeed."""
     if len(state.holders) < HOLDERS:
-        yield Transition("claim", State((*state.holders, Holder()), True))
+        yield Transition("claim", State((*state.holders, Holder()), last_has_lease=True))
     for index in range(len(state.holders)):
         yield Transition("killed", state.without_holder(index))
         yield from holder_transitions(state, index, order)
@@ -73,22 +75,15 @@ def holder_transitions(state: State, index: int, order: tuple[str, ...]) -> Iter
     holder = state.holders[index]
     name = order[holder.steps_done] if holder.steps_done < len(order) else "publish"
     if name == "publish":
-        yield Transition(
-            name,
-            state.without_holder(index),
-            STALE_PUBLISH * (holder.has_dir and holder.is_superseded),
-        )
+        violation = STALE_PUBLISH if holder.has_dir and holder.is_superseded else ""
+        yield Transition(name, state.without_holder(index), violation)
         return
-    after = state.with_holder(
-        index, holder._replace(steps_done=holder.steps_done + 1, is_listing=False)
-    )
+    after = state.with_holder(index, steps_done=holder.steps_done + 1, is_listing=False)
     if holder.steps_done + 1 == len(order):  # its work starts, superseding all older holders
         for older in range(index):
-            after = after.with_holder(older, after.holders[older]._replace(is_superseded=True))
+            after = after.with_holder(older, is_superseded=True)
     if name == "create_staging_dir":
-        yield Transition(
-            name, after.with_holder(index, after.holders[index]._replace(has_dir=True))
-        )
+        yield Transition(name, after.with_holder(index, has_dir=True))
     elif name == "confirm_lease":
         held = state.last_has_lease and index == len(state.holders) - 1
         yield Transition(name, after if held else state.without_holder(index))
@@ -101,16 +96,14 @@ def holder_transitions(state: State, index: int, order: tuple[str, ...]) -> Iter
 def listing_transitions(state: State, index: int, after: State) -> Iterator[Transition]:
     """List the staging directories. One created during the listing may or may not appear."""
     holder = state.holders[index]
-    others = [n for n, other in enumerate(state.holders) if other.has_dir and n != index]
+    others = frozenset(n for n, other in enumerate(state.holders) if other.has_dir and n != index)
     if not holder.is_listing:
-        started = holder._replace(is_listing=True, listed=sum(1 << other for other in others))
-        yield Transition("start listing", state.with_holder(index, started))
+        yield Transition("start listing", state.with_holder(index, is_listing=True, listed=others))
         return
     yield Transition("list_earlier_dirs", after)
-    for other in others:
-        if not holder.listed & 1 << other:
-            extended = holder._replace(listed=holder.listed | 1 << other)
-            yield Transition("list a new directory", state.with_holder(index, extended))
+    for other in others - holder.listed:
+        extended = state.with_holder(index, listed=holder.listed | {other})
+        yield Transition("list a new directory", extended)
 
 
 def removal_transitions(state: State, index: int, after: State) -> Iterator[Transition]:
@@ -118,17 +111,11 @@ def removal_transitions(state: State, index: int, after: State) -> Iterator[Tran
     holder = state.holders[index]
     if not holder.listed:
         yield Transition("remove_earlier_dirs", after)
-    for other, other_holder in enumerate(state.holders):
-        if holder.listed & 1 << other:
-            remover = holder._replace(listed=holder.listed & ~(1 << other))
-            removed = state.with_holder(other, other_holder._replace(has_dir=False)).with_holder(
-                index, remover
-            )
-            yield Transition(
-                "remove a directory",
-                removed,
-                NEWER_DIR_REMOVED * (other > index and other_holder.has_dir),
-            )
+    for other in sorted(holder.listed):
+        removed = state.with_holder(other, has_dir=False)
+        removed = removed.with_holder(index, listed=holder.listed - {other})
+        violation = NEWER_DIR_REMOVED if other > index and state.holders[other].has_dir else ""
+        yield Transition("remove a directory", removed, violation)
 
 
 def violations(order: tuple[str, ...], visited: set[State]) -> Iterator[str]:
@@ -152,45 +139,35 @@ class StagingOrderTest(unittest.TestCase):
     """Any holder can be killed or lose its lease at any step."""
 
     def test_implemented_order_is_safe(self) -> None:
-        visited = set[State]()
-        self.assertEqual([*violations(ORDER, visited)], [])
+        visited = set()
+        self.assertEqual(list(violations(ORDER, visited)), [])
         self.assertEqual(len(visited), 8_909)  # holders are identified only by claim order
 
     def test_skipping_confirmation_removes_a_newer_directory(self) -> None:
         self.assertIn(NEWER_DIR_REMOVED, violations(order_without("confirm_lease"), set()))
 
     def test_listing_after_confirmation_removes_a_newer_directory(self) -> None:
-        self.assertIn(
-            NEWER_DIR_REMOVED,
-            violations(
-                (
-                    "claim",
-                    "create_staging_dir",
-                    "confirm_lease",
-                    "list_earlier_dirs",
-                    "remove_earlier_dirs",
-                ),
-                set(),
-            ),
+        order = (
+            "claim",
+            "create_staging_dir",
+            "confirm_lease",
+            "list_earlier_dirs",
+            "remove_earlier_dirs",
         )
+        self.assertIn(NEWER_DIR_REMOVED, violations(order, set()))
 
     def test_skipping_removal_lets_a_stale_holder_publish(self) -> None:
         self.assertIn(STALE_PUBLISH, violations(order_without("remove_earlier_dirs"), set()))
 
     def test_creating_the_directory_after_confirmation_lets_a_stale_holder_publish(self) -> None:
-        self.assertIn(
-            STALE_PUBLISH,
-            violations(
-                (
-                    "claim",
-                    "list_earlier_dirs",
-                    "confirm_lease",
-                    "create_staging_dir",
-                    "remove_earlier_dirs",
-                ),
-                set(),
-            ),
+        order = (
+            "claim",
+            "list_earlier_dirs",
+            "confirm_lease",
+            "create_staging_dir",
+            "remove_earlier_dirs",
         )
+        self.assertIn(STALE_PUBLISH, violations(order, set()))
 
 
 class FakeKeeper(LeaseKeeper):
@@ -218,7 +195,7 @@ class ModelFidelityTest(unittest.TestCase):
 
     def test_random_schedules_match_the_model(self) -> None:
         rng = random.Random(1)
-        outcomes = set[str]()
+        outcomes = set()
         for _ in range(50):
             with tempfile.TemporaryDirectory() as folder, mock.patch("os.fsync"):
                 outcomes |= self.replay(Path(folder, "report.md"), rng)
@@ -226,14 +203,16 @@ class ModelFidelityTest(unittest.TestCase):
 
     def replay(self, file: Path, rng: random.Random) -> set[str]:
         """Run a random schedule on both, compare them after each step, and return the outcomes."""
-        state, outputs, outcomes = State(), list[StagedFile](), set[str]()
+        state = State()
+        outputs = []
+        outcomes = set()
         for _ in range(40):
             index = rng.randrange(HOLDERS)
-            if index >= len(outputs):
+            if index >= len(outputs):  # a new holder claims the lease
                 state = next(transitions(state, ORDER)).state
                 outputs.append(StagedFile(file, None))
                 outputs[-1].keeper = FakeKeeper()
-            elif rng.random() < 0.1:
+            elif rng.random() < 0.1:  # the holder is killed
                 state = state.without_holder(index)
                 outputs.pop(index)
             elif state.holders[index].steps_done == len(ORDER):
@@ -266,7 +245,8 @@ class ModelFidelityTest(unittest.TestCase):
 
 def finish_step(state: State, index: int) -> State:
     """Run one holder's next step to completion, without interleaving."""
-    count, steps_done = len(state.holders), state.holders[index].steps_done
+    count = len(state.holders)
+    steps_done = state.holders[index].steps_done
     while len(state.holders) == count and state.holders[index].steps_done == steps_done:
         state = next(holder_transitions(state, index, ORDER)).state
     return state

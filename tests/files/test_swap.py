@@ -1,10 +1,11 @@
-"""All orders in which two who edit a file, and one who knows nothing of them, can meet.
+"""Model-check `replace_if_unchanged` with two editors and an external writer.
 
-python3 -m unittest tests.files.test_swap
+The real function runs against a model file system. To advance an editor by one system call, the
+checker restarts the function and replays the results of its earlier calls. No leases are involved.
 
-`replace` itself is searched: each thing that it asks of the file system is a question, and it runs
-anew from the answers so far. No lease holds anybody back. A content is the set of its words: who
-edits adds one to what is there, and who is careless leaves only their own, or appends it.
+A file's content is a set of words, and serves as its own digest. Each editor adds its name. The
+external writer follows no protocol: it replaces, deletes, overwrites or appends to the file, and
+its word is the number of that write.
 """
 
 from __future__ import annotations
@@ -15,10 +16,10 @@ import signal
 import threading
 import unittest
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import AbstractContextManager
 from functools import cache, partial
 from types import SimpleNamespace
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 from unittest import mock
 
 from leasekit.files import swap
@@ -26,220 +27,268 @@ from leasekit.files.swap import OPEN_FOR_WRITING, file_digest
 from tests.support.holds import HoldTest
 
 FILE: Final = "FILE"
-EDITORS: Final = "AB"
-Dialect = frozenset[str]
-NONE: Final = Dialect()
-ENDS: Final = {"", "another process changed it", "another process has it open for writing"}
+EDITORS: Final = "A", "B"  # each name is also the editor's word and the path of its copy
+Content = frozenset[str]
+EMPTY: Final = Content()
+REPLACED: Final = ""
+OUTCOMES: Final = {
+    REPLACED,
+    "another process changed it",
+    "another process has it open for writing",
+}
 
 
-class Unanswered(BaseException):
-    """The next question of an editor."""
+class SystemCall(NamedTuple):
+    name: str
+    path: str
+    argument: str | Content | bool | None = None
 
 
-class State(NamedTuple):
-    """Names lead to files, and files have words. The careless one may have one open to write."""
+class ReplayExhausted(BaseException):
+    """Stops an editor at the first call that has no recorded result."""
 
-    names: tuple[tuple[str, int], ...]
-    files: tuple[Dialect, ...]
-    answers: tuple[tuple[Any, ...], ...] = ((), ())  # to each editor
-    written: int = 0  # how often somebody careless has begun to write
-    open: int = -1
-    destroyed: Dialect = NONE  # by careless ones, who have written over it
+    def __init__(self, call: SystemCall) -> None:
+        self.call = call
 
-    def at(self, name: str) -> int:
-        """Return the file of a name, or -1."""
-        return dict(self.names).get(name, -1)
 
-    def words(self, name: str) -> Dialect:
-        """Return the words of a name's file; one that is not there has none."""
-        return NONE if (file := self.at(name)) < 0 else self.files[file]
+class SwapState(NamedTuple):
+    """The file system, and the progress of the editors and the external writer."""
 
-    def lead(self, **names: int) -> State:
-        """Let names lead to other files, or with -1 to none; forget files without a name."""
-        led = {**dict(self.names), **names}
-        kept = sorted({file for file in (*led.values(), self.open) if file >= 0})
-        number = {file: new for new, file in enumerate(kept)} | {-1: -1}
+    directory: tuple[tuple[str, int], ...] = ()  # (path, inode) pairs
+    contents: tuple[Content, ...] = ()  # indexed by inode
+    histories: tuple[tuple[object, ...], ...] = ((), ())  # the results of each editor's calls
+    external_writes: int = 0  # including one in progress
+    open_inode: int | None = None  # the file that the external writer has open
+    overwritten: Content = EMPTY  # the words that the external writer itself destroyed
+
+    def inode(self, path: str) -> int | None:
+        return dict(self.directory).get(path)
+
+    def is_open(self, path: str) -> bool:
+        return self.open_inode is not None and self.open_inode == self.inode(path)
+
+    def read(self, path: str) -> Content:
+        """Return a file's content. A missing file counts as empty."""
+        inode = self.inode(path)
+        return EMPTY if inode is None else self.contents[inode]
+
+    def relink(self, changes: dict[str, int | None]) -> SwapState:
+        """Point paths at other inodes. None removes the path."""
+        directory = dict(self.directory) | changes
+        entries = [(path, inode) for path, inode in directory.items() if inode is not None]
+        return self._replace(directory=tuple(sorted(entries))).free_unused_inodes()
+
+    def free_unused_inodes(self) -> SwapState:
+        """Drop unreachable files and renumber the rest, so that equivalent states are equal."""
+        used = {inode for _, inode in self.directory}
+        if self.open_inode is not None:
+            used.add(self.open_inode)
+        renumbered = {old: new for new, old in enumerate(sorted(used))}
         return self._replace(
-            names=tuple(sorted((name, number[file]) for name, file in led.items() if file >= 0)),
-            files=tuple(self.files[file] for file in kept),
-            open=number[self.open],
+            directory=tuple((path, renumbered[inode]) for path, inode in self.directory),
+            contents=tuple(self.contents[inode] for inode in renumbered),
+            open_inode=renumbered.get(self.open_inode),
         )
 
-    def make(self, name: str, words: Dialect) -> State:
-        """Let a name lead to a new file."""
-        return self._replace(files=(*self.files, words)).lead(**{name: len(self.files)})
+    def create(self, path: str, content: Content) -> SwapState:
+        """Point `path` at a new file."""
+        new_inode = len(self.contents)
+        return self._replace(contents=(*self.contents, content)).relink({path: new_inode})
 
-    def write(self, file: int, words: Dialect) -> State:
+    def write(self, inode: int, content: Content) -> SwapState:
         """Change a file in place."""
-        return self._replace(files=(*self.files[:file], words, *self.files[file + 1 :]))
+        contents = list(self.contents)
+        contents[inode] = content
+        return self._replace(contents=tuple(contents))
 
-    def destroy(self, words: Dialect) -> State:
-        """Take note that nobody can blame an editor for the loss of these."""
-        return self._replace(destroyed=self.destroyed | words)
+    def mark_overwritten(self, words: Content) -> SwapState:
+        """Record that no editor is responsible for the loss of `words`."""
+        return self._replace(overwritten=self.overwritten | words)
 
 
-class Search:
-    """The states that can be reached, where the system can do only so much."""
+class SwapChecker:
+    """Explores every reachable state. Each boolean option can disable one safeguard."""
 
     def __init__(
-        self, *, swaps: bool = True, looks: bool = True, tells: bool = True, writes: int = 1
+        self,
+        *,
+        can_exchange: bool = True,
+        compares_again: bool = True,
+        detects_writers: bool = True,
+        max_external_writes: int = 1,
     ) -> None:
-        self.swaps, self.looks, self.tells, self.writes = swaps, looks, tells, writes
-        self.run = cache(self._run)
-        self.ends, self.found = set[str](), 0
+        self.can_exchange = can_exchange
+        self.compares_again = compares_again
+        self.detects_writers = detects_writers
+        self.max_external_writes = max_external_writes
+        self.outcomes: set[str] = set()
+        self.visited: set[SwapState] = set()
+        self._cached_replay = cache(self._replay)
 
-    def _run(self, who: str, answers: tuple[Any, ...]) -> tuple[Any, ...] | str:
-        """Edit from the beginning; return the next question, or what `replace` has answered."""
-        self.answers = iter(answers)
-        try:
-            self.begun = self.ask("content", FILE, False)
-            self.ask("make", who, self.begun | {who})
-            return swap.replace_if_unchanged(who, FILE, self.begun)
-        except Unanswered as question:
-            return question.args
-
-    def ask(self, *question: Any) -> Any:
-        """Answer as before, or find that this is what comes next."""
-        for answer in self.answers:
-            if isinstance(answer, type):
-                raise answer
-            return answer
-        raise Unanswered(*question)
-
-    def look(self, path: str, *, check_writers: bool = False) -> Any:
-        """Ask for a content; or take what was replaced for what was there before."""
-        if check_writers and path != FILE and not self.looks:
-            return self.begun
-        return self.ask("content", path, check_writers and self.tells)
-
-    def swap(self, new: str, file: str) -> bool:
-        """Exchange two files, or replace one."""
-        self.ask("exchange" if self.swaps else "rename", new, file)
-        return self.swaps
-
-    def system(self) -> ExitStack:
-        """Put the questions in the place of the system's calls."""
-        calls = SimpleNamespace(
-            link=partial(self.ask, "link"),
-            unlink=partial(self.ask, "unlink"),
-            path=SimpleNamespace(lexists=partial(self.ask, "exists")),
-        )
-        stack = ExitStack()
-        changed = {
-            "os": calls,
-            "EMPTY_DIGEST": NONE,
-            "file_digest": self.look,
-            "exchange": self.swap,
-        }
-        for name, value in changed.items():
-            stack.enter_context(mock.patch.object(swap, name, value))
-        return stack
-
-    def moves(self, state: State) -> Iterator[State]:
-        """Return what can come next; at once what nobody else can see or disturb."""
-        steps = list[State]()
-        for number, answers in enumerate(state.answers):
-            question = self.run(EDITORS[number], answers)
-            if isinstance(question, str):
-                continue
-            after, answer = answered(state, *question)
-            all_answers = [*state.answers]
-            all_answers[number] = (*answers, answer)
-            after = after._replace(answers=tuple(all_answers))
-            if FILE not in question and not 0 <= state.open == state.at(question[1]):
-                yield after
-                return
-            steps.append(after)
-        yield from steps
-        yield from careless(state, self.writes)
-
-    def search(self, *words: str) -> set[str]:
-        """Visit every state that a file with these words can come to; return what is lost."""
-        start = State((), ())
-        if words:
-            start = start.make(FILE, Dialect(words))
-        waiting, found, lost = [start], {start}, set[str]()
-        with self.system():
-            while waiting:
-                state = waiting.pop()
-                new = {*self.moves(state)} - found
-                found |= new
-                waiting += new
-                ends = [self.run(*each) for each in zip(EDITORS, state.answers, strict=True)]
-                if state.open < 0 and all(isinstance(end, str) for end in ends):
-                    lost |= self.missing(state, [str(end) for end in ends], {*words})
-        self.found = len(found)
+    def find_lost_words(self, *initial_words: str) -> set[str]:
+        """Return the words that some interleaving loses. Without any, the file starts missing."""
+        initial = SwapState()
+        if initial_words:
+            initial = initial.create(FILE, Content(initial_words))
+        self.visited = {initial}
+        pending = [initial]
+        lost = set()
+        with self._patch_system_calls():
+            while pending:
+                state = pending.pop()
+                unvisited = set(self._successors(state)) - self.visited
+                self.visited |= unvisited
+                pending.extend(unvisited)
+                steps = self._next_steps(state)
+                editors_finished = all(isinstance(step, str) for step in steps)
+                if editors_finished and state.open_inode is None:
+                    self.outcomes.update(steps)
+                    lost |= lost_words(state, steps, initial_words)
         return lost
 
-    def missing(self, state: State, ends: list[str], words: set[str]) -> set[str]:
-        """Return the words that are neither in the file nor where an editor was told."""
-        self.ends |= {*ends}
-        told = state.words(FILE)
-        for who, end in zip(EDITORS, ends, strict=True):
-            if not end:
-                words.add(who)  # who was refused has a copy
-            elif f"'{who}'" in end:
-                told |= state.words(who)
-        careless_ones = {str(number + 1) for number in range(state.written)}
-        return (words | careless_ones) - told - state.destroyed
+    def _successors(self, state: SwapState) -> list[SwapState]:
+        successors = []
+        for index, step in enumerate(self._next_steps(state)):
+            if not isinstance(step, SystemCall):
+                continue
+            after, result = execute(state, step)
+            histories = list(state.histories)
+            histories[index] += (result,)
+            after = after._replace(histories=tuple(histories))
+            if FILE not in (step.path, step.argument) and not state.is_open(step.path):
+                return [after]  # no other process can observe or affect it, so one order suffices
+            successors.append(after)
+        successors.extend(external_writer_steps(state, self.max_external_writes))
+        return successors
+
+    def _next_steps(self, state: SwapState) -> list[SystemCall | str]:
+        """Return each editor's next call, or its outcome if it has finished."""
+        return [
+            self._cached_replay(editor, history)
+            for editor, history in zip(EDITORS, state.histories, strict=True)
+        ]
+
+    def _replay(self, editor: str, history: tuple[object, ...]) -> SystemCall | str:
+        self._remaining_results = list(history)
+        try:
+            self._base = self._file_digest(FILE)
+            self._call("create", editor, self._base | {editor})
+            return swap.replace_if_unchanged(editor, FILE, self._base)
+        except ReplayExhausted as exhausted:
+            return exhausted.call
+
+    def _call(self, name, path, argument=None):
+        """Return the next recorded result, or raise it if it is an exception class."""
+        if not self._remaining_results:
+            raise ReplayExhausted(SystemCall(name, path, argument))
+        result = self._remaining_results.pop(0)
+        if isinstance(result, type):
+            raise result
+        return result
+
+    def _file_digest(self, path: str, *, check_writers: bool = False) -> Content | bytes:
+        if check_writers and path != FILE and not self.compares_again:
+            return self._base  # assume that the replaced file was unchanged
+        return self._call("digest", path, check_writers and self.detects_writers)
+
+    def _exchange(self, new: str, file: str) -> bool:
+        self._call("exchange" if self.can_exchange else "rename", new, file)
+        return self.can_exchange
+
+    def _patch_system_calls(self) -> AbstractContextManager[object]:
+        model_os = SimpleNamespace(
+            link=partial(self._call, "link"),
+            unlink=partial(self._call, "unlink"),
+            path=SimpleNamespace(lexists=partial(self._call, "exists")),
+        )
+        return mock.patch.multiple(
+            swap,
+            os=model_os,
+            EMPTY_DIGEST=EMPTY,
+            file_digest=self._file_digest,
+            exchange=self._exchange,
+        )
 
 
-def answered(state: State, call: str, name: str, more: Any = None) -> tuple[State, Any]:
-    """Do what an editor asks of the system, in one step."""
-    here = state.at(name)
-    if call == "make":
-        return state.make(name, more), None
-    if call == "exists":
-        return state, here >= 0
-    if call == "content":
-        is_open = more and state.open == here >= 0
-        return state, swap.OPEN_FOR_WRITING if is_open else state.words(name)
-    if call == "unlink":
-        return state.lead(**{name: -1}), None
-    there = state.at(more)
-    if call == "link":
-        return (state, FileExistsError) if there >= 0 else (state.lead(**{more: here}), None)
-    if call == "exchange" and there < 0:
-        return state, FileNotFoundError
-    return state.lead(**{name: there if call == "exchange" else -1, more: here}), None
+def lost_words(state: SwapState, outcomes: list[str], initial_words: tuple[str, ...]) -> set[str]:
+    """Return the written words that are neither in FILE nor in a file that an outcome names."""
+    written = set(initial_words)
+    written.update(str(number) for number in range(1, state.external_writes + 1))
+    recoverable = state.read(FILE)
+    for editor, outcome in zip(EDITORS, outcomes, strict=True):
+        if outcome == REPLACED:
+            written.add(editor)  # a refused editor still has its own copy
+        elif repr(editor) in outcome:
+            recoverable |= state.read(editor)
+    return written - recoverable - state.overwritten
 
 
-def careless(state: State, most: int) -> Iterator[State]:
-    """Return what somebody can do who knows nothing of editors."""
-    here, old = state.at(FILE), state.words(FILE)
-    word = Dialect({str(state.written + (state.open < 0))})
-    if state.open >= 0:
-        yield state.write(state.open, state.files[state.open] | word)._replace(open=-1).lead()
-    elif state.written < most:
-        begun = state._replace(written=state.written + 1)
-        yield begun.destroy(old).make(FILE, word)
-        yield begun.destroy(old | word).lead(**{FILE: -1})
-        if here >= 0:
-            yield begun._replace(open=here)  # to append
-            yield begun._replace(open=here).destroy(old).write(here, NONE)
+def execute(state: SwapState, call: SystemCall) -> tuple[SwapState, object]:
+    """Apply a call atomically. Return the new state, and the result or an exception class."""
+    inode = state.inode(call.path)
+    match call:
+        case SystemCall("create", path, content):
+            return state.create(path, content), None
+        case SystemCall("exists"):
+            return state, inode is not None
+        case SystemCall("digest", path, check_writers):
+            if check_writers and state.is_open(path):
+                return state, OPEN_FOR_WRITING
+            return state, state.read(path)
+        case SystemCall("unlink", path):
+            return state.relink({path: None}), None
+        case SystemCall("link", _, target):
+            if state.inode(target) is not None:
+                return state, FileExistsError
+            return state.relink({target: inode}), None
+        case SystemCall("exchange", path, target):
+            if state.inode(target) is None:
+                return state, FileNotFoundError
+            return state.relink({path: state.inode(target), target: inode}), None
+        case SystemCall("rename", path, target):
+            return state.relink({path: None, target: inode}), None
+    raise ValueError(f"unknown call: {call}")
+
+
+def external_writer_steps(state: SwapState, max_writes: int) -> Iterator[SwapState]:
+    """Yield the states that the external writer's next action can produce."""
+    if state.open_inode is not None:  # finish the write and close the file
+        content = state.contents[state.open_inode] | {str(state.external_writes)}
+        yield state.write(state.open_inode, content)._replace(open_inode=None).free_unused_inodes()
+    elif state.external_writes < max_writes:
+        started = state._replace(external_writes=state.external_writes + 1)
+        old = state.read(FILE)
+        new = Content({str(started.external_writes)})
+        yield started.mark_overwritten(old).create(FILE, new)  # rename a new file over it
+        yield started.mark_overwritten(old | new).relink({FILE: None})  # delete it
+        inode = state.inode(FILE)
+        if inode is not None:
+            opened = started._replace(open_inode=inode)
+            yield opened  # open it for appending
+            yield opened.mark_overwritten(old).write(inode, EMPTY)  # open and truncate it
 
 
 class SwapInterleavingTest(unittest.TestCase):
-    """What anybody has written completely is in the file, or somebody is told where."""
+    """Every completed write ends up in the file, or in a copy that an error names."""
 
     def test_no_write_is_lost_silently(self) -> None:
-        search = Search(writes=2)
-        self.assertEqual(search.search("old"), set())
-        self.assertGreater(search.found, 30_000)
-        self.assertEqual({end.partition(",")[0] for end in search.ends}, ENDS)
-        self.assertTrue(any("a simultaneous write" in end for end in search.ends))
+        checker = SwapChecker(max_external_writes=2)
+        self.assertEqual(checker.find_lost_words("old"), set())
+        self.assertGreater(len(checker.visited), 30_000)
+        self.assertEqual({outcome.partition(",")[0] for outcome in checker.outcomes}, OUTCOMES)
+        self.assertTrue(any("a simultaneous write" in outcome for outcome in checker.outcomes))
 
     def test_no_write_is_lost_if_the_file_did_not_exist(self) -> None:
-        self.assertEqual(Search().search(), set())
+        self.assertEqual(SwapChecker().find_lost_words(), set())
 
     def test_plain_rename_loses_concurrent_writes(self) -> None:
-        self.assertLessEqual({"A", "1"}, Search(swaps=False).search("old"))
+        self.assertLessEqual({"A", "1"}, SwapChecker(can_exchange=False).find_lost_words("old"))
 
     def test_skipping_the_second_comparison_loses_concurrent_writes(self) -> None:
-        self.assertLessEqual({"A", "1"}, Search(looks=False).search("old"))
+        self.assertLessEqual({"A", "1"}, SwapChecker(compares_again=False).find_lost_words("old"))
 
     def test_undetected_open_writer_loses_its_write(self) -> None:
-        self.assertEqual(Search(tells=False).search("old"), {"1"})
+        self.assertEqual(SwapChecker(detects_writers=False).find_lost_words("old"), {"1"})
 
 
 class SystemCallTest(HoldTest):
@@ -253,11 +302,12 @@ class SystemCallTest(HoldTest):
 
     def test_digest_covers_more_than_the_first_chunk(self) -> None:
         for path, last in (self.file, b"a"), (self.new, b"b"):
-            path.write_bytes(bytes(1 << 20) + last)
+            path.write_bytes(bytes(swap.CHUNK_BYTES) + last)
         self.assertNotEqual(file_digest(self.file), file_digest(self.new))
 
     def test_non_regular_file_has_no_digest(self) -> None:
-        link, pipe = self.folder / "link", self.folder / "pipe"
+        link = self.folder / "link"
+        pipe = self.folder / "pipe"
         link.symlink_to(self.file)
         os.mkfifo(pipe)
         previous_handler = signal.signal(
@@ -266,19 +316,19 @@ class SystemCallTest(HoldTest):
         self.addCleanup(signal.signal, signal.SIGALRM, previous_handler)
         self.addCleanup(signal.alarm, 0)
         signal.alarm(10)
-        self.assertEqual([file_digest(path) for path in (link, pipe, self.folder)], [b""] * 3)
+        self.assertEqual(
+            [file_digest(path) for path in (link, pipe, self.folder)], [swap.UNREADABLE] * 3
+        )
 
     @unittest.skipUnless(hasattr(signal, "sigtimedwait"), "it requires Linux")
     def test_writer_that_opens_during_the_read_is_blocked_and_detected(self) -> None:
         def start_writer(_: bytes) -> None:
             writer.start()
-            self.wait_until(lambda: bool(lease_breaks))
+            self.wait_until(lambda: on_lease_break.called)
 
-        lease_breaks = list[int]()
+        on_lease_break = mock.Mock()
         writer = threading.Thread(target=self.file.write_text, args=["new"])
-        previous_handler = signal.signal(
-            signal.SIGURG, lambda signum, _: lease_breaks.append(signum)
-        )
+        previous_handler = signal.signal(signal.SIGURG, on_lease_break)
         self.addCleanup(signal.signal, signal.SIGURG, previous_handler)
         with mock.patch.object(swap, "sha256") as digest:
             digest().update = start_writer
@@ -299,10 +349,7 @@ class SystemCallTest(HoldTest):
         self.assertTrue(self.new.exists())
 
     def test_exchange_uses_renameatx_np_on_macos(self) -> None:
-        libc = mock.Mock(**{"renameatx_np.return_value": 0}, spec=["renameatx_np"])
+        libc = mock.Mock(spec=["renameatx_np"])
+        libc.renameatx_np.return_value = 0
         with mock.patch("ctypes.CDLL", return_value=libc):
             self.assertTrue(swap.exchange("new", "file"))
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 import time
 import unittest
 from unittest import mock
 
 from experiment.adapters.jsonl import split_command
 from leasekit import add, edit, hold
-from tests.support.commands import CHANGED, CommandTest
+from tests.support.commands import CommandTest, patched_leases
 from tests.support.holds import write
 from tests.support.queues import QueueTest
 
@@ -30,7 +29,7 @@ class WindowsOutputTest(QueueTest):
         (self.folder / "out").mkdir()
         add(*INVALID_NAMES, "console", "report")
         failed = self.work(lambda held: write(held, "new"), output=self.folder / "out/{name}")
-        self.assertEqual(failed, [*INVALID_NAMES])
+        self.assertEqual(failed, list(INVALID_NAMES))
         self.assertCountEqual(os.listdir(self.folder / "out"), ["console", "report"])
 
     def test_invalid_output_pattern_fails_no_job(self) -> None:
@@ -97,7 +96,7 @@ class WindowsCommandTest(CommandTest):
             "import signal; from leasekit.queue import api; "
             "api.add = lambda *_, **__: signal.default_int_handler(signal.SIGINT, None)"
         )
-        program = sys.executable, "-c", CHANGED.format(interrupt)
+        program = patched_leases(interrupt)
         self.assertEqual(self.leases("add", "a", program=program), (130, "", ""))
 
     def test_process_option_keeps_backslashes(self) -> None:

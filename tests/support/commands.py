@@ -39,6 +39,11 @@ LeasedBlock._expire = expire_after_start"""
 LIMIT: Final = 30.0  # timeout of each wait in seconds; far more than a passing test needs
 
 
+def patched_leases(patch: str) -> tuple[str, ...]:
+    """Return a `program` that executes the Python source `patch`, and then runs `leases`."""
+    return sys.executable, "-c", CHANGED.format(patch)
+
+
 class CommandTest(unittest.TestCase):
     """Base class for tests that run `leases` with a temporary directory and database."""
 
@@ -48,9 +53,10 @@ class CommandTest(unittest.TestCase):
         self.folder = Path(folder.name).resolve()
         self.db = self.folder / "jobs.db"
         # Children would inherit these as ignored if the tests run under `nohup` or with `&`.
-        for signum in (signal.SIGINT, signal.SIGHUP) if os.name == "posix" else ():
-            original = signal.signal(signum, signal.default_int_handler)
-            self.addCleanup(signal.signal, signum, original)
+        if os.name == "posix":
+            for signum in signal.SIGINT, signal.SIGHUP:
+                original = signal.signal(signum, signal.default_int_handler)
+                self.addCleanup(signal.signal, signum, original)
         self.environment = {**os.environ, "LEASES_DB": str(self.db), "PYTHONPATH": str(ROOT)}
 
     def start(self, *argv: str, program: tuple[str, ...] = LEASES, **options: Any) -> Process:
@@ -76,14 +82,13 @@ class CommandTest(unittest.TestCase):
             stack.enter_context(redirect_descriptor(0, typed))
             stdin = stack.enter_context(open(0, encoding="utf-8", closefd=False))
             stack.enter_context(mock.patch.object(sys, "stdin", stdin))
-            stdout, stderr = (
-                stack.enter_context(redirect_descriptor(descriptor)) for descriptor in (1, 2)
-            )
+            read_stdout = stack.enter_context(redirect_descriptor(1))
+            read_stderr = stack.enter_context(redirect_descriptor(2))
             try:
                 status = main(argv)
             except SystemExit as error:
                 status = int(error.code or 0)
-            return status, stdout(), stderr()
+            return status, read_stdout(), read_stderr()
 
     def until(self, condition: Callable[[], object], description: str) -> None:
         """Poll until `condition` is true, or fail the test after the timeout."""
@@ -198,7 +203,9 @@ class Terminal:
         """Wait for output that matches `pattern`; consume and return it up to the match's end."""
         deadline = time.monotonic() + LIMIT
         while not (match := re.search(pattern, self._unread)):
-            if not select.select([self._master_fd], [], [], max(0, deadline - time.monotonic()))[0]:
+            remaining = max(0, deadline - time.monotonic())
+            readable, _, _ = select.select([self._master_fd], [], [], remaining)
+            if not readable:
                 self._test.fail(f"waited {LIMIT:g} s for {pattern!r}; received {self._unread!r}")
             self._unread += os.read(self._master_fd, 65536).decode()
         output = self._unread[: match.end()]
