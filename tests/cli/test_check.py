@@ -1,13 +1,8 @@
-"""`leases check`, its recovery steps, and how other subcommands treat a damaged database.
-
-python3 -m unittest tests.cli.test_check
-"""
+"""`leases check`, its recovery steps, and how other subcommands treat a damaged database."""
 
 from __future__ import annotations
 
-import locale
 import re
-import shutil
 import sqlite3
 import sys
 from contextlib import closing
@@ -15,53 +10,9 @@ from unittest import mock
 
 from leasekit.cli import backup, integrity
 from leases import LARGEST, FencedSink, LeaseTable, take_over
-from tests.support.commands import CommandTest
+from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
 
 OK = (0, "ok: no damage found\n", "")
-PAGE_SIZE = 4096
-
-
-class DatabaseTestCase(CommandTest):
-    def populate(self, count=3):
-        with LeaseTable(self.db) as table, FencedSink(table) as sink, table.together():
-            for number in range(count):
-                take_over(table, sink, f"name{number:04}", "worker", now=0, ttl=1)
-
-    def execute(self, script):
-        with closing(sqlite3.connect(self.db)) as connection:
-            connection.create_function("custom", 1, str, deterministic=True)
-            connection.create_collation("custom", locale.strcoll)
-            connection.executescript(script)
-
-    def files(self):
-        return {path.name: path.read_bytes() for path in self.folder.iterdir()}
-
-    def replace_bytes(self, btree, old, new):
-        """Modify the root page of a table or index."""
-        ((page,),) = self.stored(f"SELECT rootpage FROM sqlite_master WHERE name = '{btree}'")
-        data = bytearray(self.db.read_bytes())
-        start = data.index(old, (page - 1) * PAGE_SIZE, page * PAGE_SIZE)
-        data[start : start + len(new)] = new
-        self.db.write_bytes(data)
-
-    def corrupt_index(self):
-        """Make an index disagree with its table, which quick_check does not detect."""
-        self.replace_bytes("sqlite_autoindex_sink_1", b"name0002", b"name0009")
-
-    def assert_damaged(self, expected):
-        before = self.files()
-        status, output, stderr = self.here("check", "-q")
-        self.assertEqual((status, stderr), (1, ""))
-        self.assertIn(expected, output)
-        self.assertEqual(self.files(), before)
-        return output
-
-    def assert_refused(self, *argv, message, status=125):
-        before = self.files()
-        actual_status, stdout, stderr = self.here(*argv)
-        self.assertEqual((actual_status, stdout), (status, ""))
-        self.assertIn(message, stderr)
-        self.assertEqual(self.files(), before)
 
 
 class HealthyTest(DatabaseTestCase):
@@ -254,85 +205,3 @@ class DamageTest(DatabaseTestCase):
 
     def test_printed_steps_work_without_a_backup(self):
         self.recover(omit="BACKUP")
-
-
-class SalvageTest(DatabaseTestCase):
-    def salvage(self):
-        before = self.db.read_bytes()
-        status, _, warnings = self.here("salvage", "-q", "new.db")
-        self.assertEqual((status, self.db.read_bytes()), (0, before), warnings)
-        self.db = self.folder / "new.db"
-        self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
-        return warnings
-
-    def test_latest_version_of_a_duplicate_row_is_kept(self):
-        self.populate()
-        self.execute("UPDATE lease SET epoch = 5 WHERE resource = 'name0001'")
-        self.execute("UPDATE sink SET fence = 5 WHERE resource = 'name0001'")
-        for table in "lease", "sink":
-            for name in b"name0000", b"name0002":
-                self.replace_bytes(table, name, b"name0001")
-        self.salvage()
-        self.assertEqual(self.stored("SELECT lease.epoch, fence FROM lease, sink"), [(5, 5)])
-
-    def test_invalid_rows_are_skipped(self):
-        self.populate(4)
-        self.replace_bytes("lease", b"name0000", b"\0")
-        self.replace_bytes("lease", b"name0001w", b"name0001\xff")
-        self.execute("""PRAGMA ignore_check_constraints = ON;
-            UPDATE lease SET epoch = 0 WHERE resource = 'name0002'""")
-        self.assertIn("3 invalid rows", self.salvage())
-        self.assertEqual(self.stored("SELECT resource FROM lease"), [("name0003",)])
-
-    def test_rows_around_an_unreadable_page_are_kept(self):
-        self.populate(2000)
-        data = bytearray(self.db.read_bytes())
-        page_start = data.rindex(b"name1000worker") // PAGE_SIZE * PAGE_SIZE
-        data[page_start] = 0  # an invalid page type
-        self.db.write_bytes(data)
-        self.assertIn("partly unreadable", self.salvage())
-        self.assertGreater(len(self.stored("SELECT * FROM lease")), 1700)
-
-    def test_rows_of_a_truncated_file_are_kept(self):
-        self.populate()
-        self.db.write_bytes(self.db.read_bytes()[:-PAGE_SIZE])
-        self.salvage()
-        self.assertEqual(len(self.stored("SELECT * FROM lease")), 3)
-
-    def test_queue_application_data_and_settings_are_kept(self):
-        self.here("add", "b", "a")
-        self.execute("""
-            CREATE TABLE "a b" (id INTEGER PRIMARY KEY AUTOINCREMENT);
-            INSERT INTO "a b" VALUES (1), (7); DELETE FROM "a b" WHERE id = 7;
-            CREATE TRIGGER t AFTER INSERT ON "a b" BEGIN DELETE FROM leases_job; END;
-            CREATE VIEW v AS SELECT 1; PRAGMA user_version = 4""")
-        self.db.chmod(0o640)
-        queries = [f'SELECT * FROM "{name}"' for name in ("a b", "leases_job", "sqlite_sequence")]
-        queries += [
-            "SELECT sql FROM sqlite_master ORDER BY name",
-            "PRAGMA journal_mode",
-            "PRAGMA user_version",
-        ]
-        before = list(map(self.stored, queries))
-        self.assertEqual(self.salvage(), "")
-        self.assertEqual(list(map(self.stored, queries)), before)
-        self.assertEqual(self.db.stat().st_mode & 0o777, 0o640)
-
-    def test_unsupported_objects_are_reported(self):
-        self.populate()
-        self.execute("CREATE TABLE a (x COLLATE custom); CREATE VIRTUAL TABLE b USING fts5(x)")
-        self.assertRegex(self.salvage(), "'a' was not copied.*\n.*'b' was not copied")
-
-    def test_no_file_is_overwritten(self):
-        self.populate()
-        shutil.copy(self.db, self.folder / "copy.db")
-        self.assert_refused("salvage", "copy.db", message="File exists")
-        self.assert_refused("salvage", "jobs.db-wal", message="database itself", status=2)
-
-    def test_failure_leaves_no_output(self):
-        self.populate()
-        self.execute("PRAGMA journal_mode = DELETE")
-        data = self.db.read_bytes()
-        for old, new in (b"SQLite", b"xxxxxx"), (b"TABLE", b"TA\xffLE"), (b"TABLE", b"TAXLE"):
-            self.db.write_bytes(data.replace(old, new))
-            self.assert_refused("salvage", "new.db", message="restore a backup")

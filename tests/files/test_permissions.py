@@ -14,7 +14,7 @@ from unittest import mock
 
 from leasekit import hold
 from leasekit.files.permissions import ACL_ATTRIBUTE
-from tests.files.test_publish import IS_ROOT, UnprivilegedTestCase
+from tests.files.fixtures import IS_ROOT, UnprivilegedTestCase
 from tests.support.holds import write
 
 # ACL entry tags, from <linux/posix_acl.h>.

@@ -7,8 +7,6 @@ import os
 import stat
 import sys
 import unittest
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 from unittest import mock
@@ -16,12 +14,10 @@ from unittest import mock
 from leasekit import Taken, hold, status
 from leasekit.files.paths import MAX_FILE_NAME_BYTES
 from leasekit.files.publish import StagedFile, new_token, staging_path
+from tests.files.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCase
 from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTest, enter, write
 
-IS_ROOT: Final = hasattr(os, "geteuid") and os.geteuid() == 0
-USER = 1234
-OTHER_USER = 2345
 MOUNT_SMALL_DISK: Final = 'mount -t tmpfs -o size=64k none "$0" && echo old > "$0/report.md"'
 PUBLISH_LARGE_FILE: Final = """
 import os, sys
@@ -34,26 +30,6 @@ try:
 except (OSError, ValueError) as error:
     print(error.args[0], *os.listdir(os.path.dirname(sys.argv[1])), end="")
 """
-
-
-class UnprivilegedTestCase(HoldTest):
-    """Base class for tests that need file permissions to be enforced, even under root."""
-
-    @contextmanager
-    def as_user(self) -> Iterator[None]:
-        """Drop root privileges during the block. The test's directory stays writable."""
-        self.folder.chmod(0o777)
-        if IS_ROOT:
-            os.setegid(USER)
-            os.seteuid(USER)
-        try:
-            if not os.path.isdir(self.folder):
-                self.skipTest("other users cannot access the temporary directory")
-            yield
-        finally:
-            if IS_ROOT:
-                os.seteuid(0)
-                os.setegid(0)
 
 
 class OutputPathTest(HoldTest):

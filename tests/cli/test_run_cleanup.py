@@ -1,0 +1,86 @@
+"""How `leases run` terminates and reaps COMMAND and the processes that it leaves running."""
+
+from __future__ import annotations
+
+import sys
+import unittest
+from typing import Final
+
+from tests.cli.processes import ScriptTestCase
+from tests.support.commands import (
+    LIMIT,
+    LIMIT_AFTER_START,
+    patched_leases,
+)
+
+UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
+SHORT_GRACE: Final = patched_leases("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
+LIMIT_AFTER_STOP: Final = f"""
+from leasekit.lease.block import LeasedBlock
+def expire_after_stop(block, expire=LeasedBlock._expire):
+    os.waitid(os.P_ALL, 0, os.WSTOPPED | os.WNOWAIT)
+    expire(block)
+LeasedBlock._expire = expire_after_stop{LIMIT_AFTER_START}"""
+# PR_SET_CHILD_SUBREAPER (36) makes a process adopt orphans, as PID 1 of a container does.
+BECOME_SUBREAPER: Final = "import ctypes, os, subprocess, sys; ctypes.CDLL(None).prctl(36, 1)"
+DENY_SIGNALS: Final = """
+import os
+def deny(pid, signum):
+    raise PermissionError
+os.kill = os.killpg = deny"""
+
+
+class CleanupTest(ScriptTestCase):
+    def test_background_processes_are_terminated(self) -> None:
+        trap = """trap 'echo ended > report.md; exit' TERM"""
+        background = f"({trap}; echo > begun; while :; do sleep 0.02; done) & "
+        process = self.start_script(background + UNTIL_BEGUN)
+        self.assertEqual(process.wait(LIMIT), 0)
+        self.assertEqual((self.folder / "report.md").read_text(), "ended\n")
+        self.assertIn("warning: terminated processes", process.stderr.read())
+
+    def test_process_that_ignores_sigterm_is_killed(self) -> None:
+        ignore_sigterm = 'trap "" TERM; echo > begun; while :; do sleep 0.02; done'
+        process = self.start_script(ignore_sigterm, "--limit", "0.5", program=SHORT_GRACE)
+        self.assertEqual(process.wait(LIMIT), 124)
+        process = self.start_script(f"({ignore_sigterm}) & {UNTIL_BEGUN}", program=SHORT_GRACE)
+        self.assertEqual(process.wait(LIMIT), 0)
+
+    def test_stopped_command_is_resumed_to_handle_sigterm(self) -> None:
+        command = "trap 'echo heard; exit' TERM; echo > begun; kill -STOP $$"
+        program = patched_leases(LIMIT_AFTER_STOP)
+        argv = "run", "a", "-q", "--limit", "0.2", "--", "sh", "-c", command
+        self.assertEqual(self.leases(*argv, program=program)[:2], (124, "heard\n"))
+
+    @unittest.skipUnless(sys.platform == "linux", "subreapers require Linux")
+    def test_unreaped_zombies_are_not_awaited(self) -> None:
+        init_without_reaping = f"{BECOME_SUBREAPER}; sys.exit(subprocess.call(sys.argv[1:]))"
+        long_grace = patched_leases("child.KILL_GRACE_SECONDS = 1000")
+        program = sys.executable, "-c", init_without_reaping, *long_grace
+        argv = "run", "a", "--", "sh", "-c", "sleep 60 & exit 3"
+        self.assertEqual(self.leases(*argv, program=program)[0], 3)
+
+    @unittest.skipUnless(sys.platform == "linux", "subreapers require Linux")
+    def test_adopted_orphans_are_reaped(self) -> None:
+        wait_at_exit = "import atexit; atexit.register(lambda: os.waitpid(-1, os.WNOHANG))"
+        program = patched_leases(f"{BECOME_SUBREAPER}; {wait_at_exit}")
+        status, _, stderr = self.leases("run", "a", "--", "sh", "-c", "sleep 60 &", program=program)
+        self.assertEqual(status, 0)
+        self.assertIn("No child processes", stderr)
+
+    def test_wait_for_an_unkillable_process_is_bounded(self) -> None:
+        program = patched_leases("child.KILL_GRACE_SECONDS = 0.1" + DENY_SIGNALS)
+        self.assertEqual(self.leases("run", "a", "-q", "true", program=program), (0, "", ""))
+
+    def test_orphaned_command_cannot_publish_after_a_takeover(self) -> None:
+        write = (
+            "echo > begun; until read a < go; do sleep 0.02; done 2> /dev/null; "
+            'echo old > "$LEASE_OUTPUT" || echo "refused" > end'
+        )
+        process = self.start_script(write, "--output", "report.md", "--ttl", "0.2")
+        process.kill()
+        copy = "cp", "/dev/null", "{output}"
+        status = self.leases("run", "a", "-q", "--wait", "9", "--output", "report.md", *copy)[0]
+        (self.folder / "go").write_text("\n")
+        self.assertEqual((status, self.read("end")), (0, "refused\n"))
+        self.assertEqual((self.folder / "report.md").read_text(), "")

@@ -1,0 +1,134 @@
+"""An edited copy that was not published is kept and reported until it can be pruned."""
+
+from __future__ import annotations
+
+import errno
+import os
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import IO
+from unittest import mock
+
+from leasekit import edit, hold
+from leasekit.files import copies
+from leasekit.files.publish import staging_path
+from tests.files.fixtures import EditTestCase
+from tests.support.holds import enter, write
+
+if os.name == "posix":
+    from fcntl import LOCK_NB, LOCK_SH, flock
+
+
+class UnpublishedCopyTest(EditTestCase):
+    def abandon_edit(self, text: str) -> Path:
+        """Write `text` in an edit that fails, and return the path of its copy."""
+        with suppress(KeyError), edit(self.file) as held:
+            write(held, text)
+            raise KeyError
+        return held.output
+
+    def test_copy_is_reported_until_the_file_has_its_content(self) -> None:
+        kept = self.abandon_edit("ours")
+        enter(edit(self.file))
+        self.assertEqual(self.warnings, [f"unpublished changes are kept in {str(kept)!r}"] * 2)
+        self.assertEqual((kept.parent / ".gitignore").read_text(), "*\n")
+        with edit(self.file) as held:
+            write(held, "ours")
+        self.assert_given_back(str(self.file))
+
+    def test_lease_is_released_before_the_warning(self) -> None:
+        def warn(_: str) -> None:
+            with hold("job", output=self.file) as held:
+                write(held, "new")
+
+        with mock.patch("leasekit.files.edit.StagedEdit.warn", mock.Mock(side_effect=warn)):
+            self.abandon_edit("ours")
+        self.assertEqual(self.file.read_text(), "new")
+
+    def test_unmodified_copy_is_removed(self) -> None:
+        self.abandon_edit("old")
+        self.assertEqual(self.warnings, [])
+        self.assert_given_back(str(self.file))
+
+    def test_only_the_newest_of_identical_copies_is_kept(self) -> None:
+        first, other, newest = map(self.abandon_edit, ("ours", "other", "ours"))
+        self.assertEqual([path.exists() for path in (first, other, newest)], [False, True, True])
+        self.assertIn(f"{str(newest)!r}, {str(other)!r}", self.warnings[-1])
+
+    def test_copies_beyond_the_newest_ten_are_pruned_once_old(self) -> None:
+        kept = [self.abandon_edit(f"{number}") for number in range(12)]
+        self.assertEqual(self.warnings[-1].count(", "), 9)  # a warning lists at most ten
+        for path in kept:
+            os.utime(path.parent, (0, 0))
+        enter(edit(self.file))
+        self.assertEqual([path.exists() for path in kept], [False] * 2 + [True] * 10)
+
+    def test_copy_of_an_active_edit_is_not_pruned(self) -> None:
+        del os.environ["LEASES_DB"]
+        with edit(self.file) as held:
+            enter(edit(self.file))
+            write(held, "ours")
+        self.assertEqual((self.file.read_text(), self.warnings), ("ours", []))
+
+    def test_copy_open_for_writing_is_not_pruned(self) -> None:
+        other = self.abandon_edit("other")
+        kept = self.abandon_edit("ours")
+        with kept.open("w"), other.open("w"):
+            enter(edit(self.file))
+            kept.write_text("ours, revised")
+            other.write_text("other, revised")
+        self.warnings.clear()
+        enter(edit(self.file))
+        self.assertEqual(
+            self.warnings, [f"unpublished changes are kept in {str(kept)!r}, {str(other)!r}"]
+        )
+
+    def test_nothing_is_pruned_without_flock_support(self) -> None:
+        kept = self.abandon_edit("ours")
+        with mock.patch("leasekit.files.copies.flock", side_effect=OSError(errno.ENOLCK, "none")):
+            with edit(self.file) as held:
+                write(held, "ours")
+        self.assertEqual((self.file.read_text(), kept.read_text()), ("ours", "ours"))
+
+    def test_child_process_does_not_keep_the_lock_after_the_block(self) -> None:
+        with edit(self.file) as held:
+            lock_file = os.open(held.output.parent / ".gitignore", os.O_RDONLY)
+            self.addCleanup(os.close, lock_file)
+            self.assertRaises(BlockingIOError, flock, lock_file, LOCK_SH | LOCK_NB)
+            child = subprocess.Popen(["sleep", "60"], close_fds=False)
+            self.addCleanup(child.wait)
+            self.addCleanup(child.kill)
+        flock(lock_file, LOCK_SH | LOCK_NB)
+
+    def test_copy_saved_after_the_block_is_reported(self) -> None:
+        held = enter(edit(self.file))
+        held.output.parent.mkdir()
+        write(held, "late")
+        enter(edit(self.file))
+        self.assertEqual(self.warnings, [f"unpublished changes are kept in {str(held.output)!r}"])
+
+    def test_mergeable_copy_is_reported_instead_of_its_duplicate(self) -> None:
+        kept = self.abandon_edit("ours")
+        kept.with_name("report.md.new").write_text("ours")  # left by a crash while publishing
+        enter(edit(self.file))
+        first_warning, second_warning = self.warnings
+        self.assertEqual(second_warning, first_warning)
+
+    def test_edit_survives_pruning_just_before_it_takes_the_lock(self) -> None:
+        def prune_then_lock(lock_file: IO[bytes], operation: int) -> None:
+            with mock.patch.object(copies, "flock", flock):
+                copies.prune_unpublished(str(self.file))
+            flock(lock_file, operation)
+
+        with mock.patch.object(copies, "flock", prune_then_lock), edit(self.file) as held:
+            write(held, "ours")
+        self.assertEqual(self.file.read_text(), "ours")
+
+    def test_staging_directory_without_a_copy_yet_is_not_pruned(self) -> None:
+        staging_dir = Path(staging_path(str(self.file), "abc", "edit"))
+        staging_dir.mkdir()
+        enter(edit(self.file))
+        (staging_dir / ".gitignore").touch()
+        enter(edit(self.file))
+        self.assertTrue(staging_dir.exists())
