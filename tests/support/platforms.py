@@ -20,43 +20,48 @@ POSIX_ONLY = {
         cli.test_check.DamageTest.test_lost_attempt_is_repaired_by_reconcile
         cli.test_check.DamageTest.test_output_is_bounded_and_escaped
         cli.test_check.HealthyTest.test_passes_after_each_subcommand_and_changes_no_file
-        cli.test_command_line.ArgumentsTest.test_a_database_is_never_guessed
-        cli.test_command_line.ArgumentsTest.test_a_reader_may_stop_reading
-        cli.test_command_line.ArgumentsTest.test_each_verb_explains_itself
+        cli.test_command_line.ArgumentsTest.test_empty_or_relative_leases_db_is_rejected
+        cli.test_command_line.ArgumentsTest.test_broken_stdout_pipe_exits_silently
+        cli.test_command_line.ArgumentsTest.test_every_subcommand_has_help
         cli.test_command_line.ArgumentsTest.test_help_lists_environment_and_exit_statuses
-        cli.test_command_line.ArgumentsTest.test_wrong_words_change_nothing
-        cli.test_command_line.MessageTest.test_a_damaged_database_is_named
-        cli.test_command_line.MessageTest.test_a_mistake_of_ours_is_none_of_command
-        cli.test_command_line.MessageTest.test_a_status_is_given_also_where_nobody_reads
-        cli.test_command_line.MessageTest.test_it_can_be_told_in_any_encoding
-        cli.test_command_line.MessageTest.test_without_a_database_each_verb_says_so_in_one_line
-        cli.test_command_line.MessageTest.test_without_streams_it_works
+        cli.test_command_line.ArgumentsTest.test_invalid_arguments_are_usage_errors
+        cli.test_command_line.MessageTest.test_error_names_the_damaged_database
+        cli.test_command_line.MessageTest.test_internal_error_exits_125_with_a_traceback
+        cli.test_command_line.MessageTest.test_broken_stderr_pipe_does_not_change_the_exit_status
+        cli.test_command_line.MessageTest.test_unencodable_characters_are_escaped
+        cli.test_command_line.MessageTest.test_unset_leases_db_is_a_one_line_usage_error
+        cli.test_command_line.MessageTest.test_run_works_with_closed_standard_streams
         lease.test_outage.WaitingCommandTest
         queue.test_queue_outage.SignalTest
         cli.test_run
+        cli.test_run_cleanup
         cli.test_run_signals
-        cli.test_status.ScreenTest.test_long_and_wide_names_and_errors_fit
-        cli.test_backup_and_reconcile.BackupTest
-        cli.test_backup_and_reconcile.ReconcileTest.test_no_epoch_is_granted_twice_after_a_restore
-        cli.test_work.CancelTest.test_its_command_is_ended
-        cli.test_work.CancelTest.test_its_holder_is_told_so
-        cli.test_work.CancelTest.test_one_that_is_no_job_is_free_at_once
-        cli.test_work.CancelTest.test_what_can_be_neither_cancelled_nor_retried
+        cli.test_status.TableTest.test_long_and_wide_names_and_errors_fit
+        cli.test_backup.BackupTest
+        cli.test_reconcile_command.ReconcileTest.test_no_epoch_is_granted_twice_after_a_restore
+        cli.test_work.CancelTest.test_command_of_a_cancelled_job_is_terminated
+        cli.test_work.CancelTest.test_cancelled_run_reports_the_cancellation
+        cli.test_work.CancelTest.test_cancelled_run_frees_its_name_immediately
+        cli.test_work.CancelTest.test_cancel_and_retry_reject_completed_and_unknown_jobs
         cli.test_work.ForgetTest
         cli.test_work.SignalTest
         cli.test_work.WorkTest
     """,
     "`edit` requires POSIX": """
         files.test_edit
+        files.test_edit_leases
+        files.test_unpublished_copies
         cli.test_edit_command
-        files.test_swap.SystemTest
+        cli.test_edit_merge
+        files.test_swap.SystemCallTest
     """,
     "it requires POSIX signals or a pseudo-terminal": """
         experiment.test_standalone.StandaloneOutputTest.test_pause_option_selects_signals
-        cli.test_command_line.MessageTest.test_an_interrupt_is_no_error
+        cli.test_command_line.MessageTest.test_sigint_prints_no_traceback
+        cli.test_lock_holder
         cli.test_suspension
         cli.test_terminal
-        cli.test_work.AddTest.test_on_a_terminal_it_says_that_it_reads
+        cli.test_work.AddTest.test_prompt_is_shown_on_a_terminal
     """,
     "it requires a POSIX shell": """
         cli.test_check.DamageTest.test_printed_steps_work_with_a_backup
@@ -72,10 +77,10 @@ POSIX_ONLY = {
         experiment.test_process_adapter.ProtocolTest.test_exit_before_a_request_is_reported
     """,
     "it requires POSIX file permissions": """
-        cli.test_check.SalvageTest.test_queue_application_data_and_settings_are_kept
-        files.test_publish.KeptTest.test_a_mode_that_forbids_reading_stays
-        files.test_publish.KeptTest.test_the_mode_stays
-        files.test_publish.RefusedTest.test_a_folder_that_may_not_be_written_is_refused_before_the_work
+        cli.test_salvage.SalvageTest.test_queue_application_data_and_settings_are_kept
+        files.test_publish.ReplacementTest.test_write_only_mode_is_preserved
+        files.test_publish.ReplacementTest.test_mode_is_preserved
+        files.test_publish.UnusableOutputTest.test_unwritable_directory_is_rejected_before_the_block
     """,
     "it uses fork, fcntl, pread or fsync on a directory": """
         core.test_other_platforms.WindowsModelTest
@@ -93,12 +98,12 @@ POSIX_ONLY = {
 NEED_SYMLINKS = """
     core.test_online_backup.OnlineBackupTest.test_backup_of_an_open_database_has_all_completed_work
     experiment.test_experiment_cli.ExperimentCommandTest.test_save_follows_symlinks
-    files.test_publish.NameTest.test_a_link_stays_a_link
-    files.test_publish.NameTest.test_another_file_of_a_like_name_is_left_alone
-    files.test_publish.NameTest.test_every_path_to_a_file_leads_to_one_lease
-    files.test_publish.RefusedTest.test_work_that_made_no_regular_file_is_refused
+    files.test_publish.OutputPathTest.test_symlink_is_followed_and_preserved
+    files.test_publish.OutputPathTest.test_paths_that_resemble_staging_directories_are_kept
+    files.test_publish.OutputPathTest.test_all_paths_to_a_file_share_one_lease
+    files.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
     queue.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
-    cli.test_status.WritesNothingTest.test_one_in_use_is_read_with_its_log_through_a_link_too
+    cli.test_status.ReadOnlyTest.test_wal_is_read_through_a_symlink
     core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink
 """
 
