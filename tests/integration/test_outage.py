@@ -23,7 +23,7 @@ import serve
 
 from leasekit import hold
 from leasekit.backends.base import Query
-from leasekit.backends.postgres import PostgresBackend, ServerLeases
+from leasekit.backends.postgres import PostgresBackend
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
@@ -83,10 +83,7 @@ class OutageTest(unittest.TestCase):
 
     def refused(self, **variables: str) -> Exception:
         """Return the error of who asks with these variables, and finds no patience."""
-        with (
-            mock.patch.dict(os.environ, variables),
-            mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", 0),
-        ):
+        with mock.patch.dict(os.environ, variables):
             with self.assertRaises(ServerError) as refused:
                 locate(ADDRESS).exists()
         return refused.exception
@@ -116,7 +113,8 @@ class AwayTest(OutageTest):
         self.assertTrue(is_transient(self.refused(**wanted)))
 
     def test_a_server_that_hangs_is_left_alone_after_a_while(self) -> None:
-        with closing(locate(ADDRESS).leases(SHORT)) as leases:
+        with closing(locate(ADDRESS).session(SHORT)) as session:
+            leases = session.leases
             backend = leases._connection.info.backend_pid  # type: ignore[attr-defined]
             os.kill(backend, signal.SIGSTOP)
             try:
@@ -128,7 +126,8 @@ class AwayTest(OutageTest):
             self.assertIsNone(leases.get("job"))
 
     def test_what_a_commit_that_hangs_has_changed_is_unknown(self) -> None:
-        with closing(ServerLeases(PostgresBackend(ADDRESS), LIMIT)) as leases:
+        with closing(PostgresBackend(ADDRESS).session(LIMIT)) as session:
+            leases = session.leases
             backend, commit = leases._connection.info.backend_pid, leases._commit
 
             def late() -> None:

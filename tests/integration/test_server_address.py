@@ -159,16 +159,13 @@ class AddressTest(CommandTest):
         self.assertEqual((status, complained.count("\n")), (125, 1), complained)
         self.assertIn(f"host 127.0.0.1, port {self.port}, database jobs", complained)
 
-    def test_a_slow_connection_has_what_is_left_of_the_time(self) -> None:
-        now = [0.0]
-        with (
-            mock.patch("leasekit.backends.postgres.time") as clock,
-            mock.patch("leasekit.backends.postgres.connect", side_effect=PASSING[0]) as connects,
-        ):
-            clock.monotonic = lambda: now[0]
-            clock.sleep = lambda seconds: now.append(now.pop() + seconds)
-            self.assertRaises(ServerError, locate("postgresql://h/d").exists)
-        self.assertEqual([tried.args[1] for tried in connects.mock_calls], [5, 5, 5, 4, 2])
+    def test_backend_makes_one_connection_attempt_with_the_call_timeout(self) -> None:
+        backend = locate(f"postgresql://127.0.0.1:{self.port}/jobs")
+        with mock.patch("leasekit.backends.postgres.connect", side_effect=PASSING[0]) as connects:
+            self.assertRaises(ServerError, backend.exists)
+            self.assertRaises(ServerError, backend.session, 3.5)
+            self.assertRaises(ServerError, backend.session, 0.1)
+        self.assertEqual([call.args[1] for call in connects.mock_calls], [5, 4, 2])
 
     def test_an_error_passes_by_its_code(self) -> None:
         passes = {kind for kind in PASSING + LASTING if is_transient(told(kind("")))}
@@ -178,9 +175,8 @@ class AddressTest(CommandTest):
         """Return our error for a connection that fails with one of libpq's."""
         text = f'connection failed: connection to server at "::1", port 5432 failed: {fails}'
         with mock.patch.object(Connection, "connect", side_effect=psycopg.OperationalError(text)):
-            with mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", 0):
-                with self.assertRaises(ServerError) as told:
-                    locate("postgresql://h/d").exists()
+            with self.assertRaises(ServerError) as told:
+                locate("postgresql://h/d").exists()
         return told.exception
 
     def test_what_is_refused_for_good_is_known_in_any_language(self) -> None:
@@ -258,9 +254,9 @@ class ServedTest(Addressed, HoldTest):
 
     def test_a_hold_has_one_connection_a_thread(self) -> None:
         with hold("job", output=self.file, ttl=0.3) as held:
-            self.wait_for_connections(3)  # this thread's, and one for the heartbeat of each lease
+            self.wait_for_connections(2)  # this thread's and the renewal thread's
             enter(hold("another"))
-            self.wait_for_connections(3)
+            self.wait_for_connections(2)
             write(held, "new")
         self.wait_for_connections(0)
 
@@ -286,8 +282,8 @@ class ServedTest(Addressed, HoldTest):
 
     def test_a_loss_is_told(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", ttl=0.5) as held:
-            with closing(locate().leases(1)) as leases:
-                leases.advance("job", 9)
+            with closing(locate().session(1)) as session:
+                session.leases.advance("job", 9)
             self.assertTrue(held.lost.wait(LIMIT))
 
     def test_a_server_that_restarts_is_waited_for(self) -> None:
@@ -317,8 +313,8 @@ class ServedTest(Addressed, HoldTest):
     def test_the_schema_is_no_option_which_a_pooler_would_refuse(self) -> None:
         address = f"{self.address}%20-cwork_mem%3D1MB"
         for db, left in ((self.address, ""), (address, "-cwork_mem=1MB")):
-            with closing(locate(db).leases(1)) as leases:
-                told = leases._connection.info.options  # type: ignore[attr-defined]
+            with closing(locate(db).session(1)) as session:
+                told = session.leases._connection.info.options  # type: ignore[attr-defined]
                 self.assertEqual(told, left)
         self.assertEqual(self.stored("SELECT * FROM lease"), [])
 

@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from typing import Any, Final
 from unittest import mock
 
@@ -30,8 +31,9 @@ from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import Connection, connect
-from leasekit.queue.store import PICK, JobStore, _find
-from leasekit.queue.transitions import Job
+from leasekit.queue import sql, transitions
+from leasekit.queue.store import JobStore, job_queries
+from leasekit.queue.transitions import JobRecord
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
 from tests.integration.test_server_address import Addressed
@@ -137,7 +139,7 @@ class PlanTest(Queued):
 
     def test_by_an_index_whether_it_has_counted_the_jobs_or_not(self) -> None:
         add("first")
-        picks = server.render_sql(PICK).replace("%(ended)s", "''").replace("%(away)s", "0")
+        picks = server.render_sql(sql.LOCK_NEXT_JOB) % {"excluded_name": "''", "grace_ms": 0}
         with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
             plain.execute(MANY)
             plain.execute(server.IN_ORDER.partition(";")[2].encode())
@@ -193,10 +195,14 @@ class ServedTest(Queued):
                 self.wait_for_locks(2)
             self.assertEqual((one.result(LIMIT), two.result(LIMIT)), (2, 0))
 
-    def begin(self) -> Job | None:
+    def begin(self) -> JobRecord | None:
         """Take the next job."""
+        transition = partial(
+            transitions.claim, worker="A", max_attempts=1, ttl_ms=60_000, staging_dir=None
+        )
         with closing(JobStore(locate().session(LIMIT))) as jobs:
-            return jobs.next(None, None, "A", most=1, ttl=60_000)[1]
+            claim = jobs.complete_and_claim(None, transition).claim
+        return claim.job if claim else None
 
     def test_nobody_waits_for_a_job_that_somebody_changes(self) -> None:
         add("a", "b")
@@ -225,8 +231,8 @@ class ServedTest(Queued):
         session = locate().session(1)
         self.addCleanup(session.close)
         with self.assertRaises((ServerError, OutcomeUnknown)):
-            with session.transaction(*_find("a")) as turn:
-                turn.tell("UPDATE leases_job SET attempts = 9")
+            with session.transaction(*job_queries("a")) as turn:
+                turn.update_row("UPDATE leases_job SET attempts = 9", {})
                 with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
                     plain.execute("UPDATE leases_job SET attempts = 7")  # waits for the server
         self.assertEqual(self.jobs(), [("a", "open", 7)])
@@ -238,14 +244,14 @@ class ServedTest(Queued):
         change = "UPDATE leases_job SET attempts = {attempts}", {"attempts": 9}
         for knows in False, True:
             with self.assertRaises((ServerError, OutcomeUnknown)):
-                with session.transaction(*_find("a")) as turn:
+                with session.transaction(*job_queries("a")) as turn:
                     self.stored(CUT)
                     if knows:
                         self.assertRaises(psycopg.Error, session._line.go, ["SELECT 1"])
-                    turn.tell(*change)
+                    turn.update_row(*change)
             self.assertEqual(self.jobs(), [("a", "open", 0)])
-        with session.transaction(*_find("a")) as turn:  # it goes on, on a new one
-            turn.tell(*change)
+        with session.transaction(*job_queries("a")) as turn:  # it goes on, on a new one
+            turn.update_row(*change)
         self.assertEqual(self.jobs(), [("a", "open", 9)])
 
     def test_nor_does_a_hold_inside_its_claim(self) -> None:
@@ -315,9 +321,6 @@ class ServedTest(Queued):
             return take(jobs, *what, **more)
 
         with (
-            mock.patch(
-                "leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1
-            ),  # so that no call waits by itself
             mock.patch("leasekit.backends.postgres.connect", connect_later),
             mock.patch.object(JobStore, "complete_and_claim", take_later),
         ):
@@ -359,9 +362,8 @@ class ServedTest(Queued):
         with socket.socket() as deaf:  # ours, so that nobody else listens there
             deaf.bind(("127.0.0.1", 0))
             port = deaf.getsockname()[1]
-            with mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", 0.1):
-                with self.assertRaisesRegex(ServerError, f"port {port}, ") as away:
-                    locate(f"postgresql://me@127.0.0.1:{port}/jobs").exists()
+            with self.assertRaisesRegex(ServerError, f"port {port}, ") as away:
+                locate(f"postgresql://me@127.0.0.1:{port}/jobs").exists()
             self.assertTrue(is_transient(away.exception))
 
 

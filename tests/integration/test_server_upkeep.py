@@ -60,7 +60,7 @@ class UpkeepTest(Addressed, CommandTest):
         self.assertEqual(self.stored(tables), [("lease",)])
 
     def test_unreachable_server_is_not_reported_as_damaged(self) -> None:
-        with mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", 0):
+        with mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0):
             result = self.here("check", "--db", f"postgresql:///postgres?host={self.folder}")
         self.assertEqual(result[:2], (125, ""))
 
