@@ -20,7 +20,7 @@ from unittest import mock
 import psycopg
 import serve
 
-from leasekit import postgres
+from leasekit.postgres import store as postgres
 from leasekit.postgres import FencedSink, LeaseTable, fresh
 from leases import LeaseRow, SinkRow
 

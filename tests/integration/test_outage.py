@@ -23,7 +23,7 @@ import serve
 
 from leasekit import hold
 from leasekit.backends.base import Query
-from leasekit.backends.postgres import PostgresBackend
+from leasekit.backends.postgres.session import PostgresBackend
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
@@ -154,7 +154,7 @@ class AwayTest(OutageTest):
         slow: list[Query] = [("SELECT pg_sleep(0.9)", {})] * 5
         began = time.monotonic()
         with (
-            mock.patch("leasekit.backends.postgres.BUSY_TIMEOUT_SECONDS", SHORT),
+            mock.patch("leasekit.backends.postgres.session.BUSY_TIMEOUT_SECONDS", SHORT),
             self.assertRaises(ServerError),
         ):
             locate(ADDRESS).read(*slow)

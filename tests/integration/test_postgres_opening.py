@@ -14,7 +14,7 @@ from unittest import mock
 
 import psycopg
 
-from leasekit import postgres
+from leasekit.postgres import store as postgres
 from leasekit.postgres import FencedSink, LeaseTable, fresh, tables
 from leases import Lease, LeaseRow, LeasesError, SinkRow, reconcile, take_over
 from tests.integration import GUIDES

@@ -22,7 +22,7 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.backends.postgres import PostgresBackend, told
+from leasekit.backends.postgres.session import PostgresBackend, told
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
@@ -161,7 +161,7 @@ class AddressTest(CommandTest):
 
     def test_backend_makes_one_connection_attempt_with_the_call_timeout(self) -> None:
         backend = locate(f"postgresql://127.0.0.1:{self.port}/jobs")
-        with mock.patch("leasekit.backends.postgres.connect", side_effect=PASSING[0]) as connects:
+        with mock.patch("leasekit.backends.postgres.session.connect", side_effect=PASSING[0]) as connects:
             self.assertRaises(ServerError, backend.exists)
             self.assertRaises(ServerError, backend.session, 3.5)
             self.assertRaises(ServerError, backend.session, 0.1)
@@ -294,7 +294,7 @@ class ServedTest(Addressed, HoldTest):
                 raise errors.pop()
             return connect(server, seconds)
 
-        with mock.patch("leasekit.backends.postgres.connect", connect_later):
+        with mock.patch("leasekit.backends.postgres.session.connect", connect_later):
             enter(hold("job"))
         self.assertEqual(errors, [])
         self.assertEqual(self.stored("SELECT epoch, deadline FROM lease"), [(1, 0)])

@@ -19,9 +19,9 @@ from unittest import mock
 import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
-from leasekit.backends import postgres as server
+from leasekit.backends.postgres import session as server
 from leasekit.backends.base import clock
-from leasekit.backends.postgres import (
+from leasekit.backends.postgres.session import (
     PostgresBackend,
     PostgresSession,
     PostgresTransaction,
@@ -321,7 +321,7 @@ class ServedTest(Queued):
             return take(jobs, *what, **more)
 
         with (
-            mock.patch("leasekit.backends.postgres.connect", connect_later),
+            mock.patch("leasekit.backends.postgres.session.connect", connect_later),
             mock.patch.object(JobStore, "complete_and_claim", take_later),
         ):
             self.assertEqual(self.work(test_queue.nothing, attempts=1), [])

@@ -1,0 +1,11 @@
+"""The PostgreSQL backend of the CLI, `hold` and the queue, selected by a `postgresql://` URL.
+
+Stored deadlines use the server's clock, so a worker with a wrong clock takes over neither early nor
+late. The lease table accepts and returns local times in milliseconds, and converts them.
+
+The tables are in the schema `public`, unless the URL selects another as it would for psql:
+`postgresql://db/app?options=-csearch_path%3Djobs`. Connection poolers reject that startup option,
+so the backend removes it from the URL and sets `search_path` in each transaction instead.
+"""
+
+from leasekit.backends.postgres.session import PostgresBackend as PostgresBackend
