@@ -158,8 +158,13 @@ def located(error: psycopg.Error, server: str, where: str = "") -> psycopg.Error
     tried = _options(server)
     host = tried["host"] or tried["hostaddr"] or "local socket"
     named = f"host {host}, port {tried['port']}, database {tried['dbname'] or tried['user']}"
-    error.args = (f"{' '.join(str(error).split())} ({where}{named})",)
+    error.args = (f"{one_line(error)} ({where}{named})",)
     return error
+
+
+def one_line(message: str | Exception) -> str:
+    """Return a message with each run of whitespace replaced by one space."""
+    return " ".join(str(message).split())
 
 
 def parse(server: str) -> dict[str, str]:

@@ -1,8 +1,5 @@
 """The PostgreSQL tables `lease` and `sink`, and the SQL for each operation on them.
 
-This module does not import the driver. `leasekit.postgres` owns the connection and runs each
-operation in a transaction.
-
 Each transaction requests READ COMMITTED explicitly, because the server's default may differ. At
 that level, a statement sees everything committed before it started, and a statement that waits for
 a row lock then reads the latest version of the row. A write therefore starts with INSERT ... ON
@@ -17,9 +14,7 @@ they fail.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import Any, Generic, Protocol, TypeVar
-
+from leasekit.postgres.base import PostgresTable
 from leases import (
     LARGEST,
     NEVER_CLAIMED,
@@ -27,7 +22,6 @@ from leases import (
     Lease,
     LeaseLost,
     LeaseRow,
-    LeasesError,
     Outcome,
     SinkRow,
     check_int,
@@ -38,15 +32,11 @@ from leases import (
     outcome_of,
 )
 
-_Answer = TypeVar("_Answer")
-_Row = TypeVar("_Row", LeaseRow, SinkRow)
-_Values = tuple[str | int | None, ...]
-_Holder = tuple[str, str, int, int]  # what WHILE_HELD compares
+_Holder = tuple[str, str, int, int]  # the parameters of WHILE_HELD: resource, owner, epoch and now
 
-TRIES = 5  # a row is rarely deleted, and never that often between two statements
-# {} stands for the schema in each statement.
+# CREATE names the schema. Otherwise, if the schema is missing, it would create a temporary table.
 CREATE_LEASE = """
-CREATE TABLE IF NOT EXISTS {}.lease (
+CREATE TABLE IF NOT EXISTS {schema}.lease (
     resource text COLLATE "C" PRIMARY KEY,
     owner text COLLATE "C" NOT NULL,
     epoch bigint NOT NULL CHECK (epoch >= 1),
@@ -58,7 +48,7 @@ LEASE_ROW = "SELECT * FROM lease WHERE resource = %s"  # its columns were checke
 LOCK_LEASE = "SELECT * FROM lease WHERE resource = %s FOR UPDATE"
 LEASE_PAGE = "SELECT * FROM lease WHERE resource > %s ORDER BY resource LIMIT 100"
 FIRST_LEASE = """
-INSERT INTO lease (resource, owner, epoch, deadline) VALUES (%s, %s, %s, %s)
+INSERT INTO lease (resource, owner, epoch, deadline, result) VALUES (%s, %s, %s, %s, %s)
 ON CONFLICT (resource) DO NOTHING
 """
 GRANT = "UPDATE lease SET owner = %s, epoch = %s, deadline = %s WHERE resource = %s"
@@ -68,8 +58,8 @@ WHERE resource = %s AND owner = %s AND epoch = %s AND deadline > %s AND result I
 """
 RENEW = "UPDATE lease SET deadline = greatest(deadline, %s)" + WHILE_HELD + "RETURNING deadline"
 # By the table's full name: inside a block, which may have another search_path, complete runs, too.
-COMPLETE = "UPDATE {}.lease SET result = %s" + WHILE_HELD
-RECORDED = "SELECT owner, epoch, result FROM {}.lease WHERE resource = %s"
+COMPLETE = "UPDATE {schema}.lease SET result = %s" + WHILE_HELD
+RECORDED = "SELECT owner, epoch, result FROM {schema}.lease WHERE resource = %s"
 RELEASE = "UPDATE lease SET deadline = 0" + WHILE_HELD
 LOCK_HELD = "SELECT 1 FROM lease" + WHILE_HELD + "FOR UPDATE"
 ADVANCE = """
@@ -79,7 +69,7 @@ WHERE lease.epoch < excluded.epoch AND lease.result IS NULL
 """
 
 CREATE_SINK = """
-CREATE TABLE IF NOT EXISTS {}.sink (
+CREATE TABLE IF NOT EXISTS {schema}.sink (
     resource text COLLATE "C" PRIMARY KEY,
     fence bigint NOT NULL CHECK (fence >= 1),
     epoch bigint NOT NULL CHECK (epoch BETWEEN 0 AND fence),
@@ -98,86 +88,16 @@ STORE = "UPDATE sink SET fence = %s, epoch = %s, seq = %s, value = %s WHERE reso
 RAISE_FENCE = "UPDATE sink SET fence = %s WHERE resource = %s"
 
 
-class Answered(Protocol):
-    """What a statement answers; the driver's cursor has it."""
-
-    @property
-    def rowcount(self) -> int:
-        """The number of rows that were found or changed."""
-
-    def fetchone(self) -> tuple[Any, ...] | None:
-        """Return the next row."""
-
-
-class Table(Generic[_Row]):
-    """Operations common to both tables. `leasekit.postgres.Schema` supplies the connection."""
-
-    _type: type[_Row]
-    _table: str
-    _create: str
-    _first: str
-    _lock: str
-    _one: str
-    _page: str
-
-    def _ready(self) -> None:
-        raise NotImplementedError
-
-    def _execute(self, query: str, values: _Values = ()) -> Answered:
-        raise NotImplementedError
-
-    def _transact(self, decide: Callable[[], _Answer], *, joins: bool = False) -> _Answer:
-        raise NotImplementedError
-
-    def _read(self, query: str, resource: str) -> list[_Row]:
-        raise NotImplementedError
-
-    def get(self, resource: str) -> _Row | None:
-        """Return the resource's row, or None if it has none.
-
-        Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
-        """
-        check_name("resource", resource)
-        return next(iter(self._read(self._one, resource)), None)
-
-    def rows(self) -> Iterator[_Row]:
-        """Iterate over all rows, ordered by resource.
-
-        Same contract as `rows` in `leases`. Rows are fetched 100 at a time and no lock is held in
-        between, so the result is not a snapshot. You can call other methods while iterating.
-        """
-        page = self._read(self._page, "")
-        while page:
-            for row in page:
-                yield row
-                self._ready()
-            page = self._read(self._page, page[-1].resource)
-
-    def _insert_or_lock(self, first: _Values, *, there: bool = False) -> _Row | None:
-        """Insert a resource's first row and answer None, or answer the row it has, locked.
-
-        The insert waits for a first row that another transaction has not committed yet. A row that
-        was seen to be `there` is locked without it.
-        """
-        for _ in range(TRIES):
-            if not there and self._execute(self._first, first).rowcount:
-                return None
-            if row := self._find(self._lock, first[:1]):
-                return row
-            there = False  # it was deleted meanwhile
-        hidden = f"cannot insert or lock the row for {first[0]!r} in table {self._table}"
-        raise LeasesError(f"{hidden}; check its row-level security policies and triggers")
-
-    def _find(self, query: str, values: _Values) -> _Row | None:
-        row = self._execute(query, values).fetchone()
-        return None if row is None else self._type._make(row)
-
-
-class LeaseCalls(Table[LeaseRow]):
+class LeaseOperations(PostgresTable[LeaseRow]):
     """The operations of a lease table."""
 
-    _type, _table, _create, _first = LeaseRow, "lease", CREATE_LEASE, FIRST_LEASE
-    _lock, _one, _page = LOCK_LEASE, LEASE_ROW, LEASE_PAGE
+    _row_type = LeaseRow
+    _table_name = "lease"
+    _create_sql = CREATE_LEASE
+    _insert_sql = FIRST_LEASE
+    _lock_sql = LOCK_LEASE
+    _get_sql = LEASE_ROW
+    _page_sql = LEASE_PAGE
 
     def claim(
         self, resource: str, owner: str, *, now: int, ttl: int, above: int = 0
@@ -198,10 +118,10 @@ class LeaseCalls(Table[LeaseRow]):
 
         def decide() -> Lease | None:
             """Grant a free resource, in a higher epoch."""
-            row = self._find(LEASE_ROW, (resource,))
+            row = self._fetch_row(LEASE_ROW, resource)
             if not row or is_free(row):  # to refuse, reading is enough
-                first = (resource, owner, min(above + 1, LARGEST), deadline)
-                row = self._insert_or_lock(first, there=row is not None)
+                new_row = LeaseRow(resource, owner, min(above + 1, LARGEST), deadline, result=None)
+                row = self._insert_or_lock(new_row, exists=row is not None)
             if row and not is_free(row):
                 return None
             epoch = max(above, row.epoch if row else 0) + 1
@@ -255,7 +175,11 @@ class LeaseCalls(Table[LeaseRow]):
             row = self._execute(RECORDED, (lease.resource,)).fetchone()
             return row == (lease.owner, lease.epoch, result)
 
-        return self._transact(decide, joins=True)
+        if self._open_block:
+            self._check_owner()
+            self._open_block.verify()
+            return decide()
+        return self._transact(decide)
 
     def release(self, lease: Lease, *, now: int) -> bool:
         """Release the lease before its deadline, and return whether it was still held.
@@ -274,18 +198,24 @@ class LeaseCalls(Table[LeaseRow]):
         check_int("epoch", epoch, 1)
         return self._transact(lambda: self._execute(ADVANCE, (resource, epoch)).rowcount == 1)
 
-    def _admit(self, holder: _Holder) -> None:
+    def _lock_held_lease(self, holder: _Holder) -> None:
         """Lock the row of a lease that is held, or raise LeaseLost."""
         if self._execute(LOCK_HELD, holder).fetchone() is None:
-            row = self._find(LEASE_ROW, holder[:1]) or NEVER_CLAIMED
-            raise LeaseLost(holder[0], holder[2], row.epoch)
+            resource, _owner, epoch, _now = holder
+            row = self._fetch_row(LEASE_ROW, resource) or NEVER_CLAIMED
+            raise LeaseLost(resource, epoch, row.epoch)
 
 
-class SinkCalls(Table[SinkRow]):
+class SinkOperations(PostgresTable[SinkRow]):
     """The operations of a fenced sink."""
 
-    _type, _table, _create, _first = SinkRow, "sink", CREATE_SINK, FIRST_SINK
-    _lock, _one, _page = LOCK_SINK, SINK_ROW, SINK_PAGE
+    _row_type = SinkRow
+    _table_name = "sink"
+    _create_sql = CREATE_SINK
+    _insert_sql = FIRST_SINK
+    _lock_sql = LOCK_SINK
+    _get_sql = SINK_ROW
+    _page_sql = SINK_PAGE
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Outcome:
         """Store the value if the fence allows it, and return the outcome.
@@ -300,7 +230,7 @@ class SinkCalls(Table[SinkRow]):
 
         def decide() -> Outcome:
             """Store what is accepted."""
-            row = self._insert_or_lock((resource, epoch, epoch, seq, value))
+            row = self._insert_or_lock(SinkRow(resource, epoch, epoch, seq, value))
             outcome = outcome_of(row, epoch, seq, value)
             if outcome == "written" and row is not None:
                 self._execute(STORE, (epoch, epoch, seq, value, resource))
@@ -323,7 +253,7 @@ class SinkCalls(Table[SinkRow]):
 
         return self._transact(decide)
 
-    def _admit(self, resource: str, epoch: int) -> None:
+    def _lock_fence(self, resource: str, epoch: int) -> None:
         """Raise the fence to `epoch` and lock it, or raise Fenced."""
         fence = self._raise(resource, epoch)
         if epoch < fence:
@@ -331,7 +261,7 @@ class SinkCalls(Table[SinkRow]):
 
     def _raise(self, resource: str, epoch: int) -> int:
         """Raise the fence to `epoch` if it is lower, lock it, and answer what it was."""
-        row = self._insert_or_lock((resource, epoch, 0, 0, None))
+        row = self._insert_or_lock(SinkRow(resource, fence=epoch, epoch=0, seq=0, value=None))
         if row is not None and epoch > row.fence:
             self._execute(RAISE_FENCE, (epoch, resource))
         return 0 if row is None else row.fence

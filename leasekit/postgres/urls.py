@@ -1,4 +1,4 @@
-"""Translate SQLAlchemy's `postgresql+DRIVER://` URLs for libpq."""
+"""Translate SQLAlchemy's URLs for libpq, and find and validate the schema's name."""
 
 from __future__ import annotations
 
@@ -6,6 +6,14 @@ import re
 from typing import Final
 from urllib.parse import parse_qs, quote, unquote, urlencode
 
+from psycopg.conninfo import make_conninfo
+
+from leasekit.postgres.driver import parse
+from leases import PASSWORD_PATTERN, check_name
+
+MAX_SCHEMA_BYTES: Final = 63  # the server truncates longer names
+SEARCH_PATH: Final = re.compile(r"(?<!\S)(?:-c\s*|--)search[-_]path=((?:\\.|\S)*)", re.IGNORECASE)
+IDENTIFIER: Final = re.compile(r'"(?P<quoted>(?:[^"]|"")+)"|(?P<unquoted>[^\s",]+)')
 SQLALCHEMY_URL: Final = re.compile(
     r"postgres(?:ql)?\+\w+://(?:(?P<user>[^:/]*)(?::(?P<password>[^@]*))?@)?"
     r"(?P<host>[^/?]*)/?(?P<database>[^?]*)\??(?P<query>.*)"
@@ -35,3 +43,33 @@ def to_libpq(url: str) -> str:
     joined = {name: ",".join(values) for name, values in options.items()}
     query = urlencode(joined, quote_via=quote, errors="surrogatepass")
     return f"postgresql://{user}:{password}@{match['host']}/{database}?{query}"
+
+
+def split_schema(conninfo: str) -> tuple[str, str]:
+    """Return the schema that the `search_path` option selects, and `conninfo` without the option.
+
+    The option is read as the server would read it. Raise ValueError if `conninfo` is invalid.
+    """
+    options = parse(conninfo).get("options", "")
+    search_paths = SEARCH_PATH.findall(options)
+    if not search_paths:
+        return "public", conninfo
+    unescaped = re.sub(r"\\(.)", r"\1", search_paths[-1])
+    if not (match := IDENTIFIER.fullmatch(unescaped)):
+        raise ValueError("the URL must name exactly one schema: ?options=-csearch_path%3DNAME")
+    if match["quoted"]:
+        schema = match["quoted"].replace('""', '"')
+    else:
+        schema = match["unquoted"].encode().lower().decode()  # the server folds only ASCII letters
+    return schema, make_conninfo(conninfo, options=SEARCH_PATH.sub("", options).strip())
+
+
+def check_schema_name(name: str) -> None:
+    """Raise TypeError or ValueError unless `name` is valid as a table's `database` argument."""
+    check_name("database", name)
+    if "://" in name or re.search(PASSWORD_PATTERN, name):  # error messages quote the schema
+        raise ValueError("database must be a schema name; pass a connection string as server=")
+    if len(name.encode()) > MAX_SCHEMA_BYTES:
+        raise ValueError(
+            f"database must be a schema name of at most {MAX_SCHEMA_BYTES} bytes: {name!r}"
+        )

@@ -20,8 +20,8 @@ from unittest import mock
 import psycopg
 import serve
 
-from leasekit.postgres import store as postgres
 from leasekit.postgres import FencedSink, LeaseTable, fresh
+from leasekit.postgres.connection import COMMIT
 from leases import LeaseRow, SinkRow
 
 LIMIT = 20.0  # seconds that anything awaited may take
@@ -47,14 +47,20 @@ class Held:
 
     gate: Gate | None = None
 
-    def _execute(self, query: Any, values: tuple[Any, ...] = ()) -> Any:
-        if self.gate is not None and query == self.gate.before:
-            self.gate.pass_through()
-        return super()._execute(query, values)  # type: ignore[misc]
+    def __init__(self: Any, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        execute = self._manager.execute
+
+        def execute_after_gate(query: str, values: tuple[Any, ...] = ()) -> Any:
+            if self.gate is not None and query == self.gate.before:
+                self.gate.pass_through()
+            return execute(query, values)
+
+        self._manager.execute = execute_after_gate
 
 
 class Gate:
-    def __init__(self, before: str = postgres.COMMIT) -> None:
+    def __init__(self, before: str = COMMIT) -> None:
         self.before, self.reached, self.opened = before, threading.Event(), threading.Event()
 
     def pass_through(self) -> None:
@@ -77,7 +83,7 @@ class Actor:
     def __init__(self, kind: Callable[..., Any], location: str) -> None:
         self.thread = ThreadPoolExecutor(1)
         self.store = self.thread.submit(kind, location, timeout=LIMIT).result(LIMIT)
-        self.pid = self.store._connection.info.backend_pid
+        self.pid = self.store._manager.connection.info.backend_pid
 
     def call(self, method: str, *args: Any, **options: Any) -> Future[Any]:
         return self.thread.submit(getattr(self.store, method), *args, **options)
@@ -133,7 +139,7 @@ class Postgres(unittest.TestCase):
         location: str,
         first: tuple[Any, ...],
         second: tuple[Any, ...],
-        before: str = postgres.COMMIT,
+        before: str = COMMIT,
     ) -> tuple[Any, Any]:
         """Stop A's call before a statement, run B's until it ends or waits for A, let A go on."""
         a, b = self.actor(kind, location), self.actor(kind, location)

@@ -23,7 +23,7 @@ import serve
 
 from leasekit import hold
 from leasekit.backends.base import Query
-from leasekit.backends.postgres.session import PostgresBackend
+from leasekit.backends.postgres import PostgresBackend
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
@@ -115,7 +115,7 @@ class AwayTest(OutageTest):
     def test_a_server_that_hangs_is_left_alone_after_a_while(self) -> None:
         with closing(locate(ADDRESS).session(SHORT)) as session:
             leases = session.leases
-            backend = leases._connection.info.backend_pid  # type: ignore[attr-defined]
+            backend = leases._manager.connection.info.backend_pid  # type: ignore[attr-defined]
             os.kill(backend, signal.SIGSTOP)
             try:
                 with self.assertRaisesRegex(ServerError, "no response.* hung") as hung:
@@ -128,16 +128,19 @@ class AwayTest(OutageTest):
     def test_what_a_commit_that_hangs_has_changed_is_unknown(self) -> None:
         with closing(PostgresBackend(ADDRESS).session(LIMIT)) as session:
             leases = session.leases
-            backend, commit = leases._connection.info.backend_pid, leases._commit
+            backend, commit = leases._manager.connection.info.backend_pid, leases._manager.commit
 
             def late() -> None:
                 """Let the server hang first."""
                 os.kill(backend, signal.SIGSTOP)
-                leases._connection.limit = 0.1
+                leases._manager.connection.limit = 0.1
                 commit()
 
             try:
-                with mock.patch.object(leases, "_commit", late), self.assertRaises(OutcomeUnknown):
+                with (
+                    mock.patch.object(leases._manager, "commit", late),
+                    self.assertRaises(OutcomeUnknown),
+                ):
                     leases.claim("hung", "A", now=0, ttl=9)
             finally:
                 os.kill(backend, signal.SIGCONT)
@@ -154,7 +157,7 @@ class AwayTest(OutageTest):
         slow: list[Query] = [("SELECT pg_sleep(0.9)", {})] * 5
         began = time.monotonic()
         with (
-            mock.patch("leasekit.backends.postgres.session.BUSY_TIMEOUT_SECONDS", SHORT),
+            mock.patch("leasekit.backends.postgres.backend.BUSY_TIMEOUT_SECONDS", SHORT),
             self.assertRaises(ServerError),
         ):
             locate(ADDRESS).read(*slow)

@@ -183,7 +183,7 @@ class Blocks(Postgres):
 
     def test_an_interrupt_while_a_lock_is_awaited_changes_nothing(self) -> None:
         waiting = self.enter(FencedSink(self.sink, timeout=LIMIT))
-        pid = waiting._connection.info.backend_pid
+        pid = waiting._manager.connection.info.backend_pid
 
         def interrupt() -> None:
             self.until(BLOCKED, pid)

@@ -46,7 +46,7 @@ class Heartbeats(Postgres):
                 self.closed.set()
 
             table.close = last  # type: ignore[method-assign]  # the last that the thread does
-            self.opened.set_result(table._connection.info.backend_pid)
+            self.opened.set_result(table._manager.connection.info.backend_pid)
             return table
 
         return heartbeat(opens, self.held, ttl=9, clock=lambda: self.ticks[0], tick=1e-6)
@@ -95,7 +95,7 @@ class LostConnections(Postgres):
         self.store.write("report", 1, "v")
 
     def kill(self) -> None:
-        pid = self.store._connection.info.backend_pid
+        pid = self.store._manager.connection.info.backend_pid
         self.ask(TERMINATE, pid)
         self.until(GONE, pid)
 

@@ -14,8 +14,9 @@ from unittest import mock
 
 import psycopg
 
-from leasekit.postgres import store as postgres
 from leasekit.postgres import FencedSink, LeaseTable, fresh, tables
+from leasekit.postgres.base import LOCK_FOR_CREATE
+from leasekit.postgres.connection import ConnectionManager
 from leases import Lease, LeaseRow, LeasesError, SinkRow, reconcile, take_over
 from tests.integration import GUIDES
 from tests.integration.postgres_support import (
@@ -33,7 +34,7 @@ class UnlockedOpeningTable(HeldTable):
     """Trust CREATE TABLE IF NOT EXISTS alone."""
 
     def _execute(self, query: Any, values: tuple[Any, ...] = ()) -> Any:
-        return super()._execute("SELECT 1" if query == postgres.OPENING else query, values)
+        return super()._execute("SELECT 1" if query == LOCK_FOR_CREATE else query, values)
 
 
 class Opening(Postgres):
@@ -42,9 +43,9 @@ class Opening(Postgres):
     def opened_during_another(self, kind: Callable[..., Any]) -> None:
         with psycopg.connect() as first, ThreadPoolExecutor(1) as thread:
             first.execute("SELECT set_config('search_path', %s, true)", (self.lease,))
-            first.execute(postgres.OPENING)
+            first.execute(LOCK_FOR_CREATE)
             schema = psycopg.sql.Identifier(self.lease)
-            first.execute(psycopg.sql.SQL(tables.CREATE_LEASE).format(schema))
+            first.execute(psycopg.sql.SQL(tables.CREATE_LEASE).format(schema=schema))
             opened = thread.submit(lambda: kind(self.lease, timeout=LIMIT).close())
             self.until(
                 "SELECT EXISTS (SELECT FROM pg_locks WHERE %s = ANY (pg_blocking_pids(pid)))",
@@ -153,17 +154,19 @@ class Settings(Postgres):
     def committed(self, default: str, *statements: str) -> tuple[str, str]:
         """Seal, or run a block of these, and tell under which settings it was committed."""
         seen: list[Any] = []
+        commit = ConnectionManager.commit
 
-        class Telling(FencedSink):
-            def _execute(self, query: Any, values: tuple[Any, ...] = ()) -> Any:
-                if query == postgres.COMMIT:
-                    for name in ("transaction_isolation", "synchronous_commit"):
-                        seen.extend(super()._execute(f"SHOW {name}").fetchone() or ())
-                return super()._execute(query, values)
+        def record_and_commit(manager: ConnectionManager) -> None:
+            for name in ("transaction_isolation", "synchronous_commit"):
+                seen.extend(manager.execute(f"SHOW {name}").fetchone() or ())
+            commit(manager)
 
         weak = f"-c default_transaction_isolation=serializable -c synchronous_commit={default}"
-        with mock.patch.dict(os.environ, PGOPTIONS=weak), Telling(self.sink) as sink:
-            seen.clear()
+        with (
+            mock.patch.dict(os.environ, PGOPTIONS=weak),
+            FencedSink(self.sink) as sink,
+            mock.patch.object(ConnectionManager, "commit", record_and_commit),
+        ):
             if not statements:
                 sink.seal("report", 1)
             else:
@@ -202,7 +205,7 @@ class Settings(Postgres):
             sink.seal(f"{number:03}", 1)
         rows = sink.rows()
         self.assertEqual(next(rows).resource, "000")
-        self.assertEqual(self.ask(STATE, sink._connection.info.backend_pid), "idle")
+        self.assertEqual(self.ask(STATE, sink._manager.connection.info.backend_pid), "idle")
         sink.seal("204b", 1)
         self.assertEqual(len(list(rows)), 205)
 
@@ -303,9 +306,11 @@ class Timeouts(Postgres):
             (sink, lambda: sink.seal("report", 2)),  # two statements that wait
             (table, lambda: table.guard(lease, now=0).__enter__()),  # one that waits twice
         ):
-            self.holding, pid = threading.Event(), store._connection.info.backend_pid
-            with self.subTest(store._table), ThreadPoolExecutor(1) as thread:
-                held = thread.submit(self.held_in_turn, store._database, store._table, pid)
+            self.holding, pid = threading.Event(), store._manager.connection.info.backend_pid
+            with self.subTest(store._table_name), ThreadPoolExecutor(1) as thread:
+                held = thread.submit(
+                    self.held_in_turn, store._manager.schema, store._table_name, pid
+                )
                 self.assertTrue(self.holding.wait(LIMIT))
                 self.assertRaises(psycopg.errors.LockNotAvailable, call)
                 held.result(LIMIT)

@@ -30,11 +30,11 @@ class PlainRead:
     """Decide by a plain SELECT, then upsert: right under SQLite's BEGIN IMMEDIATE, wrong here."""
 
     def _insert_or_lock(self: Any, first: tuple[Any, ...], **_: bool) -> Any:
-        row = self._execute(self._one, first[:1]).fetchone()
+        row = self._execute(self._get_sql, first[:1]).fetchone()
         if row is None:
             self._execute(self.upsert, first)
             return None
-        return self._type._make(row)
+        return self._row_type._make(row)
 
 
 class PlainReadSink(PlainRead, HeldSink):
@@ -57,11 +57,11 @@ class LockAboveTheFenceSink(HeldSink):
     """Lock the row only where the fence must be raised: equal epochs then go by a plain read."""
 
     def _insert_or_lock(self: Any, first: tuple[Any, ...], **_: bool) -> Any:
-        if self._execute(self._first, first).rowcount == 1:
+        if self._execute(self._insert_sql, first).rowcount == 1:
             return None
-        row = self._type._make(self._execute(self._one, first[:1]).fetchone())
+        row = self._row_type._make(self._execute(self._get_sql, first[:1]).fetchone())
         if first[1] > row.fence:
-            row = self._type._make(self._execute(self._lock, first[:1]).fetchone())
+            row = self._row_type._make(self._execute(self._lock_sql, first[:1]).fetchone())
         return row
 
 
@@ -69,9 +69,11 @@ class OneSnapshotSink(HeldSink):
     """Insert and read in one statement: it reads in the snapshot from before the wait."""
 
     def _insert_or_lock(self: Any, first: tuple[Any, ...], **_: bool) -> Any:
-        both = f"WITH new AS ({self._first} RETURNING 1) SELECT * FROM sink WHERE resource = %s"
+        both = (
+            f"WITH new AS ({self._insert_sql} RETURNING 1) SELECT * FROM sink WHERE resource = %s"
+        )
         row = self._execute(both, (*first, first[0])).fetchone()
-        return None if row is None else self._type._make(row)
+        return None if row is None else self._row_type._make(row)
 
 
 class UnlockedGuardTable(HeldTable):

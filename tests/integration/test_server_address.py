@@ -22,7 +22,8 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.backends.postgres.session import PostgresBackend, told
+from leasekit.backends.postgres import PostgresBackend
+from leasekit.backends.postgres.errors import to_server_error
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
@@ -161,14 +162,14 @@ class AddressTest(CommandTest):
 
     def test_backend_makes_one_connection_attempt_with_the_call_timeout(self) -> None:
         backend = locate(f"postgresql://127.0.0.1:{self.port}/jobs")
-        with mock.patch("leasekit.backends.postgres.session.connect", side_effect=PASSING[0]) as connects:
+        with mock.patch("leasekit.postgres.connection.connect", side_effect=PASSING[0]) as connects:
             self.assertRaises(ServerError, backend.exists)
             self.assertRaises(ServerError, backend.session, 3.5)
             self.assertRaises(ServerError, backend.session, 0.1)
         self.assertEqual([call.args[1] for call in connects.mock_calls], [5, 4, 2])
 
     def test_an_error_passes_by_its_code(self) -> None:
-        passes = {kind for kind in PASSING + LASTING if is_transient(told(kind("")))}
+        passes = {kind for kind in PASSING + LASTING if is_transient(to_server_error(kind("")))}
         self.assertEqual(passes, {*PASSING})
 
     def told(self, fails: str) -> Exception:
@@ -294,7 +295,7 @@ class ServedTest(Addressed, HoldTest):
                 raise errors.pop()
             return connect(server, seconds)
 
-        with mock.patch("leasekit.backends.postgres.session.connect", connect_later):
+        with mock.patch("leasekit.postgres.connection.connect", connect_later):
             enter(hold("job"))
         self.assertEqual(errors, [])
         self.assertEqual(self.stored("SELECT epoch, deadline FROM lease"), [(1, 0)])
@@ -314,7 +315,7 @@ class ServedTest(Addressed, HoldTest):
         address = f"{self.address}%20-cwork_mem%3D1MB"
         for db, left in ((self.address, ""), (address, "-cwork_mem=1MB")):
             with closing(locate(db).session(1)) as session:
-                told = session.leases._connection.info.options  # type: ignore[attr-defined]
+                told = session.leases._manager.connection.info.options  # type: ignore[attr-defined]
                 self.assertEqual(told, left)
         self.assertEqual(self.stored("SELECT * FROM lease"), [])
 
@@ -352,7 +353,7 @@ class ServedTest(Addressed, HoldTest):
         for timeout, limit in (0.1, 2), (3, 4):
             with closing(PostgresBackend(self.address).session(timeout)) as session:
                 self.assertEqual(session.read((own, {})).results, [[(limit - 1,)]])
-                self.assertEqual(session.leases._connection.limit, limit)
+                self.assertEqual(session.leases._manager.connection.limit, limit)
 
     def test_a_refusal_of_the_server_is_one_line(self) -> None:
         address = "postgresql:///postgres?options=-csearch_path%3Dmissing"

@@ -9,27 +9,23 @@ import errno
 import os
 import socket
 import time
-from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
+from itertools import pairwise
 from typing import Any, Final
 from unittest import mock
 
 import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
-from leasekit.backends.postgres import session as server
 from leasekit.backends.base import clock
-from leasekit.backends.postgres.session import (
-    PostgresBackend,
-    PostgresSession,
-    PostgresTransaction,
-    ServerLeases,
-)
+from leasekit.backends.postgres import PostgresBackend, dialect
+from leasekit.backends.postgres.session import BEGIN_WRITE, PostgresTransaction
 from leasekit.backends.retry import is_transient
 from leasekit.backends.urls import locate
-from leasekit.errors import ServerError
+from leasekit.errors import ServerBusy, ServerError
+from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
 from leasekit.queue import sql, transitions
 from leasekit.queue.store import JobStore, job_queries
@@ -58,7 +54,7 @@ class Queued(Addressed, QueueTest):
     def setUp(self) -> None:
         super().setUp()
         self.frozen = ""
-        said, clocks = server.render_sql, [server.WORDS[word] for word in ("now", "clock")]
+        said, clocks = dialect.render_sql, [dialect.DIALECT[word] for word in ("now", "clock")]
 
         def later(statement: str) -> str:
             """Put the clock right in each statement."""
@@ -67,9 +63,10 @@ class Queued(Addressed, QueueTest):
                 told = told.replace(word, f"({self.frozen or word} + {self.clock.away // 10**6})")
             return told
 
-        patch = mock.patch.object(server, "render_sql", later)
-        patch.start()
-        self.addCleanup(patch.stop)
+        for module in "session", "server_clock":
+            patch = mock.patch(f"leasekit.backends.postgres.{module}.render_sql", later)
+            patch.start()
+            self.addCleanup(patch.stop)
 
     def freeze(self) -> None:
         """Let the server's clock stand still between the jumps."""
@@ -139,10 +136,10 @@ class PlanTest(Queued):
 
     def test_by_an_index_whether_it_has_counted_the_jobs_or_not(self) -> None:
         add("first")
-        picks = server.render_sql(sql.LOCK_NEXT_JOB) % {"excluded_name": "''", "grace_ms": 0}
+        picks = dialect.render_sql(sql.LOCK_NEXT_JOB) % {"excluded_name": "''", "grace_ms": 0}
         with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
             plain.execute(MANY)
-            plain.execute(server.IN_ORDER.partition(";")[2].encode())
+            plain.execute(BEGIN_WRITE.partition(";")[2].encode())
             for _ in range(2):
                 told = str(plain.execute(f"EXPLAIN {picks}".encode()).fetchall())
                 self.assertIn("Index Scan using leases_job_due", told)
@@ -213,7 +210,7 @@ class ServedTest(Queued):
 
     def test_a_lease_that_was_taken_meanwhile_is_left_alone(self) -> None:
         add("a")
-        ends = PostgresTransaction.end
+        ends = PostgresTransaction.commit
 
         def late(turn: PostgresTransaction) -> None:
             """Let an older worker, which locks no job, take the lease first."""
@@ -221,7 +218,7 @@ class ServedTest(Queued):
                 self.stored("INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING 1")
             ends(turn)
 
-        with mock.patch.object(PostgresTransaction, "end", late):
+        with mock.patch.object(PostgresTransaction, "commit", late):
             self.assertIsNone(self.begin())
         self.assertEqual(self.stored("SELECT owner, epoch FROM lease"), [("B", 1)])
         self.assertEqual(self.jobs(), [("a", "open", 0)])
@@ -239,7 +236,7 @@ class ServedTest(Queued):
 
     def test_a_connection_that_is_lost_between_two_trips_changes_nothing(self) -> None:
         add("a")
-        session = PostgresSession(PostgresBackend(self.address), 1)
+        session = PostgresBackend(self.address).session(1)
         self.addCleanup(session.close)
         change = "UPDATE leases_job SET attempts = {attempts}", {"attempts": 9}
         for knows in False, True:
@@ -247,7 +244,7 @@ class ServedTest(Queued):
                 with session.transaction(*job_queries("a")) as turn:
                     self.stored(CUT)
                     if knows:
-                        self.assertRaises(psycopg.Error, session._line.go, ["SELECT 1"])
+                        self.assertRaises(psycopg.Error, session._manager.execute, "SELECT 1")
                     turn.update_row(*change)
             self.assertEqual(self.jobs(), [("a", "open", 0)])
         with session.transaction(*job_queries("a")) as turn:  # it goes on, on a new one
@@ -255,32 +252,30 @@ class ServedTest(Queued):
         self.assertEqual(self.jobs(), [("a", "open", 9)])
 
     def test_nor_does_a_hold_inside_its_claim(self) -> None:
-        commit, taken = ServerLeases._commit, list[object]()
+        commit, taken = ConnectionManager.commit, list[object]()
 
-        def late(leases: ServerLeases) -> None:
+        def late(manager: ConnectionManager) -> None:
             """Let somebody else take the name first, once the server lets them."""
             if not taken:
                 with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
                     row = "INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING owner"
                     taken.extend(plain.execute(row).fetchall())
-            commit(leases)
+            commit(manager)
 
         enter(hold("first"))
-        with mock.patch.object(ServerLeases, "_commit", late):
+        with mock.patch.object(ConnectionManager, "commit", late):
             self.assertRaises(Taken, enter, hold("a", ttl=2))
         self.assertEqual(taken, [("B",)])
 
     def test_a_job_costs_two_trips(self) -> None:
         add(*map(str, range(20)))
-        go, trips = server._Line.go, list[int]()
-
-        def counted(line: server._Line, statements: Iterable[str]) -> list[Any]:
-            trips.append(1)
-            return go(line, statements)
-
-        with mock.patch.object(server._Line, "go", counted):
-            self.work(test_queue.nothing)
-        self.assertLess(len(trips), 2 * 20 + 10)  # and a few for the beginning and the end
+        counts = []
+        # psycopg waits once for each round trip.
+        with mock.patch.object(
+            Connection, "wait", autospec=True, side_effect=Connection.wait
+        ) as wait:
+            self.work(lambda held: counts.append(wait.call_count), ttl=600)
+        self.assertEqual([after - before for before, after in pairwise(counts)], [2] * 19)
 
     def test_a_machine_whose_clock_is_wrong_waits_as_long_as_others(self) -> None:
         add("a")
@@ -321,7 +316,7 @@ class ServedTest(Queued):
             return take(jobs, *what, **more)
 
         with (
-            mock.patch("leasekit.backends.postgres.session.connect", connect_later),
+            mock.patch("leasekit.postgres.connection.connect", connect_later),
             mock.patch.object(JobStore, "complete_and_claim", take_later),
         ):
             self.assertEqual(self.work(test_queue.nothing, attempts=1), [])
@@ -375,6 +370,6 @@ class NoteTest(Addressed, CommandTest):
         self.assertEqual(self.leases("work", "false"), (0, "", told))
 
     def test_a_server_that_is_away_as_a_worker_starts_is_waited_for(self) -> None:
-        away = server.ServerBusy("the database system is starting up")
+        away = ServerBusy("the database system is starting up")
         with mock.patch.object(PostgresBackend, "exists", side_effect=[away, True]):
             self.assertEqual(self.here("work", "false"), (0, "", ""))

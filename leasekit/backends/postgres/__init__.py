@@ -8,4 +8,11 @@ The tables are in the schema `public`, unless the URL selects another as it woul
 so the backend removes it from the URL and sets `search_path` in each transaction instead.
 """
 
-from leasekit.backends.postgres.session import PostgresBackend as PostgresBackend
+from leases import LeasesError
+
+try:
+    from leasekit.backends.postgres.backend import PostgresBackend as PostgresBackend
+except ImportError:
+    raise LeasesError(
+        "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1'"
+    ) from None

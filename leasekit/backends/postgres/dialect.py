@@ -1,0 +1,35 @@
+"""Translate the backends' SQL templates for PostgreSQL."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from typing import Final
+
+from leasekit.backends.base import Dialect
+
+_MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
+_NAMES: Final = "json_array_elements_text(%(names)s::json) AS added (name)"
+_TABLES: Final = "SELECT tablename AS name FROM pg_tables WHERE schemaname = current_schema()"
+
+DIALECT: Final = Dialect(
+    parameter_format="%({})s",
+    serial="bigint GENERATED ALWAYS AS IDENTITY",
+    integer="bigint",
+    text='text COLLATE "C"',  # job names are compared with the lease table's, which use "C"
+    now=_MILLISECONDS.format("statement_timestamp"),
+    clock=_MILLISECONDS.format("clock_timestamp"),
+    tables=f'({_TABLES}) AS "all"',
+    for_update="FOR UPDATE",
+    skip_locked="FOR UPDATE SKIP LOCKED",
+    each_name="added.name",
+    from_names=f"FROM {_NAMES}",
+    in_names=f"IN (SELECT added.name FROM {_NAMES})",
+)
+READ_CLOCK: Final = "SELECT {clock}"
+
+
+@cache
+def render_sql(template: str) -> str:
+    """Return the SQL for a template, with psycopg's placeholders for its parameters."""
+    return re.sub(r"INDEXED BY \w+", "", template).format_map(DIALECT)

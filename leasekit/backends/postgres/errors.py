@@ -1,0 +1,66 @@
+"""Translate psycopg's exceptions to `ServerError` and its subclasses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import psycopg
+
+from leasekit.errors import ServerBusy, ServerError, Unfit
+from leasekit.postgres.driver import Refused, one_line
+
+TRANSIENT_SQLSTATES: Final = (  # codes, or classes of codes
+    "08",  # connection exception
+    "0A000",  # feature not supported: a standby's response to BEGIN READ WRITE
+    "25006",  # read-only transaction
+    "25P03",  # idle-in-transaction timeout
+    "25P04",  # transaction timeout
+    "40",  # transaction rollback, such as a deadlock
+    "53",  # insufficient resources, such as disk space or connections
+    "55",  # object not in prerequisite state, such as a lock timeout
+    "57",  # operator intervention, such as a shutdown or a statement timeout
+    "58",  # system error, such as an I/O error
+)
+HINTS: Final = {  # each is appended to a message that contains its key
+    "permission denied for schema": "ask its owner to GRANT USAGE, CREATE ON SCHEMA",
+    "permission denied for table": "ask its owner to GRANT SELECT, INSERT, UPDATE, DELETE",
+    "index row": "the name is too long",
+    "unsupported startup parameter": "pgbouncer needs ignore_startup_parameters = options",
+    "query_wait_timeout": "pgbouncer had no free connection: increase its default_pool_size",
+    "no response from": "it may be hung, or pgbouncer has no free connection (default_pool_size)",
+    "no equivalent in encoding": "use a database created with ENCODING 'UTF8'",
+}
+
+
+@contextmanager
+def translate_errors() -> Iterator[None]:
+    """Raise a `ServerError` in place of any psycopg exception from the block."""
+    try:
+        yield
+    except psycopg.Error as error:
+        raise to_server_error(error) from error
+
+
+def to_server_error(error: psycopg.Error) -> ServerError:
+    """Return the backend's exception for one of psycopg's."""
+    message = describe_error(error)
+    if _is_transient(error):
+        return ServerBusy(message)
+    if isinstance(error, (psycopg.DataError, psycopg.errors.ProgramLimitExceeded)):
+        return Unfit(message)
+    return ServerError(message)
+
+
+def describe_error(error: psycopg.Error) -> str:
+    """Return the error's message on one line, followed by any hint for fixing it."""
+    message = one_line(error.diag.message_primary or error)
+    hints = [hint for symptom, hint in HINTS.items() if symptom in message]
+    return "; ".join([message, *hints])
+
+
+def _is_transient(error: psycopg.Error) -> bool:
+    if error.sqlstate:
+        return error.sqlstate.startswith(TRANSIENT_SQLSTATES)
+    return isinstance(error, psycopg.OperationalError) and not isinstance(error, Refused)

@@ -1,0 +1,298 @@
+"""Connect, begin, commit, roll back and reconnect, for the tables and the backend alike.
+
+What happens when the connection is lost depends on when the loss is noticed:
+
+- At BEGIN, the transaction starts again on a new connection, immediately and only once.
+- During the transaction, psycopg's error propagates. Nothing has changed.
+- At COMMIT, `OutcomeUnknown` is raised, unless the server reports that it had already rolled back.
+
+The next transaction reconnects. Waiting for an unavailable server is left to the caller.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Final, TypeVar
+
+import psycopg
+from psycopg.pq import TransactionStatus
+from psycopg.rows import TupleRow
+
+from leasekit.postgres.driver import Connection, Unanswered, connect, one_line
+from leases import OutcomeUnknown
+
+Values = tuple[str | int | None, ...]
+NamedValues = Mapping[str, str | int | None]
+Statement = tuple[str, NamedValues]
+_Result = TypeVar("_Result")
+
+MIN_CONNECT_TIMEOUT_SECONDS: Final = 2  # libpq's minimum
+MIN_LOCK_TIMEOUT_SECONDS: Final = 0.001  # 0 would disable the timeout
+MAX_LOCK_TIMEOUT_SECONDS: Final = 2_147_483  # the server accepts up to 2**31 - 1 ms
+MIN_STATEMENT_TIMEOUT_SECONDS: Final = 1.0  # on a busy machine, even unblocked statements take time
+RESPONSE_MARGIN_SECONDS: Final = 1.0  # lets the server report its own timeout first
+# Lowering the server's timeouts costs a round trip, so it waits until only this fraction remains.
+TIMEOUT_UPDATE_THRESHOLD: Final = 0.9
+
+BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
+COMMIT: Final = "COMMIT"
+# Sent in every transaction, because user SQL can change the session's settings and a pooler can
+# switch sessions. Unless pg_temp comes last, a temporary table named `sink` hides the real one.
+SETTINGS: Final = """
+SET LOCAL search_path = {schema}, pg_temp;
+SET LOCAL client_encoding = 'UTF8';
+SELECT set_config('synchronous_commit', CASE current_setting('synchronous_commit')
+                  WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true);
+"""
+# lock_timeout applies to each lock separately, so statement_timeout limits their sum. The idle
+# timeout releases the locks of a client that is paused between two statements.
+TIMEOUTS: Final = """
+SET LOCAL lock_timeout = {lock_ms}; SET LOCAL statement_timeout = {statement_ms};
+SET LOCAL idle_in_transaction_session_timeout = {statement_ms}
+"""
+# A connection exception, and a standby's response to BEGIN READ WRITE.
+RECONNECT_SQLSTATES: Final = ("08", "0A000")
+
+
+class ConnectionManager:
+    """One thread's connection to a schema. Its users run their transactions one at a time.
+
+    Call each `begin` method inside a `try` whose `finally` clause calls `rollback`.
+
+    Args:
+        conninfo: A libpq connection string. It can contain a password: never print or store it.
+        schema: The schema that unqualified table names refer to.
+        has_response_timeout: Whether to disconnect from a server that stops responding.
+    """
+
+    def __init__(self, conninfo: str, schema: str, *, has_response_timeout: bool = False) -> None:
+        self.conninfo = conninfo
+        self.schema = schema
+        # Before psycopg 3.2, `sql.Identifier` cannot quote a name without a connection.
+        self.quoted_schema = '"' + schema.replace('"', '""') + '"'
+        self._settings = SETTINGS.format(schema=self.quoted_schema)
+        self._has_response_timeout = has_response_timeout
+        self._pid = os.getpid()
+        self._user_ids: set[int] = set()
+        self._connection: Connection | None = None
+        # The current transaction's total lock timeout, the monotonic time at which it expires, and
+        # the part of it that remained when the server's timeouts were last set.
+        self._timeout_seconds = 0.0
+        self._lock_deadline = math.inf
+        self._server_timeout_seconds = 0.0
+
+    # ---- Connecting
+
+    @property
+    def connection(self) -> Connection:
+        """The latest connection, which may be closed."""
+        if self._connection is None:
+            raise psycopg.OperationalError("the connection has not been opened")
+        return self._connection
+
+    def _is_connected(self) -> bool:
+        return self._connection is not None and not self._connection.closed
+
+    def ensure_connected(self, timeout_seconds: float) -> None:
+        """Connect, unless a connection is open."""
+        if self._is_connected():
+            return
+        connect_timeout = max(MIN_CONNECT_TIMEOUT_SECONDS, math.ceil(timeout_seconds))
+        connection = connect(self.conninfo, connect_timeout)
+        # Existing cursors are unaffected if user code changes the row factory or the adapters.
+        self._cursor = connection.cursor()
+        self._binding_cursor = psycopg.ClientCursor(connection)
+        self._connection = connection
+
+    def disconnect(self) -> None:
+        """Close the connection. A forked child leaves its parent's connection alone."""
+        if self._connection is not None and os.getpid() == self._pid:
+            self._connection.close()
+
+    def add_user(self, user: object) -> None:
+        """Keep the connection open until `user` is removed."""
+        self._user_ids.add(id(user))
+
+    def remove_user(self, user: object) -> None:
+        """Remove `user` if it is present, and disconnect if no user remains."""
+        self._user_ids.discard(id(user))
+        if not self._user_ids:
+            self.disconnect()
+
+    # ---- Beginning a transaction
+
+    def run(
+        self, operation: Callable[[], _Result], timeout_seconds: float, *, commit: bool = True
+    ) -> _Result:
+        """Call `operation` in a transaction. A read needs no commit, whose reply could be lost."""
+        try:
+            self.begin(BEGIN, timeout_seconds)
+            result = operation()
+            if commit:
+                self.commit()
+            return result
+        finally:
+            self.rollback()
+
+    def begin(
+        self, begin_sql: str, timeout_seconds: float, queries: Sequence[Statement] = ()
+    ) -> list[list[TupleRow]]:
+        """Begin a transaction and run `queries`, in one round trip. Return their result sets."""
+        self.rollback()  # an interrupt may have cut the previous rollback short
+        if self._is_connected():
+            try:
+                return self._send_begin(begin_sql, timeout_seconds, queries)
+            except Unanswered:
+                raise  # a new connection would wait just as long
+            except psycopg.Error as error:
+                if queries and not self._is_connection_failure(error):
+                    raise
+                self.disconnect()
+        self.ensure_connected(timeout_seconds)
+        return self._send_begin(begin_sql, timeout_seconds, queries)
+
+    def begin_for_user(self, timeout_seconds: float) -> None:
+        """Begin a transaction for user SQL, by turning off autocommit so that psycopg sends BEGIN.
+
+        If the user's SQL contains a COMMIT, psycopg begins another transaction. The statements that
+        follow can then still be rolled back.
+        """
+        self.begin("", timeout_seconds)
+
+    def _send_begin(
+        self, begin_sql: str, timeout_seconds: float, queries: Sequence[Statement]
+    ) -> list[list[TupleRow]]:
+        connection = self.connection
+        autocommit = bool(begin_sql)  # psycopg's own BEGIN costs a separate round trip
+        if connection.autocommit != autocommit:
+            connection.autocommit = autocommit
+        if self._has_response_timeout:
+            connection.limit = _statement_timeout(timeout_seconds) + RESPONSE_MARGIN_SECONDS
+        self._timeout_seconds = timeout_seconds
+        self._server_timeout_seconds = timeout_seconds
+        self._lock_deadline = time.monotonic() + timeout_seconds
+
+        setup = begin_sql + self._settings + _timeouts_sql(timeout_seconds)
+        bound_queries = [self.bind(query, values) for query, values in queries]
+        cursor = self._send("; ".join([setup, *bound_queries]))
+        if not queries:
+            return []
+        _settings_result, *results = _result_sets(cursor)
+        return results
+
+    def _is_connection_failure(self, error: psycopg.Error) -> bool:
+        """Return whether `error` was caused by the connection rather than by a query."""
+        if not self._is_connected():
+            return True
+        if error.sqlstate:
+            return error.sqlstate.startswith(RECONNECT_SQLSTATES)
+        return isinstance(error, psycopg.OperationalError)
+
+    # ---- Running statements
+
+    def bind(self, statement: str, values: NamedValues) -> str:
+        """Return `statement` with its values inlined, so that it can be sent with others."""
+        return self._binding_cursor.mogrify(statement, values) if values else statement
+
+    def execute(self, statement: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
+        """Run a statement, waiting for locks for what remains of the transaction's timeout."""
+        try:
+            self._lower_timeouts()
+            return self._send(statement, values)
+        except psycopg.errors.QueryCanceled as error:
+            if time.monotonic() < self._lock_deadline:
+                raise  # cancelled by another client, not by statement_timeout
+            message = f"timed out after {self._timeout_seconds:g} s waiting for a database lock"
+            raise psycopg.errors.LockNotAvailable(message) from error
+
+    def clear_lock_deadline(self) -> None:
+        """Stop limiting the total time for which the current transaction waits for locks."""
+        self._lock_deadline = math.inf
+
+    def _lower_timeouts(self) -> None:
+        remaining = max(MIN_LOCK_TIMEOUT_SECONDS, self._lock_deadline - time.monotonic())
+        if remaining < self._server_timeout_seconds * TIMEOUT_UPDATE_THRESHOLD:
+            self._server_timeout_seconds = remaining
+            self._send(_timeouts_sql(remaining))
+
+    def _send(self, sql: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
+        """Make one round trip."""
+        try:
+            return self._cursor.execute(sql, values or None)  # with None, % is not special
+        except psycopg.Error as error:
+            if error.diag.severity_nonlocalized in ("FATAL", "PANIC"):
+                self.disconnect()  # the server has ended the session, but libpq may not know yet
+            raise
+
+    # ---- Ending a transaction
+
+    def commit(self) -> None:
+        """Commit. Raise OutcomeUnknown if the reply is lost."""
+        with self._detect_lost_commit(one_line):
+            self.execute(COMMIT)
+
+    def commit_batch(
+        self, statements: Sequence[str], describe_error: Callable[[psycopg.Error], str]
+    ) -> None:
+        """Run statements and commit, in one round trip. Raise OutcomeUnknown as `commit` does."""
+        with self._detect_lost_commit(describe_error):
+            self._send("; ".join([*statements, COMMIT]))
+
+    @contextmanager
+    def _detect_lost_commit(self, describe_error: Callable[[psycopg.Error], str]) -> Iterator[None]:
+        try:
+            yield
+        except psycopg.errors.IdleInTransactionSessionTimeout:
+            raise  # the server rolled back before it received the COMMIT
+        except psycopg.Error as error:
+            if self._is_connected():
+                raise
+            message = f"the reply to COMMIT was lost: {describe_error(error)}"
+            raise OutcomeUnknown(message) from error
+
+    def rollback(self) -> None:
+        """End any open transaction, by disconnecting if necessary. Do nothing in a forked child."""
+        if self._is_idle() or os.getpid() != self._pid:
+            return
+        with suppress(psycopg.Error):
+            psycopg.Connection.rollback(self.connection)  # `Connection` disables its own method
+        if not self._is_idle():
+            self.disconnect()
+
+    def _is_idle(self) -> bool:
+        if self._connection is None:
+            return True
+        return self._connection.pgconn.transaction_status == TransactionStatus.IDLE
+
+
+def clamp_timeout(seconds: float) -> float:
+    """Return the nearest lock timeout that the server supports."""
+    return max(MIN_LOCK_TIMEOUT_SECONDS, min(seconds, MAX_LOCK_TIMEOUT_SECONDS))
+
+
+def to_milliseconds(seconds: float) -> int:
+    """Convert a timeout, rounding up so that it does not become 0."""
+    return math.ceil(seconds * 1000)
+
+
+def _statement_timeout(lock_timeout_seconds: float) -> float:
+    return max(lock_timeout_seconds, MIN_STATEMENT_TIMEOUT_SECONDS)
+
+
+def _timeouts_sql(seconds: float) -> str:
+    return TIMEOUTS.format(
+        lock_ms=to_milliseconds(seconds), statement_ms=to_milliseconds(_statement_timeout(seconds))
+    )
+
+
+def _result_sets(cursor: psycopg.Cursor[TupleRow]) -> Iterator[list[TupleRow]]:
+    """Yield the rows of each statement, skipping statements such as SET that have no columns."""
+    while True:
+        if cursor.pgresult and cursor.pgresult.nfields:
+            yield cursor.fetchall()
+        if not cursor.nextset():
+            return
