@@ -30,7 +30,6 @@ def fresh() -> Iterator[tuple[str, str]]:
     Raises:
         EtcdError: etcd was unavailable or rejected the request.
         psycopg.Error: PostgreSQL was unavailable, or a schema cannot be created or dropped.
-
     """
-    with etcd.fresh() as (leases, _), postgres.fresh() as (_, sink):
-        yield leases, sink
+    with etcd.fresh() as (key_prefix, _), postgres.fresh() as (_, schema):
+        yield key_prefix, schema

@@ -14,8 +14,9 @@ import socket
 import threading
 import time
 from datetime import timedelta
+from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from leasekit.errors import EtcdError
@@ -25,14 +26,21 @@ __all__ = ["Client", "Doubt", "EtcdError"]
 
 _Self = TypeVar("_Self", bound="Client")
 
-SHORTEST, LONGEST = 0.5, 86400.0  # seconds; a network needs some, and a socket takes no more
-PAUSE = 0.02  # seconds between two rounds over all endpoints
-# gRPC's codes of an answer by which nothing was done: INVALID_ARGUMENT, PERMISSION_DENIED,
-# UNIMPLEMENTED, UNAUTHENTICATED. https://grpc.io/docs/guides/status-codes/
-REFUSED = (3, 7, 12, 16)
-# RESOURCE_EXHAUSTED settles it by the next read: etcd applies the write that exceeds the quota,
-# and then answers "database space exceeded" all the same.
-EXHAUSTED = 8
+DEFAULT_PORT: Final = 2379
+MIN_TIMEOUT_SECONDS: Final = 0.5  # leaves time for the network
+MAX_TIMEOUT_SECONDS: Final = 86400.0  # sockets reject very large timeouts
+RETRY_DELAY_SECONDS: Final = 0.02  # after each pass over all endpoints
+
+# gRPC status codes (https://grpc.io/docs/guides/status-codes/) of a request that had no effect.
+REJECTED_CODES: Final = (
+    3,  # INVALID_ARGUMENT
+    7,  # PERMISSION_DENIED
+    12,  # UNIMPLEMENTED
+    16,  # UNAUTHENTICATED
+)
+# etcd applies the write that exceeds its quota, but still returns "database space exceeded". The
+# next read shows whether a write with this code took effect.
+RESOURCE_EXHAUSTED: Final = 8
 
 
 class Doubt(Exception):
@@ -43,7 +51,6 @@ class Doubt(Exception):
 
     Attributes:
         answered: True if etcd has finished with the request, so it cannot take effect later.
-
     """
 
     def __init__(self, answered: bool) -> None:
@@ -51,14 +58,14 @@ class Doubt(Exception):
         self.answered = answered
 
 
-class _Socket(socket.socket):
-    """A socket whose reads end by a point in time, also if the bytes come one by one."""
+class _DeadlineSocket(socket.socket):
+    """A socket whose reads share one monotonic deadline, even if the bytes arrive one by one."""
 
-    by = 0.0
+    deadline = 0.0
 
     def recv_into(self, *args: Any, **options: Any) -> int:
-        """Read what has come, before the time is up."""
-        self.settimeout(_left(self.by))
+        """Receive data, or raise TimeoutError at the deadline."""
+        self.settimeout(_seconds_until(self.deadline))
         return super().recv_into(*args, **options)
 
 
@@ -69,26 +76,26 @@ class Client:
         database: The key prefix.
         timeout: The time limit for one call, in seconds or as a `timedelta`, clamped to between 0.5
             seconds and one day.
-
     """
 
     def __init__(self, database: str, *, timeout: float | timedelta = 5.0) -> None:
         timeout = to_seconds("timeout", timeout)
         check_name("database", database)
-        self._database = database
-        self._timeout = min(max(timeout, SHORTEST), LONGEST)
-        self._endpoints = _endpoints()
-        self._tried = ", ".join(f"{host}:{port}" for host, port in self._endpoints)
-        self._at = 0  # the endpoint in use
-        self._why = ""  # the last failure of any
+        self._prefix = database
+        self._timeout = min(max(timeout, MIN_TIMEOUT_SECONDS), MAX_TIMEOUT_SECONDS)
+        self._endpoints = _read_endpoints()
+        self._endpoint_names = ", ".join(f"{host}:{port}" for host, port in self._endpoints)
+        self._endpoint_index = 0
+        self._last_failure = ""  # of any endpoint, during the current call
         self._http = HTTPConnection(*self._endpoints[0])
-        self._closed = False
-        self._process, self._thread = os.getpid(), threading.get_ident()
+        self._is_closed = False
+        self._pid = os.getpid()
+        self._thread_id = threading.get_ident()
 
     def close(self) -> None:
         """Close the connection. Does nothing if it is already closed, or in a forked child."""
-        if os.getpid() == self._process:
-            self._closed = True
+        if os.getpid() == self._pid:
+            self._is_closed = True
             self._http.close()
 
     def __enter__(self: _Self) -> _Self:
@@ -97,99 +104,109 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _ready(self) -> float:
-        """Refuse a call that would mix two callers' answers; give the time at which it is over."""
-        if (os.getpid(), threading.get_ident()) != (self._process, self._thread):
+    def _start_call(self) -> float:
+        """Check that the client is usable, and return the monotonic deadline of a new call."""
+        # Two threads or processes on one connection would read each other's responses.
+        if os.getpid() != self._pid or threading.get_ident() != self._thread_id:
             raise RuntimeError(
-                f"etcd store {self._database!r} was opened in another process or thread; "
+                f"etcd store {self._prefix!r} was opened in another process or thread; "
                 "open it again here"
             )
-        if self._closed:
-            raise RuntimeError(f"etcd store {self._database!r} is closed")
-        self._why = ""
+        if self._is_closed:
+            raise RuntimeError(f"etcd store {self._prefix!r} is closed")
+        self._last_failure = ""
         return time.monotonic() + self._timeout
 
-    def _ask(self, call: str, body: object, until: float, *, once: bool = False) -> dict[str, Any]:
-        """Post to one endpoint after the other until one answers.
+    def _request(
+        self, method: str, body: object, deadline: float, *, send_once: bool = False
+    ) -> dict[str, Any]:
+        """Post a request to each endpoint in turn, and return the first successful response.
 
-        With `once`, raises Doubt as soon as a request may have arrived that was not answered.
-        Raises EtcdError after a plain refusal, and when the time is up before this request was
-        sent.
+        Raises:
+            Doubt: With `send_once`, a request failed after it may have reached etcd.
+            EtcdError: etcd rejected the request, or the deadline passed before the next attempt.
         """
-        text = json.dumps(body).encode()
+        payload = json.dumps(body).encode()
         while True:
-            by, sent, code = self._share(until), False, None
+            attempt_deadline = self._attempt_deadline(deadline)
+            sent = False
+            code = None
             try:
-                self._connect(by)
+                self._connect(attempt_deadline)
                 sent = True
-                self._http.request("POST", f"/v3/kv/{call}", text)
+                self._http.request("POST", f"/v3/kv/{method}", payload)
                 response = self._http.getresponse()
                 reply = json.loads(response.read())
                 if not isinstance(reply, dict):
                     raise ValueError("the response is not from etcd (expected a JSON object)")
             except (OSError, HTTPException, ValueError) as error:
-                if not self._why or not isinstance(error, TimeoutError):  # that says the least
-                    self._why = f"{type(error).__name__}: {error}"
+                # Any earlier failure is more informative than a timeout.
+                if not self._last_failure or not isinstance(error, TimeoutError):
+                    self._last_failure = f"{type(error).__name__}: {error}"
             else:
-                if response.status == 200:
+                if response.status == HTTPStatus.OK:
                     return reply
                 code = reply.get("code")
-                self._why = reply.get("message") or reply.get("error") or str(response.status)
-                if code in REFUSED:
-                    raise EtcdError(f"{self._tried}: {self._why}")
-            self._next(until)
-            if sent and once:
-                raise Doubt(code == EXHAUSTED)
+                self._last_failure = (
+                    reply.get("message") or reply.get("error") or str(response.status)
+                )
+                if code in REJECTED_CODES:
+                    raise EtcdError(f"{self._endpoint_names}: {self._last_failure}")
+            self._switch_endpoint(deadline)
+            if sent and send_once:
+                raise Doubt(answered=code == RESOURCE_EXHAUSTED)
 
-    def _share(self, until: float) -> float:
-        """Give the time by which the endpoint in use must have answered."""
+    def _attempt_deadline(self, deadline: float) -> float:
+        """Return the time by which the current endpoint must respond."""
         now = time.monotonic()
-        if until <= now:
-            wrong = f"no response within {self._timeout} s from {self._tried}"
-            raise EtcdError(f"{wrong} ({self._why})" if self._why else wrong)
-        # Time for every endpoint, and for coming back to the first.
-        return min(until, now + self._timeout / (len(self._endpoints) + 1))
+        if deadline <= now:
+            message = f"no response within {self._timeout} s from {self._endpoint_names}"
+            raise EtcdError(f"{message} ({self._last_failure})" if self._last_failure else message)
+        # Leave time for every endpoint, and for a second attempt at the first.
+        return min(deadline, now + self._timeout / (len(self._endpoints) + 1))
 
-    def _connect(self, by: float) -> None:
+    def _connect(self, deadline: float) -> None:
         if self._http.sock is None:
-            plain = socket.create_connection(self._endpoints[self._at], _left(by))
+            plain = socket.create_connection(
+                self._endpoints[self._endpoint_index], _seconds_until(deadline)
+            )
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self._socket = self._http.sock = _Socket(fileno=plain.detach())
-        self._socket.by = by
-        self._socket.settimeout(_left(by))
+            self._socket = self._http.sock = _DeadlineSocket(fileno=plain.detach())
+        self._socket.deadline = deadline
+        self._socket.settimeout(_seconds_until(deadline))
 
-    def _next(self, until: float) -> None:
+    def _switch_endpoint(self, deadline: float) -> None:
         self._http.close()
-        self._at = (self._at + 1) % len(self._endpoints)
-        self._http = HTTPConnection(*self._endpoints[self._at])
-        if self._at == 0:
-            time.sleep(max(0.0, min(PAUSE, until - time.monotonic())))
+        self._endpoint_index = (self._endpoint_index + 1) % len(self._endpoints)
+        self._http = HTTPConnection(*self._endpoints[self._endpoint_index])
+        if self._endpoint_index == 0:
+            time.sleep(max(0.0, min(RETRY_DELAY_SECONDS, deadline - time.monotonic())))
 
 
-def _endpoints() -> list[tuple[str, int]]:
+def _read_endpoints() -> list[tuple[str, int]]:
     """Read ETCDCTL_ENDPOINTS as etcdctl does: host:port or http://host:port, with commas."""
-    named = os.environ.get("ETCDCTL_ENDPOINTS") or "127.0.0.1:2379"
-    named = re.sub(r"\s*(://|[,:])\s*", r"\1", named.strip())
+    setting = os.environ.get("ETCDCTL_ENDPOINTS") or f"127.0.0.1:{DEFAULT_PORT}"
+    setting = re.sub(r"\s*(://|[,:])\s*", r"\1", setting.strip())
     expected = "expected [http://]host:port, separated by commas"
-    found = []
-    for name in filter(None, named.split(",")):
+    endpoints = []
+    for entry in filter(None, setting.split(",")):
         try:
-            url = urlsplit(name if "://" in name else f"http://{name}")
+            url = urlsplit(entry if "://" in entry else f"http://{entry}")
             host, port = url.hostname, url.port
         except ValueError:
             host = None
-        if not host or url.scheme != "http" or re.search(r"\s", name):
-            shown = "(not shown: it may contain a password)" if "@" in named else repr(name)
+        if not host or url.scheme != "http" or re.search(r"\s", entry):
+            shown = "(not shown: it may contain a password)" if "@" in setting else repr(entry)
             raise ValueError(f"ETCDCTL_ENDPOINTS: invalid endpoint {shown}; {expected}")
-        found.append((host, port or 2379))
-    if not found:
+        endpoints.append((host, port or DEFAULT_PORT))
+    if not endpoints:
         raise ValueError(f"ETCDCTL_ENDPOINTS lists no endpoints; {expected}")
-    return found
+    return endpoints
 
 
-def _left(by: float) -> float:
-    """Give the seconds that are left, since a socket takes no negative timeout."""
-    left = by - time.monotonic()
-    if left <= 0:
+def _seconds_until(deadline: float) -> float:
+    """Return a positive socket timeout, or raise TimeoutError if the deadline has passed."""
+    remaining = deadline - time.monotonic()
+    if remaining <= 0:
         raise TimeoutError("timed out")
-    return left
+    return remaining

@@ -7,7 +7,7 @@ import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from leasekit.etcd.client import Client, Doubt, EtcdError
 from leases import (
@@ -25,17 +25,17 @@ from leases import (
     outcome_of,
 )
 
-_Answer = TypeVar("_Answer")
+_Result = TypeVar("_Result")
 _Row = TypeVar("_Row", LeaseRow, SinkRow)
 
-PAGE = 10  # rows, by which alone etcd limits an answer: a value may have 1.5 MB
+PAGE_ROWS: Final = 10  # etcd limits a response only by row count, and one value can be 1.5 MiB
 
 
-class _Table(Client, Generic[_Row]):
-    """Rows as keys of etcd: how they are read, and changed if nobody else has changed them."""
+class _EtcdTable(Client, Generic[_Row]):
+    """Stores each row under one key, and updates it by compare-and-swap."""
 
-    _name: str
-    _type: type[_Row]
+    _table_name: str
+    _row_type: type[_Row]
 
     def get(self, resource: str) -> _Row | None:
         """Return the resource's row, or None if it has none.
@@ -43,7 +43,8 @@ class _Table(Client, Generic[_Row]):
         Same contract as `get` in `leases`. Another worker can change the row as soon as it is read.
         """
         check_name("resource", resource)
-        return self._read(resource, self._ready())[0]
+        row, _revision, _write_id = self._read(resource, self._start_call())
+        return row
 
     def rows(self) -> Iterator[_Row]:
         """Iterate over all rows, ordered by resource.
@@ -51,87 +52,102 @@ class _Table(Client, Generic[_Row]):
         Same contract as `rows` in `leases`. Rows are fetched 10 at a time, so the result is not a
         snapshot. `timeout` applies to each fetch.
         """
-        start, end = self._key(""), self._key("")[:-1] + b"\x01"
+        start = self._key("")
+        end = start.removesuffix(b"\0") + b"\x01"  # the first key after this table's keys
         while True:
-            body = {"key": _base64(start), "range_end": _base64(end), "limit": PAGE}
-            page = self._ask("range", body, self._ready()).get("kvs")
+            body = {"key": _base64(start), "range_end": _base64(end), "limit": PAGE_ROWS}
+            page = self._request("range", body, self._start_call()).get("kvs")
             if not page:
                 return
             for pair in page:
-                yield self._parse(pair)[0]
-                self._ready()
+                row, _write_id = self._parse(pair)
+                yield row
+                self._start_call()  # the caller may have closed the table
             start = b64decode(page[-1]["key"]) + b"\0"
 
-    def _change(
-        self, resource: str, decide: Callable[[_Row | None], tuple[_Answer, _Row | None]]
-    ) -> _Answer:
-        """Answer with what `decide` makes of the row, once the row it gives, if any, is written."""
-        until, own = self._ready(), secrets.token_hex(16)
-        doubt = pending = False  # whether a request was sent in vain; whether it may still arrive
+    def _update(
+        self, resource: str, decide: Callable[[_Row | None], tuple[_Result, _Row | None]]
+    ) -> _Result:
+        """Read a row and replace it, starting again if another client changes it in between.
+
+        `decide` receives the row, and returns the call's result and the row to write, if any.
+
+        After a write fails without a definite outcome, the next read resolves it. If the row has
+        this call's write ID, the write took effect. If the row is unchanged, the same request is
+        safe to send again, because only one copy can match the revision.
+        """
+        deadline = self._start_call()
+        write_id = secrets.token_hex(16)
+        in_doubt = False  # a write was sent, and its outcome is unknown
+        in_flight = False  # that write can still take effect later
         while True:
             try:
-                row, revision, writer = self._read(resource, until)
-                if not doubt and writer != own:
-                    answer, changed = decide(row)
-                    if changed is None:
-                        return answer
-                    compared, body = revision, self._body(changed, revision, own)
-                elif writer == own:
-                    return answer
-                elif revision != compared:
+                row, revision, last_write_id = self._read(resource, deadline)
+                if not in_doubt and last_write_id != write_id:
+                    result, new_row = decide(row)
+                    if new_row is None:
+                        return result
+                    expected_revision = revision
+                    body = self._swap_request(new_row, revision, write_id)
+                elif last_write_id == write_id:
+                    return result
+                elif revision != expected_revision:
                     raise OutcomeUnknown(
                         f"{resource!r} was changed by another client before this write "
-                        f"could be confirmed ({self._why})"
+                        f"could be confirmed ({self._last_failure})"
                     )
-                elif not pending:
-                    doubt = False
-                    raise EtcdError(f"{self._tried}: {self._why}")
-                if self._ask("txn", body, until, once=True).get("succeeded"):
-                    return answer
-                self._why = f"other clients keep changing {resource!r}"
+                elif not in_flight:
+                    in_doubt = False  # etcd has finished with the write, and did not apply it
+                    raise EtcdError(f"{self._endpoint_names}: {self._last_failure}")
+                if self._request("txn", body, deadline, send_once=True).get("succeeded"):
+                    return result
+                self._last_failure = f"other clients keep changing {resource!r}"
             except Doubt as error:
-                doubt, pending = True, pending or not error.answered
+                in_doubt = True
+                if not error.answered:
+                    in_flight = True
             except EtcdError as error:
-                if doubt:
+                if in_doubt:
                     raise OutcomeUnknown(f"{resource!r}: {error}") from error
                 raise
 
-    def _body(self, row: _Row, revision: int, own: str) -> dict[str, object]:
-        """Write the row, and the id of the call, if its key still has this revision."""
+    def _swap_request(self, row: _Row, revision: int, write_id: str) -> dict[str, object]:
+        """Return a request that stores `row` and `write_id` if the key still has `revision`."""
         key = _base64(self._key(row.resource))
         fields = {name: value for name, value in row._asdict().items() if name != "resource"}
-        text = json.dumps({**fields, "id": own}, ensure_ascii=False).encode()
+        text = json.dumps({**fields, "id": write_id}, ensure_ascii=False).encode()
         return {
             "compare": [{"key": key, "target": "MOD", "mod_revision": str(revision)}],
             "success": [{"request_put": {"key": key, "value": _base64(text)}}],
         }
 
-    def _read(self, resource: str, until: float) -> tuple[_Row | None, int, str]:
-        """Give a row, its key's revision (0 for none) and the id of the call that wrote it."""
-        pairs = self._ask("range", {"key": _base64(self._key(resource))}, until).get("kvs")
+    def _read(self, resource: str, deadline: float) -> tuple[_Row | None, int, str]:
+        """Return a row, its key's revision (0 if it is missing) and the ID of its last write."""
+        pairs = self._request("range", {"key": _base64(self._key(resource))}, deadline).get("kvs")
         if not pairs:
             return None, 0, ""
-        row, writer = self._parse(pairs[0])
-        return row, int(pairs[0]["mod_revision"]), writer
+        row, write_id = self._parse(pairs[0])
+        return row, int(pairs[0]["mod_revision"]), write_id
 
     def _parse(self, pair: dict[str, str]) -> tuple[_Row, str]:
         key = b64decode(pair["key"])
         try:
             fields = json.loads(b64decode(pair["value"]))
-            values: list[Any] = [fields[name] for name in self._type._fields[1:]]
-            resource = key[len(self._key("")) :].decode()
-            return self._type._make([resource, *values]), fields["id"]
+            fields["resource"] = key.removeprefix(self._key("")).decode()
+            row = self._row_type._make(fields[name] for name in self._row_type._fields)
+            return row, fields["id"]
         except (ValueError, TypeError, KeyError):
             raise EtcdError(
-                f"{self._tried}: key {key!r} does not contain a valid {self._name} row"
+                f"{self._endpoint_names}: key {key!r} does not contain "
+                f"a valid {self._table_name} row"
             ) from None
 
     def _key(self, resource: str) -> bytes:
-        # No name holds U+0000, so that no location's keys are among another's.
-        return f"{self._database}\0{self._name}\0{resource}".encode()
+        # Names cannot contain NUL, so the key ranges of different tables never overlap.
+        return f"{self._prefix}\0{self._table_name}\0{resource}".encode()
 
 
-class LeaseTable(_Table[LeaseRow]):
+class LeaseTable(_EtcdTable[LeaseRow]):
     """A lease table in etcd, with the contract of `leases.LeaseTable`.
 
     The constructor reads `ETCDCTL_ENDPOINTS`, but the first call opens the connection. Use the
@@ -152,10 +168,10 @@ class LeaseTable(_Table[LeaseRow]):
         EtcdError: etcd was unavailable or rejected the request. Nothing has changed.
         OutcomeUnknown: The change may have taken effect, or may still do so. The same is true of a
             call that `KeyboardInterrupt` interrupts.
-
     """
 
-    _name, _type = "lease", LeaseRow
+    _table_name = "lease"
+    _row_type = LeaseRow
 
     def claim(
         self, resource: str, owner: str, *, now: int, ttl: int, above: int = 0
@@ -171,7 +187,6 @@ class LeaseTable(_Table[LeaseRow]):
         deadline = deadline_after(now, ttl)
 
         def decide(row: LeaseRow | None) -> tuple[Lease | None, LeaseRow | None]:
-            """Grant a free resource, in a higher epoch."""
             if row is not None and (row.result is not None or row.deadline > now):
                 return None, None
             epoch = max(above, row.epoch if row is not None else 0) + 1
@@ -180,7 +195,7 @@ class LeaseTable(_Table[LeaseRow]):
             lease = Lease(resource, owner, epoch, deadline)
             return lease, LeaseRow(*lease, result=None)
 
-        return self._change(resource, decide)
+        return self._update(resource, decide)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
         """Extend the lease to at least `now + ttl`, or return None if it is no longer held.
@@ -188,7 +203,7 @@ class LeaseTable(_Table[LeaseRow]):
         Same contract as `leases.LeaseTable.renew`.
         """
         deadline = deadline_after(now, ttl)
-        was_held, row = self._if_held(
+        was_held, row = self._update_if_held(
             lease, now, lambda row: row._replace(deadline=max(row.deadline, deadline))
         )
         return lease._replace(deadline=row.deadline) if was_held and row is not None else None
@@ -200,16 +215,20 @@ class LeaseTable(_Table[LeaseRow]):
         retry after `OutcomeUnknown`.
         """
         check_text("result", result)
-        was_held, row = self._if_held(lease, now, lambda row: row._replace(result=result))
-        recorded = row is not None and (row.owner, row.epoch, row.result)
-        return was_held or recorded == (lease.owner, lease.epoch, result)
+        was_held, row = self._update_if_held(lease, now, lambda row: row._replace(result=result))
+        if was_held:
+            return True
+        if row is None:
+            return False
+        return (row.owner, row.epoch, row.result) == (lease.owner, lease.epoch, result)
 
     def release(self, lease: Lease, *, now: int) -> bool:
         """Release the lease before its deadline, and return whether it was still held.
 
         Same contract as `leases.LeaseTable.release`.
         """
-        return self._if_held(lease, now, lambda row: row._replace(deadline=0))[0]
+        was_held, _row = self._update_if_held(lease, now, lambda row: row._replace(deadline=0))
+        return was_held
 
     def advance(self, resource: str, epoch: int) -> bool:
         """Raise the resource's epoch, ending any lease, and return whether the epoch changed.
@@ -220,34 +239,32 @@ class LeaseTable(_Table[LeaseRow]):
         check_int("epoch", epoch, 1)
 
         def decide(row: LeaseRow | None) -> tuple[bool, LeaseRow | None]:
-            """Raise a lower epoch, and end its lease."""
             if row is None:
-                return True, LeaseRow(resource, "", epoch, 0, None)
+                return True, LeaseRow(resource, owner="", epoch=epoch, deadline=0, result=None)
             if row.epoch >= epoch or row.result is not None:
                 return False, None
             return True, row._replace(epoch=epoch, deadline=0)
 
-        return self._change(resource, decide)
+        return self._update(resource, decide)
 
-    def _if_held(
+    def _update_if_held(
         self, lease: Lease, now: int, change: Callable[[LeaseRow], LeaseRow]
     ) -> tuple[bool, LeaseRow | None]:
-        """Change the row of a lease that is held; say whether it was, and what the row now is."""
-        _, owner, epoch, _ = check_lease(lease, now)
+        """Apply `change` if the lease is held. Return whether it was, and the resulting row."""
+        check_lease(lease, now)
 
         def decide(row: LeaseRow | None) -> tuple[tuple[bool, LeaseRow | None], LeaseRow | None]:
-            """Change the row of a lease that is held."""
             if row is None or row.result is not None or row.deadline <= now:
                 return (False, row), None
-            if (row.owner, row.epoch) != (owner, epoch):
+            if (row.owner, row.epoch) != (lease.owner, lease.epoch):
                 return (False, row), None
             changed = change(row)
             return (True, changed), changed
 
-        return self._change(lease.resource, decide)
+        return self._update(lease.resource, decide)
 
 
-class FencedSink(_Table[SinkRow]):
+class FencedSink(_EtcdTable[SinkRow]):
     """A fenced sink in etcd, with the contract of `leases.FencedSink`.
 
     A value and its key must fit in one etcd request, which is limited to 1.5 MiB by default. The
@@ -256,10 +273,10 @@ class FencedSink(_Table[SinkRow]):
     Args:
         database: The key prefix. A sink and a lease table can use the same one.
         timeout: The time limit for one call, in seconds or as a `timedelta`. See `LeaseTable`.
-
     """
 
-    _name, _type = "sink", SinkRow
+    _table_name = "sink"
+    _row_type = SinkRow
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Outcome:
         """Store the value if the fence allows it, and return the outcome.
@@ -273,12 +290,11 @@ class FencedSink(_Table[SinkRow]):
         check_int("seq", seq, 0)
 
         def decide(row: SinkRow | None) -> tuple[Outcome, SinkRow | None]:
-            """Store what is accepted."""
             outcome = outcome_of(row, epoch, seq, value)
             written = SinkRow(resource, epoch, epoch, seq, value)
             return outcome, written if outcome == "written" else None
 
-        return self._change(resource, decide)
+        return self._update(resource, decide)
 
     def seal(self, resource: str, epoch: int) -> Outcome:
         """Raise the fence to `epoch` without changing the value, and return the outcome.
@@ -289,14 +305,13 @@ class FencedSink(_Table[SinkRow]):
         check_int("epoch", epoch, 1)
 
         def decide(row: SinkRow | None) -> tuple[Outcome, SinkRow | None]:
-            """Raise a fence that is lower."""
             if row is None:
-                return "sealed", SinkRow(resource, epoch, 0, 0, None)
+                return "sealed", SinkRow(resource, fence=epoch, epoch=0, seq=0, value=None)
             if epoch > row.fence:
                 return "sealed", row._replace(fence=epoch)
             return "replay" if epoch == row.fence else "stale", None
 
-        return self._change(resource, decide)
+        return self._update(resource, decide)
 
 
 @contextmanager
@@ -308,17 +323,17 @@ def fresh() -> Iterator[tuple[str, str]]:
 
     Raises:
         EtcdError: etcd was unavailable or rejected the request.
-
     """
-    run = f"leases-{secrets.token_hex(8)}"
-    with LeaseTable(run) as table:
-        table.get("is a server there?")
+    prefix = f"leases-{secrets.token_hex(8)}"
+    with LeaseTable(prefix) as table:
+        table.get("probe")  # fail early if etcd is unavailable
     try:
-        yield f"{run}/lease", f"{run}/sink"
+        yield f"{prefix}/lease", f"{prefix}/sink"
     finally:
-        body = {"key": _base64(f"{run}/".encode()), "range_end": _base64(f"{run}0".encode())}
-        with LeaseTable(run) as table:
-            table._ask("deleterange", body, table._ready())
+        # "0" is the character after "/".
+        body = {"key": _base64(f"{prefix}/".encode()), "range_end": _base64(f"{prefix}0".encode())}
+        with LeaseTable(prefix) as table:
+            table._request("deleterange", body, table._start_call())
 
 
 def _base64(data: bytes) -> str:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Generator
 from contextlib import suppress
 from selectors import DefaultSelector
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
@@ -23,16 +23,27 @@ from psycopg.rows import TupleRow
 from leases import PASSWORD_PATTERN, LeasesError
 
 __all__ = [
-    "ENDED", "Connection", "Refused", "Unanswered", "connect", "located", "parse", "psycopg",
-]  # fmt: skip
+    "ENDED",
+    "Connection",
+    "Refused",
+    "Unanswered",
+    "connect",
+    "located",
+    "parse",
+    "psycopg",
+]
 
-_Answer = TypeVar("_Answer")
+_Result = TypeVar("_Result")
 
-ENDED = "a guard() or transaction() block cannot end its own transaction"
-# libpq tells no SQLSTATE of a connection that fails, and a server may speak any language. But what
-# it refuses for good (a user, a database, a setting) it names in quotes, and while it starts, ends
-# or is full it names nothing but a limit. Poolers speak English. Two spaces follow a severity.
-REFUSED = re.compile(
+MAX_TCP_TIMEOUT_SECONDS: Final = 60
+LIBPQ_14: Final = 140000  # the first version that accepts target_session_attrs=primary
+
+ENDED: Final = "a guard() or transaction() block cannot end its own transaction"
+# libpq reports no SQLSTATE for a failed connection, and the server's message may be translated. In
+# every language, a permanent rejection quotes a name: a user, a database or a setting. A server
+# that is starting, stopping or full quotes none, except in messages about connection limits.
+# Poolers' messages are always in English. The two spaces follow the severity, as in "FATAL:  ".
+REFUSED: Final = re.compile(
     ':  (?!.*(?:too many connections|reserved)).*(?:["«]|authentication failed|no such|unsupported)'
 )
 
@@ -64,41 +75,44 @@ class Connection(psycopg.Connection[TupleRow]):
     Attributes:
         ended: Whether `commit()` or `rollback()` has been called.
         limit: How long to wait for each response, in seconds. Unlimited by default.
-
     """
 
     ended = False
-    limit = math.inf  # seconds without an answer, after which it is closed
+    limit = math.inf
 
-    def wait(self, gen: Generator[Any, Any, _Answer], *args: Any, **named: Any) -> _Answer:
+    def wait(self, gen: Generator[Any, Any, _Result], *args: Any, **kwargs: Any) -> _Result:
         """Run a psycopg operation, waiting at most `limit` seconds. Called by psycopg.
 
         The client enforces this timeout because a hung server cannot enforce its own.
 
         Raises:
             Unanswered: The timeout expired. The connection is closed.
-
         """
-        return super().wait(gen if self.limit == math.inf else self._limited(gen), *args, **named)
+        if self.limit != math.inf:
+            gen = self._with_timeout(gen)
+        return super().wait(gen, *args, **kwargs)
 
-    def _limited(self, asking: Generator[Any, Any, _Answer]) -> Generator[Any, Any, _Answer]:
-        until = time.monotonic() + self.limit
+    def _with_timeout(
+        self, operation: Generator[Any, Any, _Result]
+    ) -> Generator[Any, Any, _Result]:
+        """Wrap a psycopg generator, which yields the socket events that it is waiting for."""
+        deadline = time.monotonic() + self.limit
         try:
-            event = next(asking)
+            event = next(operation)
             with DefaultSelector() as selector:
                 selector.register(self, event)
-                while selector.select(max(0, until - time.monotonic())):
-                    event = asking.send((yield event))
+                while selector.select(max(0, deadline - time.monotonic())):
+                    event = operation.send((yield event))
                     selector.modify(self, event)
             self.close()
             raise Unanswered(f"no response from the server within {self.limit:g} s")
-        except StopIteration as ended:
-            answer: _Answer = ended.value
-            return answer
+        except StopIteration as stop:
+            result: _Result = stop.value
+            return result
 
     def commit(self) -> None:
         """Raise `psycopg.ProgrammingError`, and mark the enclosing block for rollback."""
-        self.ended = True  # so that nothing of the block is kept, also when it catches the error
+        self.ended = True  # the block is rolled back even if it catches the exception
         raise psycopg.ProgrammingError(ENDED)
 
     rollback = commit
@@ -118,21 +132,21 @@ def connect(server: str, seconds: int) -> Connection:
         ValueError: `server` is invalid.
         Refused: The server rejected the connection, and retrying will not help.
         psycopg.Error: The connection failed for another reason.
-
     """
+    tcp_timeout_seconds = min(seconds, MAX_TCP_TIMEOUT_SECONDS)
     try:
         connection = Connection.connect(
             server,
-            # Nothing is prepared, so that nothing of the session is needed beyond a transaction.
+            # Prepared statements belong to a session, which a pooler can switch.
             prepare_threshold=None,
             client_encoding="UTF8",
             fallback_application_name="leases",
             connect_timeout=seconds,
-            # A host that has vanished is found out, also while a lock is waited for.
-            tcp_user_timeout=1000 * min(seconds, 60),
-            keepalives_idle=min(seconds, 60),
+            # Detect an unreachable host, even while waiting for a lock.
+            tcp_user_timeout=1000 * tcp_timeout_seconds,
+            keepalives_idle=tcp_timeout_seconds,
             keepalives_interval=1,
-            target_session_attrs=_target(server),
+            target_session_attrs=_target_session_attrs(server),
         )
     except psycopg.Error as error:
         if REFUSED.search(str(error)) or (error.pgconn and error.pgconn.needs_password):
@@ -153,12 +167,12 @@ def located(error: psycopg.Error, server: str, where: str = "") -> psycopg.Error
 
     Returns:
         The same error object.
-
     """
-    tried = _options(server)
-    host = tried["host"] or tried["hostaddr"] or "local socket"
-    named = f"host {host}, port {tried['port']}, database {tried['dbname'] or tried['user']}"
-    error.args = (f"{one_line(error)} ({where}{named})",)
+    options = _effective_options(server)
+    host = options["host"] or options["hostaddr"] or "local socket"
+    database = options["dbname"] or options["user"]
+    location = f"host {host}, port {options['port']}, database {database}"
+    error.args = (f"{one_line(error)} ({where}{location})",)
     return error
 
 
@@ -179,13 +193,12 @@ def parse(server: str) -> dict[str, str]:
     Raises:
         ValueError: The string is invalid, or seems to have a password in the wrong field. The
             message does not quote the string.
-
     """
     # These errors can quote the password, so they must not even become the context of ours.
     with suppress(psycopg.ProgrammingError, UnicodeError):
-        found = {name: str(value) for name, value in conninfo_to_dict(server).items()}
-        if not _has_misplaced_password(found):
-            return found
+        parts = {name: str(value) for name, value in conninfo_to_dict(server).items()}
+        if not _has_misplaced_password(parts):
+            return parts
     raise ValueError(
         "expected a URL that libpq can read, such as postgresql://USER@HOST:5432/DATABASE; "
         "percent-encode special characters in a password (@ as %40, / as %2F, % as %25)"
@@ -201,19 +214,19 @@ def _has_misplaced_password(parts: dict[str, str]) -> bool:
     )
 
 
-def _target(server: str) -> str:
-    """Return which server to ask for: not a standby, unless the user has named another kind."""
-    chosen = _options(server)["target_session_attrs"]
-    named = "target_session_attrs" in parse(server)
-    if chosen != "any" or named or os.environ.get("PGTARGETSESSIONATTRS"):
+def _target_session_attrs(server: str) -> str:
+    """Return the kind of server to connect to: the primary, unless the user chose another."""
+    chosen = _effective_options(server)["target_session_attrs"]
+    is_explicit = "target_session_attrs" in parse(server)
+    if chosen != "any" or is_explicit or os.environ.get("PGTARGETSESSIONATTRS"):
         return chosen
-    return "primary" if psycopg.pq.version() >= 140000 else "read-write"  # what that libpq knows
+    return "primary" if psycopg.pq.version() >= LIBPQ_14 else "read-write"
 
 
-def _options(server: str) -> dict[str, str]:
-    """Read what libpq goes by: the address, its variables, the service file, what it has built in.
+def _effective_options(server: str) -> dict[str, str]:
+    """Return the parameters from `server`, the environment, PGSERVICE and libpq's defaults.
 
-    The address may name a service, too, which is left to libpq alone.
+    A service that `server` itself names is not looked up.
     """
     defaults = {
         option.keyword.decode(): (option.val or b"").decode() for option in Conninfo.get_defaults()

@@ -104,7 +104,6 @@ class LeaseTable(LeaseOperations, _StandaloneTable[LeaseRow]):
             Nothing has changed.
         OutcomeUnknown: The reply to `COMMIT` was lost, so the change may have been committed.
         LeasesError: Row-level security or a trigger hides the resource's row.
-
     """
 
     def guard(self, lease: Lease, *, now: int) -> _Block:
@@ -124,7 +123,6 @@ class LeaseTable(LeaseOperations, _StandaloneTable[LeaseRow]):
         Raises:
             LeaseLost: The lease is not held at `now`. The block does not run.
             psycopg.ProgrammingError: The block ended the transaction itself, or tried to.
-
         """
         holder = check_lease(lease, now)
         return self._user_transaction(lambda: self._lock_held_lease(holder))
@@ -142,7 +140,6 @@ class FencedSink(SinkOperations, _StandaloneTable[SinkRow]):
         timeout: The lock and connection timeout, in seconds or as a `timedelta`. See `LeaseTable`.
         server: A PostgreSQL URL or libpq connection string. Parameters that it omits come from
             libpq's environment variables and defaults.
-
     """
 
     def transaction(self, resource: str, epoch: int) -> _Block:
@@ -178,7 +175,6 @@ class FencedSink(SinkOperations, _StandaloneTable[SinkRow]):
         Raises:
             Fenced: `epoch` is below the fence. The block does not run.
             psycopg.ProgrammingError: The block ended the transaction itself, or tried to.
-
         """
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
@@ -197,7 +193,6 @@ def fresh() -> Iterator[tuple[str, str]]:
 
     Raises:
         psycopg.Error: The server is unavailable, or the schemas cannot be created or dropped.
-
     """
     schemas = (f"leases_{secrets.token_hex(8)}", f"leases_{secrets.token_hex(8)}")
     _execute_for_schemas(CREATE_SCHEMAS, schemas)

@@ -14,6 +14,8 @@ they fail.
 
 from __future__ import annotations
 
+from typing import Final
+
 from leasekit.postgres.base import PostgresTable
 from leases import (
     LARGEST,
@@ -35,7 +37,7 @@ from leases import (
 _Holder = tuple[str, str, int, int]  # the parameters of WHILE_HELD: resource, owner, epoch and now
 
 # CREATE names the schema. Otherwise, if the schema is missing, it would create a temporary table.
-CREATE_LEASE = """
+CREATE_LEASE: Final = """
 CREATE TABLE IF NOT EXISTS {schema}.lease (
     resource text COLLATE "C" PRIMARY KEY,
     owner text COLLATE "C" NOT NULL,
@@ -44,31 +46,33 @@ CREATE TABLE IF NOT EXISTS {schema}.lease (
     result text COLLATE "C"
 )
 """
-LEASE_ROW = "SELECT * FROM lease WHERE resource = %s"  # its columns were checked at opening
-LOCK_LEASE = "SELECT * FROM lease WHERE resource = %s FOR UPDATE"
-LEASE_PAGE = "SELECT * FROM lease WHERE resource > %s ORDER BY resource LIMIT 100"
-FIRST_LEASE = """
+GET_LEASE: Final = "SELECT * FROM lease WHERE resource = %s"  # the columns are checked on opening
+LOCK_LEASE: Final = "SELECT * FROM lease WHERE resource = %s FOR UPDATE"
+LEASE_PAGE: Final = "SELECT * FROM lease WHERE resource > %s ORDER BY resource LIMIT 100"
+INSERT_LEASE: Final = """
 INSERT INTO lease (resource, owner, epoch, deadline, result) VALUES (%s, %s, %s, %s, %s)
 ON CONFLICT (resource) DO NOTHING
 """
-GRANT = "UPDATE lease SET owner = %s, epoch = %s, deadline = %s WHERE resource = %s"
-# These predicates are looked at again in the newest version of a row that had to be waited for.
-WHILE_HELD = """
+GRANT: Final = "UPDATE lease SET owner = %s, epoch = %s, deadline = %s WHERE resource = %s"
+# After waiting for a row lock, the server evaluates this again on the row's latest version.
+WHILE_HELD: Final = """
 WHERE resource = %s AND owner = %s AND epoch = %s AND deadline > %s AND result IS NULL
 """
-RENEW = "UPDATE lease SET deadline = greatest(deadline, %s)" + WHILE_HELD + "RETURNING deadline"
-# By the table's full name: inside a block, which may have another search_path, complete runs, too.
-COMPLETE = "UPDATE {schema}.lease SET result = %s" + WHILE_HELD
-RECORDED = "SELECT owner, epoch, result FROM {schema}.lease WHERE resource = %s"
-RELEASE = "UPDATE lease SET deadline = 0" + WHILE_HELD
-LOCK_HELD = "SELECT 1 FROM lease" + WHILE_HELD + "FOR UPDATE"
-ADVANCE = """
+RENEW: Final = (
+    "UPDATE lease SET deadline = greatest(deadline, %s)" + WHILE_HELD + "RETURNING deadline"
+)
+# These two name the schema, because they also run in `guard` blocks, which can set search_path.
+COMPLETE: Final = "UPDATE {schema}.lease SET result = %s" + WHILE_HELD
+GET_RESULT: Final = "SELECT owner, epoch, result FROM {schema}.lease WHERE resource = %s"
+RELEASE: Final = "UPDATE lease SET deadline = 0" + WHILE_HELD
+LOCK_HELD: Final = "SELECT 1 FROM lease" + WHILE_HELD + "FOR UPDATE"
+ADVANCE: Final = """
 INSERT INTO lease (resource, owner, epoch, deadline) VALUES (%s, '', %s, 0)
 ON CONFLICT (resource) DO UPDATE SET epoch = excluded.epoch, deadline = 0
 WHERE lease.epoch < excluded.epoch AND lease.result IS NULL
 """
 
-CREATE_SINK = """
+CREATE_SINK: Final = """
 CREATE TABLE IF NOT EXISTS {schema}.sink (
     resource text COLLATE "C" PRIMARY KEY,
     fence bigint NOT NULL CHECK (fence >= 1),
@@ -77,15 +81,15 @@ CREATE TABLE IF NOT EXISTS {schema}.sink (
     value text COLLATE "C" CHECK ((value IS NULL) = (epoch = 0))
 )
 """
-SINK_ROW = "SELECT * FROM sink WHERE resource = %s"
-LOCK_SINK = "SELECT * FROM sink WHERE resource = %s FOR UPDATE"
-SINK_PAGE = "SELECT * FROM sink WHERE resource > %s ORDER BY resource LIMIT 100"
-FIRST_SINK = """
+GET_SINK: Final = "SELECT * FROM sink WHERE resource = %s"
+LOCK_SINK: Final = "SELECT * FROM sink WHERE resource = %s FOR UPDATE"
+SINK_PAGE: Final = "SELECT * FROM sink WHERE resource > %s ORDER BY resource LIMIT 100"
+INSERT_SINK: Final = """
 INSERT INTO sink (resource, fence, epoch, seq, value) VALUES (%s, %s, %s, %s, %s)
 ON CONFLICT (resource) DO NOTHING
 """
-STORE = "UPDATE sink SET fence = %s, epoch = %s, seq = %s, value = %s WHERE resource = %s"
-RAISE_FENCE = "UPDATE sink SET fence = %s WHERE resource = %s"
+STORE: Final = "UPDATE sink SET fence = %s, epoch = %s, seq = %s, value = %s WHERE resource = %s"
+RAISE_FENCE: Final = "UPDATE sink SET fence = %s WHERE resource = %s"
 
 
 class LeaseOperations(PostgresTable[LeaseRow]):
@@ -94,9 +98,9 @@ class LeaseOperations(PostgresTable[LeaseRow]):
     _row_type = LeaseRow
     _table_name = "lease"
     _create_sql = CREATE_LEASE
-    _insert_sql = FIRST_LEASE
+    _insert_sql = INSERT_LEASE
     _lock_sql = LOCK_LEASE
-    _get_sql = LEASE_ROW
+    _get_sql = GET_LEASE
     _page_sql = LEASE_PAGE
 
     def claim(
@@ -113,25 +117,23 @@ class LeaseOperations(PostgresTable[LeaseRow]):
         deadline = deadline_after(now, ttl)
 
         def is_free(row: LeaseRow) -> bool:
-            """Return whether it can be claimed."""
             return row.result is None and row.deadline <= now
 
-        def decide() -> Lease | None:
-            """Grant a free resource, in a higher epoch."""
-            row = self._fetch_row(LEASE_ROW, resource)
-            if not row or is_free(row):  # to refuse, reading is enough
+        def operation() -> Lease | None:
+            row = self._fetch_row(GET_LEASE, resource)
+            if not row or is_free(row):  # a refused claim takes no lock
                 new_row = LeaseRow(resource, owner, min(above + 1, LARGEST), deadline, result=None)
                 row = self._insert_or_lock(new_row, exists=row is not None)
             if row and not is_free(row):
                 return None
             epoch = max(above, row.epoch if row else 0) + 1
-            if epoch > LARGEST:  # a first row is rolled back
+            if epoch > LARGEST:  # the exception rolls back the insert
                 raise OverflowError(f"cannot claim {resource!r}: its epoch would exceed 2**63 - 1")
             if row:
                 self._execute(GRANT, (owner, epoch, deadline, resource))
             return Lease(resource, owner, epoch, deadline)
 
-        return self._transact(decide)
+        return self._transact(operation)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
         """Extend the lease to at least `now + ttl`, or return None if it is no longer held.
@@ -141,12 +143,11 @@ class LeaseOperations(PostgresTable[LeaseRow]):
         holder = check_lease(lease, now)
         deadline = deadline_after(now, ttl)
 
-        def decide() -> Lease | None:
-            """Move the deadline of a lease that is held."""
+        def operation() -> Lease | None:
             row = self._execute(RENEW, (deadline, *holder)).fetchone()
             return None if row is None else lease._replace(deadline=row[0])
 
-        return self._transact(decide)
+        return self._transact(operation)
 
     def complete(self, lease: Lease, result: str, *, now: int) -> bool:
         """Record the result of a held lease, and return whether that result is recorded.
@@ -162,24 +163,22 @@ class LeaseOperations(PostgresTable[LeaseRow]):
         Raises:
             psycopg.ProgrammingError: The enclosing `guard` block has ended its transaction. Nothing
                 is recorded.
-
         """
         check_text("result", result)
         holder = check_lease(lease, now)
 
-        def decide() -> bool:
-            """Record the result, or find it recorded."""
+        def operation() -> bool:
             if self._execute(COMPLETE, (result, *holder)).rowcount == 1:
                 return True
-            # A newer snapshot than the update's, but what is compared here never changes again.
-            row = self._execute(RECORDED, (lease.resource,)).fetchone()
+            # This reads a newer snapshot than the update did, but a completed row never changes.
+            row = self._execute(GET_RESULT, (lease.resource,)).fetchone()
             return row == (lease.owner, lease.epoch, result)
 
         if self._open_block:
             self._check_owner()
             self._open_block.verify()
-            return decide()
-        return self._transact(decide)
+            return operation()
+        return self._transact(operation)
 
     def release(self, lease: Lease, *, now: int) -> bool:
         """Release the lease before its deadline, and return whether it was still held.
@@ -202,7 +201,7 @@ class LeaseOperations(PostgresTable[LeaseRow]):
         """Lock the row of a lease that is held, or raise LeaseLost."""
         if self._execute(LOCK_HELD, holder).fetchone() is None:
             resource, _owner, epoch, _now = holder
-            row = self._fetch_row(LEASE_ROW, resource) or NEVER_CLAIMED
+            row = self._fetch_row(GET_LEASE, resource) or NEVER_CLAIMED
             raise LeaseLost(resource, epoch, row.epoch)
 
 
@@ -212,9 +211,9 @@ class SinkOperations(PostgresTable[SinkRow]):
     _row_type = SinkRow
     _table_name = "sink"
     _create_sql = CREATE_SINK
-    _insert_sql = FIRST_SINK
+    _insert_sql = INSERT_SINK
     _lock_sql = LOCK_SINK
-    _get_sql = SINK_ROW
+    _get_sql = GET_SINK
     _page_sql = SINK_PAGE
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Outcome:
@@ -228,15 +227,14 @@ class SinkOperations(PostgresTable[SinkRow]):
         check_text("value", value)
         check_int("seq", seq, 0)
 
-        def decide() -> Outcome:
-            """Store what is accepted."""
+        def operation() -> Outcome:
             row = self._insert_or_lock(SinkRow(resource, epoch, epoch, seq, value))
             outcome = outcome_of(row, epoch, seq, value)
             if outcome == "written" and row is not None:
                 self._execute(STORE, (epoch, epoch, seq, value, resource))
             return outcome
 
-        return self._transact(decide)
+        return self._transact(operation)
 
     def seal(self, resource: str, epoch: int) -> Outcome:
         """Raise the fence to `epoch` without changing the value, and return the outcome.
@@ -246,21 +244,22 @@ class SinkOperations(PostgresTable[SinkRow]):
         check_name("resource", resource)
         check_int("epoch", epoch, 1)
 
-        def decide() -> Outcome:
-            """Raise a fence that is lower."""
-            fence = self._raise(resource, epoch)
-            return "sealed" if epoch > fence else "replay" if epoch == fence else "stale"
+        def operation() -> Outcome:
+            fence = self._raise_fence(resource, epoch)
+            if epoch > fence:
+                return "sealed"
+            return "replay" if epoch == fence else "stale"
 
-        return self._transact(decide)
+        return self._transact(operation)
 
     def _lock_fence(self, resource: str, epoch: int) -> None:
         """Raise the fence to `epoch` and lock it, or raise Fenced."""
-        fence = self._raise(resource, epoch)
+        fence = self._raise_fence(resource, epoch)
         if epoch < fence:
             raise Fenced(resource, epoch, fence)
 
-    def _raise(self, resource: str, epoch: int) -> int:
-        """Raise the fence to `epoch` if it is lower, lock it, and answer what it was."""
+    def _raise_fence(self, resource: str, epoch: int) -> int:
+        """Raise the fence to `epoch` if it is lower, lock its row, and return the old fence."""
         row = self._insert_or_lock(SinkRow(resource, fence=epoch, epoch=0, seq=0, value=None))
         if row is not None and epoch > row.fence:
             self._execute(RAISE_FENCE, (epoch, resource))

@@ -38,7 +38,7 @@ class PlainRead:
 
 
 class PlainReadSink(PlainRead, HeldSink):
-    upsert = tables.FIRST_SINK.replace(
+    upsert = tables.INSERT_SINK.replace(
         "DO NOTHING",
         "DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch, seq = excluded.seq, "
         "value = excluded.value",
@@ -46,7 +46,7 @@ class PlainReadSink(PlainRead, HeldSink):
 
 
 class PlainReadTable(PlainRead, HeldTable):
-    upsert = tables.FIRST_LEASE.replace(
+    upsert = tables.INSERT_LEASE.replace(
         "DO NOTHING",
         "DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch, "
         "deadline = excluded.deadline",
