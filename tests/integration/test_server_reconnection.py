@@ -1,0 +1,143 @@
+"""Test how the PostgreSQL backend and its callers handle a lost connection."""
+
+import multiprocessing
+import os
+from concurrent.futures import ThreadPoolExecutor, wait
+from unittest import mock
+
+import psycopg
+
+from leasekit import add, cancel, hold, status
+from leasekit.backends.urls import locate
+from leasekit.errors import ServerBusy
+from leasekit.postgres import FencedSink
+from leasekit.postgres.connection import ConnectionManager
+from leases import OutcomeUnknown
+from tests.integration.postgres_support import GONE, TERMINATE, losing_the_reply_to_commit, server
+from tests.integration.test_server_address import Addressed
+from tests.support.holds import LIMIT, HoldTest, enter
+
+SERVER_PID = ("SELECT pg_backend_pid()", {})
+INSERT_LEASE = "INSERT INTO lease VALUES ('job', 'A', 1, 0)"
+
+
+def server_pid(snapshot):
+    """Return the result of SERVER_PID from a snapshot or a transaction."""
+    ((pid,),) = snapshot.results[0]
+    return pid
+
+
+class SessionTest(Addressed, HoldTest):
+    def open_session(self, timeout_seconds=LIMIT):
+        session = locate().session(timeout_seconds)
+        self.addCleanup(session.close)
+        return session
+
+    def wait_for_exit(self, pid):
+        self.wait_until(lambda: self.stored(GONE % pid) == [(True,)])
+
+    def terminate(self, session):
+        pid = server_pid(session.read(SERVER_PID))
+        self.stored(TERMINATE % pid)
+        self.wait_for_exit(pid)
+
+    def test_begin_reconnects_if_the_connection_is_dead(self):
+        session = self.open_session()
+        self.terminate(session)
+        with session.transaction() as transaction:
+            transaction.update_row(INSERT_LEASE, {})
+        self.terminate(session)
+        self.assertEqual(session.read(("SELECT owner FROM lease", {})).results, [[("A",)]])
+        self.terminate(session)
+        self.assertEqual(session.leases.get("job").owner, "A")
+
+    def test_lock_timeout_does_not_reconnect(self):
+        session = self.open_session(2)
+        pid = server_pid(session.read(SERVER_PID))
+        with psycopg.connect() as locker:
+            locker.execute(f"LOCK TABLE {self.schema}.lease")
+            self.assertRaises(ServerBusy, session.read, ("SELECT 1 FROM lease", {}))
+        self.assertEqual(server_pid(session.read(SERVER_PID)), pid)
+
+    def test_idle_timeout_before_commit_is_a_definite_failure(self):
+        session = self.open_session(2)
+        with self.assertRaisesRegex(ServerBusy, "idle-in-transaction"):
+            with session.transaction(SERVER_PID) as transaction:
+                transaction.update_row(INSERT_LEASE, {})
+                self.wait_for_exit(server_pid(transaction))
+        self.assertIsNone(session.leases.get("job"))
+
+    def test_idle_timeout_is_a_definite_failure_for_the_public_tables_too(self):
+        commit = ConnectionManager.commit
+
+        def commit_late(manager):
+            self.wait_for_exit(manager.connection.info.backend_pid)
+            commit(manager)
+
+        with FencedSink(self.schema, timeout=2) as sink:
+            with mock.patch.object(ConnectionManager, "commit", commit_late):
+                with self.assertRaises(psycopg.errors.IdleInTransactionSessionTimeout):
+                    sink.seal("job", 1)
+            self.assertIsNone(sink.get("job"))
+
+    def test_lost_reply_to_commit_raises_outcome_unknown(self):
+        with (
+            psycopg.connect() as direct,
+            losing_the_reply_to_commit(direct.info) as (variables, lose_reply),
+            mock.patch.dict(os.environ, variables),
+        ):
+            session = self.open_session()
+            with self.assertRaises(OutcomeUnknown), session.transaction() as transaction:
+                transaction.update_row(INSERT_LEASE, {})
+                lose_reply.set()
+            self.assertEqual(session.leases.get("job").owner, "A")
+
+    def test_forked_child_leaves_the_parents_connection_alone(self):
+        session = self.open_session()
+        pid = server_pid(session.read(SERVER_PID))
+
+        def use_database():
+            session.close()
+            self.assertNotEqual(server_pid(locate().read(SERVER_PID)), pid)
+
+        child = multiprocessing.get_context("fork").Process(target=use_database, daemon=True)
+        child.start()
+        child.join(LIMIT)
+        self.assertEqual(child.exitcode, 0)
+        self.assertEqual(server_pid(session.read(SERVER_PID)), pid)
+
+
+class RestartTest(Addressed, HoldTest):
+    def test_public_calls_wait_for_a_restarting_server(self):
+        add("cancelled", "waiting")
+        ttl = 2 * LIMIT
+        leaving = hold("leaving", ttl=ttl, once=True)
+        with (
+            # On a loaded machine, a restart can take longer than the default timeout.
+            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", LIMIT),
+            mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", LIMIT),
+            ThreadPoolExecutor(1) as holder,
+            ThreadPoolExecutor(4) as pool,
+        ):
+            holder.submit(leaving.__enter__).result(LIMIT)
+            server().end()
+            try:
+                calls = {
+                    "add": pool.submit(add, "added"),
+                    "status": pool.submit(status, "waiting"),
+                    "cancel": pool.submit(cancel, "cancelled"),
+                    "enter": pool.submit(enter, hold("entering", ttl=ttl, once=True)),
+                    "leave": holder.submit(leaving.__exit__, None, None, None),
+                }
+                wait(calls.values(), timeout=2)
+                self.assertEqual([name for name, call in calls.items() if call.done()], [])
+            finally:
+                server().start()
+            results = {name: call.result(LIMIT) for name, call in calls.items()}
+        self.assertEqual([job.name for job in results["status"].jobs], ["waiting"])
+        self.assertEqual(
+            dict(self.stored("SELECT name, state FROM leases_job")),
+            {"added": "open", "cancelled": "cancelled", "waiting": "open"},
+        )
+        completed = self.stored("SELECT resource, epoch FROM lease WHERE result = 'done'")
+        self.assertEqual(dict(completed), {"entering": 1, "leaving": 1})
