@@ -247,7 +247,9 @@ class ConnectionManager:
         try:
             yield
         except psycopg.errors.IdleInTransactionSessionTimeout:
-            raise  # the server rolled back before it received the COMMIT
+            # The server rolled back before it received the COMMIT. Old psycopg versions discard
+            # this error's SQLSTATE, so with them the outcome counts as unknown.
+            raise
         except psycopg.Error as error:
             if self._is_connected():
                 raise
