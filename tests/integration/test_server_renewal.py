@@ -12,6 +12,7 @@ from leasekit import add, coroutines, hold
 from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
 from tests.integration.test_server_address import CONNECTIONS, Addressed
+from tests.lease import test_renewal
 from tests.support.holds import LIMIT, HoldTest
 
 TTL_SECONDS = 6  # a renewal can be four seconds late
@@ -30,6 +31,10 @@ class RenewalTest(Addressed, HoldTest):
         """An expired lease is either still expired, or was claimed again in a higher epoch."""
         held = {name for (name,) in self.stored(HELD_IN_FIRST_EPOCH)}
         self.assertEqual(set(names) - held, set())
+
+
+class ReclaimTest(Addressed, test_renewal.ReclaimTest):
+    """The same tests as on SQLite."""
 
 
 class RenewalThreadTest(RenewalTest):

@@ -53,7 +53,13 @@ RENEW_UNLESS_LOCKED: Final = """
 UPDATE lease SET deadline = greatest(deadline, {now} + {ttl_ms}) WHERE resource = (
     SELECT resource FROM lease WHERE resource = {resource} AND owner = {owner} AND epoch = {epoch}
     AND deadline > {now} AND result IS NULL {skip_locked})
-RETURNING 1
+RETURNING epoch
+"""
+RECLAIM_UNLESS_LOCKED: Final = """
+UPDATE lease SET epoch = epoch + 1, deadline = {now} + {ttl_ms} WHERE resource = (
+    SELECT resource FROM lease WHERE resource = {resource} AND owner = {owner} AND epoch = {epoch}
+    AND deadline <= {now} AND result IS NULL {skip_locked})
+RETURNING epoch
 """
 
 
@@ -101,13 +107,20 @@ class PostgresSession:
 
     def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
         """Renew any number of leases in two round trips, without waiting for row locks."""
+        return self._extend(RENEW_UNLESS_LOCKED, leases, ttl_ms)
+
+    def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
+        """Claim expired leases again in two round trips, without waiting for row locks."""
+        return list(self._extend(RECLAIM_UNLESS_LOCKED, leases, ttl_ms))
+
+    def _extend(self, statement: str, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
         deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
-        queries = [(RENEW_UNLESS_LOCKED, {**lease._asdict(), "ttl_ms": ttl_ms}) for lease in leases]
+        queries = [(statement, {**lease._asdict(), "ttl_ms": ttl_ms}) for lease in leases]
         with self.transaction(*queries) as transaction:
             transaction.queries_changed_rows = any(transaction.results)
         for lease, rows in zip(leases, transaction.results, strict=True):
-            if rows:
-                yield lease._replace(deadline=deadline)
+            for (epoch,) in rows:
+                yield lease._replace(epoch=epoch, deadline=deadline)
 
     def execute_for_names(self, table: str, names: Iterable[str], *statements: str) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
