@@ -102,7 +102,7 @@ def _sqlite_path(source: str, url: str) -> str:
     return path or ":memory:"
 
 
-def existing(db: str | os.PathLike[str] | None = None) -> Backend:
+def locate_existing(db: str | os.PathLike[str] | None = None) -> Backend:
     """Like `locate`, but raise FileNotFoundError if the database does not exist.
 
     Otherwise a mistyped path would look like an empty database.

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from leasekit.backends.sqlite import SIDECAR_SUFFIXES, database_files
-from leasekit.backends.urls import existing, locate
+from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import check_file
 from leasekit.cli.options import Options, create_parser
@@ -59,7 +59,7 @@ def backup(argv: Sequence[str]) -> int:
     if backend.is_server:
         message = f"backup supports only SQLite; use pg_dump for {backend.address!r}"
         raise CommandError(ExitStatus.FAILED, message)
-    existing(options.db)
+    locate_existing(options.db)
     _check_target(options.file, backend.address)
     # Taking the lease writes to the database, which could spread corruption or make a truncated
     # file look like a new database. So check the source first, as well as the copy afterwards.

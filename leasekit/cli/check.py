@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.backends.urls import existing
+from leasekit.backends.urls import locate_existing
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.integrity import Problem, check_database
 from leasekit.cli.messages import escape_unprintable
@@ -54,7 +54,7 @@ def check(argv: Sequence[str]) -> int:
     description = "Check the database for damage. Read-only; workers can keep running."
     options = create_parser("check", "[--db PATH]", description, EPILOG).parse_args(argv, Options())
     with usage_errors():
-        backend = existing(options.db)
+        backend = locate_existing(options.db)
     report = check_database(backend)
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")

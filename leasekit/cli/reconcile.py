@@ -9,7 +9,7 @@ from typing import Final
 import leases
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
 from leasekit.backends.retry import retry_briefly, retrying_tables
-from leasekit.backends.urls import existing
+from leasekit.backends.urls import locate_existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
 from leasekit.cli.options import Options, create_parser
@@ -60,7 +60,7 @@ def reconcile(argv: Sequence[str]) -> int:
     )
     options = parser.parse_args(argv, ReconcileOptions())
     with usage_errors():
-        backend = existing(options.db)
+        backend = locate_existing(options.db)
         leases.check_int("margin", options.margin, 1)
     if not backend.is_server:
         _refuse_corrupt_file(backend.address)

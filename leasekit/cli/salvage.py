@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from leasekit.backends.base import QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
-from leasekit.backends.urls import existing, locate
+from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import is_corruption
 from leasekit.cli.messages import print_message
@@ -64,7 +64,7 @@ def salvage(argv: Sequence[str]) -> int:
     with usage_errors():
         if locate(options.db).is_server:
             raise CommandError(ExitStatus.FAILED, "only a SQLite database can be salvaged")
-    database = existing(options.db).address
+    database = locate_existing(options.db).address
     file = os.path.abspath(options.file)
     if os.path.realpath(file) in database_files(database):
         raise CommandError(ExitStatus.USAGE, f"{options.file!r} is the database itself")

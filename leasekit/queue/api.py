@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Query, Row, clock
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.urls import existing, locate
+from leasekit.backends.urls import locate, locate_existing
 from leasekit.errors import Done
 from leasekit.lease.keeper import CANCEL_OWNER
 from leasekit.queue import sql, transitions
@@ -122,7 +122,7 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)
-    backend = existing(db)
+    backend = locate_existing(db)
     with _open_store(backend) as store:
         job = retry_briefly(partial(store.update, name, transitions.cancel))
         if job is None:
@@ -172,7 +172,7 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
     """
     if name is not _OMITTED:
         names = (*names, name)
-    with _open_store(existing(db)) as store:
+    with _open_store(locate_existing(db)) as store:
         requeued = list(names) or retry_briefly(store.list_given_up)
         for name in requeued:
             check_name("name", name)
@@ -213,7 +213,7 @@ def forget(
         before = to_seconds("before", before)
     if not names and before is None:
         raise ValueError("forget() requires at least one name, or before=")
-    with _open_store(existing(db)) as store:
+    with _open_store(locate_existing(db)) as store:
         for name in names:
             check_name("name", name)
             if not retry_briefly(partial(store.forget, [name])):
@@ -254,7 +254,7 @@ def status(*names: str, done: bool = False, db: str | os.PathLike[str] | None = 
     Raises:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
-    backend = existing(db)
+    backend = locate_existing(db)
     return retry_briefly(partial(_read_status, backend, names, list_done=done or bool(names)))
 
 

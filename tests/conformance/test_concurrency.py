@@ -280,7 +280,7 @@ class RaceTest(DatabaseTest):
 
     def after_read(self, opened: LeaseTable, intrude: Callable[[], object]) -> Any:
         """Return a patch that calls `intrude` once, between a claim's read and its write."""
-        read = opened._epoch
+        read = opened._claim_state
         pending = [intrude]
 
         def epoch(resource: str, now: int) -> tuple[int, bool]:
@@ -289,4 +289,4 @@ class RaceTest(DatabaseTest):
                 pending.pop()()
             return found
 
-        return mock.patch.object(opened, "_epoch", epoch)
+        return mock.patch.object(opened, "_claim_state", epoch)
