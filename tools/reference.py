@@ -14,7 +14,7 @@ from collections.abc import Iterator
 import griffe
 
 from experiment.report.markdown import PROJECT, put
-from leasekit.__main__ import VERBS
+from leasekit.__main__ import SUBCOMMANDS
 from tools.docstrings import IncompleteDocumentation, render, render_docstring, resolve
 
 PAGES = {
@@ -94,7 +94,7 @@ def reading_order(item: griffe.Object) -> tuple[bool, bool, bool, int, str]:
 def command_help() -> str:
     """Return the help of the command and of each subcommand, as Markdown."""
     blocks = [help_block()]
-    for subcommand in VERBS:
+    for subcommand in SUBCOMMANDS:
         blocks += [f"### `leases {subcommand}`", help_block(subcommand)]
     return "\n\n".join(blocks)
 

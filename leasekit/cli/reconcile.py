@@ -70,7 +70,9 @@ def reconcile(argv: Sequence[str]) -> int:
         # The library does not read the queue.
         for name, epoch in retry_briefly(lambda: lost_attempts(backend)):
             table.advance(name, epoch)
-        findings = leases.reconcile(table, sink, margin=options.margin)
+        # The tables cannot retry an iteration over their rows. Starting again is safe then, because
+        # all rows are read before the first write. A failing write uses up this timeout too.
+        findings = retry_briefly(lambda: leases.reconcile(table, sink, margin=options.margin))
     messages = UNRESOLVED_MESSAGES if options.quiet else UNRESOLVED_MESSAGES | REPAIRED_MESSAGES
     for name, kind, found, expected in findings:
         if kind in messages:
