@@ -44,8 +44,8 @@ from benchmarks.peers import measure_peers
 from benchmarks.table_size import measure_table_size
 from benchmarks.tables import DURABILITY, Results, blocks, format_value
 from benchmarks.timing import BenchmarkSettings, compare_times
-from experiment.report.markdown import put
-from run_experiment import text
+from experiment.report.markdown import update_blocks
+from run_experiment import format_json
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
 FULL: Final = BenchmarkSettings(
@@ -103,7 +103,7 @@ def main() -> int:
     if not options.table:
         results = run_benchmarks(options.quick)
         if options.json:
-            Path(options.json).write_text(text(results) + "\n", encoding="utf-8")
+            Path(options.json).write_text(format_json(results) + "\n", encoding="utf-8")
     return 0
 
 
@@ -185,7 +185,7 @@ def print_tables(path: str) -> None:
 def check_readmes(path: str) -> int:
     """Compare the READMEs with saved results, and return the exit status."""
     results = json.loads(Path(path).read_text(encoding="utf-8"))
-    if outdated := put(blocks(results), write=False):
+    if outdated := update_blocks(blocks(results), write=False):
         for block in outdated:
             print(f"out of date: {block}")
         return 1

@@ -12,8 +12,6 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
-import serve
-
 from benchmarks.tables import Results
 from benchmarks.timing import (
     HOUR_MS,
@@ -25,6 +23,7 @@ from benchmarks.timing import (
     time_calls,
 )
 from leases import Leases, LeaseTable
+from tools import servers
 
 # What a power failure does to an acquired lock. These values appear in the JSON results.
 DURABLE: Final = "kept"
@@ -52,7 +51,7 @@ def measure_peers(directory: Path, settings: BenchmarkSettings) -> Results:
         for name, context in peer_contexts(directory).items():
             try:
                 peers[name] = stack.enter_context(context)
-            except (ImportError, serve.ServerError) as error:
+            except (ImportError, servers.ServerError) as error:
                 skipped[name] = f"left out: {error}"
         for peer in peers.values():
             deadline = time.perf_counter() + MAX_WARMUP_SECONDS
@@ -87,8 +86,8 @@ def peer_contexts(directory: Path) -> dict[str, AbstractContextManager[Peer]]:
         "filelock.SoftFileLease": filelock_peer(directory, "SoftFileLease", MAY_BE_LOST),
         "huey.lock_task": huey_peer(directory / "huey.db"),
         "huey.lock_task, fsync=False": huey_peer(directory / "huey-fast.db", fsync=False),
-        "PostgreSQL": server_peer("postgres_leases", serve.postgres),
-        "etcd": server_peer("etcd_leases", serve.etcd),
+        "PostgreSQL": server_peer("postgres_leases", servers.postgres),
+        "etcd": server_peer("etcd_leases", servers.etcd),
         "redis-py Lock, memory": redis_peer(NOT_STORED),
         "redis-py Lock, appendfsync always": redis_peer(
             DURABLE, "--appendonly", "yes", "--appendfsync", "always"
@@ -155,7 +154,7 @@ def huey_peer(path: Path, **settings: bool) -> Iterator[Peer]:
 
 @contextmanager
 def server_peer(
-    module_name: str, start_server: Callable[[], AbstractContextManager[serve.Server]]
+    module_name: str, start_server: Callable[[], AbstractContextManager[servers.Server]]
 ) -> Iterator[Peer]:
     """Set up a store from examples/ on a temporary server."""
     with start_server() as server, mock.patch.dict(os.environ, server.environment):
@@ -168,7 +167,7 @@ def server_peer(
 def redis_peer(durability: str, *server_options: str) -> Iterator[Peer]:
     """Set up the Lock of redis-py on a temporary server."""
     redis = importlib.import_module("redis")
-    with serve.redis(1, "--save", "", *server_options) as server:
+    with servers.redis(1, "--save", "", *server_options) as server:
         client = redis.Redis.from_url(server.environment["REDIS_URL"])
         yield Peer(lock_cycle(client.lock("peer", timeout=HOUR_MS // 1000)), durability)
         client.close()

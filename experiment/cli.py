@@ -19,23 +19,23 @@ from experiment.checker.capabilities import (
 )
 from experiment.checker.properties import PROPERTY_NAMES
 from experiment.checker.tables import ProgressCallback, check_all
-from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
+from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, ModelConfig
 from experiment.report.explain import explain
 from experiment.report.terminal import (
     EXPLAIN_HINT,
-    progress,
     show_counterexamples,
     show_introduction,
     show_model_legend,
     show_overview,
+    show_progress,
     show_scenario,
     show_tables,
 )
 from run_experiment import (
     DESCRIPTIONS,
     STRATEGIES,
-    Document,
     ExperimentError,
+    JsonObject,
     ScenarioBackend,
     Skips,
     count_scenarios,
@@ -111,7 +111,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Execute the parsed command line, and return the exit status."""
     validate_options(options)
-    on_progress = no_progress if options.quiet else progress
+    on_progress = no_progress if options.quiet else show_progress
     try:
         if options.process:
             options.store = process_store(options.process, options.patience)
@@ -169,7 +169,7 @@ def no_progress(line: str) -> None:
 
 def process_store(command: str, timeout_seconds: float) -> str:
     """Select an external program, and return the import name of the store that forwards to it."""
-    store = process.use(command, timeout_seconds)
+    store = process.select_program(command, timeout_seconds)
     unsupported = process.lacking()
     if "claim" not in unsupported:
         return store
@@ -198,7 +198,7 @@ def run_mode(options: argparse.Namespace, on_progress: ProgressCallback) -> int:
 def run_explain(options: argparse.Namespace, on_progress: ProgressCallback) -> None:
     """Implement --explain."""
     strategy, property_name = options.explain
-    config = Row(
+    config = ModelConfig(
         strategy,
         case=options.restored.removesuffix("_reconciled"),
         reconciled=options.restored.endswith("_reconciled"),
@@ -258,7 +258,7 @@ def run_default(options: argparse.Namespace, on_progress: ProgressCallback) -> i
 
 def run_and_show_scenarios(
     options: argparse.Namespace, skipped: Skips, on_progress: ProgressCallback
-) -> Document:
+) -> JsonObject:
     """Run the selected scenarios, print their traces if requested, and return their results."""
     requested = options.scenario or (DESCRIPTIONS if options.workers == 2 else ())
     names = [
@@ -281,7 +281,7 @@ def run_and_show_scenarios(
     return scenarios
 
 
-def expect_verdicts_only(expected: Document, tables: Document) -> None:
+def expect_verdicts_only(expected: JsonObject, tables: JsonObject) -> None:
     """Copy everything except the verdicts into `expected`, so that only they can differ.
 
     Workers that omit a step have different interleavings, and so different counts.

@@ -40,7 +40,7 @@ from locks import CATALOGUE, load  # noqa: E402
 from night import Answers  # noqa: E402
 from table import label, went_through  # noqa: E402
 
-from run_experiment import text  # noqa: E402
+from run_experiment import format_json  # noqa: E402
 
 AT_ONCE: Final = 5  # locks that are asked side by side; most of a night is waiting
 SHOWN: Final = {  # result key: column heading and width in the progress table
@@ -209,7 +209,7 @@ def write(path: Path, found: Answers) -> None:
     record = {name: every[name] for name in CATALOGUE if name in every}
     for lock in record.values():
         lock["lanes"] = went_through(lock)
-    path.write_text(text(record) + "\n", encoding="utf-8")
+    path.write_text(format_json(record) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

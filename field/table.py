@@ -23,8 +23,8 @@ sys.path.insert(0, str(HERE.parent))
 
 from locks import CATALOGUE  # noqa: E402
 
-from experiment.report.markdown import put  # noqa: E402
-from experiment.report.traces import aligned  # noqa: E402
+from experiment.report.markdown import update_blocks  # noqa: E402
+from experiment.report.traces import format_table  # noqa: E402
 
 Record = dict[str, Any]
 
@@ -246,7 +246,7 @@ def drawn(steps: list[list[str]]) -> str:
     for actor, does, said in steps:
         text = ": ".join(STEP_LABELS.get(part, part) for part in (does, said) if part)
         rows.append([text if each == actor else "" for each in actors] if actor else [text])
-    lanes = iter(aligned([row for row in rows if len(row) == len(actors)]))
+    lanes = iter(format_table([row for row in rows if len(row) == len(actors)]))
     return "\n".join(next(lanes) if len(row) == len(actors) else f" {row[0]}" for row in rows)
 
 
@@ -332,7 +332,7 @@ def main() -> int:
             "run python3 field/ask.py --output field/answers.json"
         )
         return 1
-    differ = put(blocks(record), write=not options.check)
+    differ = update_blocks(blocks(record), write=not options.check)
     if options.check and differ:
         print(f"generated blocks are out of date ({', '.join(differ)}); run python3 field/table.py")
     return int(options.check and bool(differ))

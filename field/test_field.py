@@ -29,7 +29,7 @@ import table  # noqa: E402
 import worker  # noqa: E402
 from locks import CATALOGUE, load  # noqa: E402
 
-from experiment.report.markdown import put  # noqa: E402
+from experiment.report.markdown import update_blocks  # noqa: E402
 
 RECORD = json.loads((HERE / "answers.json").read_text(encoding="utf-8"))
 ANSWERS = {name: lock["answers"] for name, lock in RECORD.items()}
@@ -173,7 +173,7 @@ class StatusTest(unittest.TestCase):
 
 class TableTest(unittest.TestCase):
     def test_the_readmes_have_what_is_on_record(self) -> None:
-        self.assertEqual(put(table.blocks(RECORD), write=False), [])
+        self.assertEqual(update_blocks(table.blocks(RECORD), write=False), [])
 
     def test_each_schedule_that_went_through_is_drawn_once_and_linked(self) -> None:
         steps = {"zombie": [["A", "write old", "yes"]], "release": [["A", "release", "no"]]}

@@ -48,7 +48,7 @@ from typing import Final, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from experiment.adapters.stores import memory
+from experiment.adapters.stores import ram_disk
 from tools.mutations import Mutant, generate_mutants
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
@@ -60,7 +60,7 @@ FILES: Final = (
     "experiment/report/terminal.py",
 )
 SURVIVORS_FILE: Final = PROJECT / "tools" / "surviving_mutants.txt"
-RAM_DISK: Final = memory()
+RAM_DISK: Final = ram_disk()
 # Some tests mount a file system when run as root. A private mount namespace removes the mount even
 # if the test is killed.
 UNSHARE: Final = ("unshare", "--mount") if shutil.which("unshare") and os.geteuid() == 0 else ()

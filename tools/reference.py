@@ -13,8 +13,8 @@ from collections.abc import Iterator
 
 import griffe
 
-from experiment.report.markdown import PROJECT, put
-from leasekit.__main__ import SUBCOMMANDS
+from experiment.report.markdown import PROJECT, update_blocks
+from leasekit.__main__ import VERBS
 from tools.docstrings import IncompleteDocumentation, render, render_docstring, resolve
 
 PAGES = {
@@ -121,7 +121,7 @@ def main() -> int:
         print(f"incomplete documentation: {error}", file=sys.stderr)
         return 1
     blocks["docs/reference/cli.md"] = {"help": command_help()}
-    changed = put(blocks, write=not check)
+    changed = update_blocks(blocks, write=not check)
     for block in changed:
         print(f"{block} is out of date; run python3 -m tools.reference" if check else block)
     return 1 if check and changed else 0

@@ -15,9 +15,9 @@ from collections.abc import Callable
 from contextlib import redirect_stdout
 
 import run_experiment
-from experiment.report.markdown import put
+from experiment.report.markdown import update_blocks
 from experiment.report.terminal import overview, show_main_traces, show_table, show_tables
-from experiment.web.build import build_page, unpacked
+from experiment.web.build import build_page, unpack_recording
 from experiment.web.diagram import draw_diagram
 from tools.import_graph import PROJECT_ROOT, import_diagram
 
@@ -70,13 +70,13 @@ def main() -> int:
         ("stale-write.svg", draw_diagram(results)),
     ):
         page = PROJECT_ROOT / "docs" / name
-        if unpacked(page.read_text(encoding="utf-8")) != unpacked(content):
+        if unpack_recording(page.read_text(encoding="utf-8")) != unpack_recording(content):
             page.write_text(content, encoding="utf-8")
             changed.append(f"docs/{name}")
     measurements = json.loads(
         (PROJECT_ROOT / "benchmarks" / "measured.json").read_text(encoding="utf-8")
     )
-    changed += put(experiment_blocks() | benchmark_blocks(measurements))
+    changed += update_blocks(experiment_blocks() | benchmark_blocks(measurements))
     print("\n".join(changed) if changed else "no changes")
     return subprocess.run([sys.executable, PROJECT_ROOT / "field" / "table.py"]).returncode
 

@@ -22,7 +22,7 @@ from unittest import SkipTest
 
 import leases
 from leases import OutcomeUnknown
-from run_experiment import Document, reject_duplicate_keys
+from run_experiment import JsonObject, reject_duplicate_keys
 
 MAX_LINE_BYTES = 2**26
 MAX_QUOTED_CHARACTERS = 300
@@ -52,16 +52,16 @@ ERRORS = {
 }
 
 
-class Speaker:
+class ProtocolClient:
     """A connection to one instance of the program, for at most one lease table and one sink."""
 
-    running: ClassVar[list[Speaker]] = []
+    running: ClassVar[list[ProtocolClient]] = []
 
     def __init__(self, command: str, directory: str) -> None:
         self.directory = directory
         self.open_stores: set[str] = set()
         self.timeout_seconds = float(os.environ.get("LEASES_PATIENCE", 15))
-        self.last_request: Document = {"id": 0}
+        self.last_request: JsonObject = {"id": 0}
         self.last_request_line = b""
         self.waiting_since: float | None = None
         self.closed = threading.Event()
@@ -98,7 +98,7 @@ class Speaker:
             with suppress(ProcessLookupError):
                 os.killpg(self.process.pid, signal.SIGKILL)
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Kill the process and clean up. Acknowledged changes must survive a kill at any time."""
         self.running.remove(self)
         self.closed.set()
@@ -125,12 +125,12 @@ class Speaker:
         if output:
             raise ProtocolError(f"unexpected output after the last response: {abbreviate(output)}")
 
-    def request(self, store: str, call: str, arguments: Document) -> Any:
+    def request(self, store: str, call: str, arguments: JsonObject) -> Any:
         """Make a call, and return its result or raise the error that the program reports."""
-        self.tell(store, call, arguments)
-        return self.hear()
+        self.send(store, call, arguments)
+        return self.receive()
 
-    def tell(self, store: str, call: str, arguments: Document) -> None:
+    def send(self, store: str, call: str, arguments: JsonObject) -> None:
         """Send a request without waiting for the response."""
         request_id = self.last_request["id"] + 1
         self.last_request = {"id": request_id, "store": store, "call": call, "arguments": arguments}
@@ -140,7 +140,7 @@ class Speaker:
             self.stdin.write(self.last_request_line + b"\n")
             self.stdin.flush()
 
-    def hear(self) -> Any:
+    def receive(self) -> Any:
         """Return the result of the last request, retrying transient failures until the timeout."""
         started = time.monotonic()
         while True:
@@ -151,7 +151,7 @@ class Speaker:
                     raise
                 time.sleep(RETRY_DELAY_SECONDS)
                 request = self.last_request
-                self.tell(request["store"], request["call"], request["arguments"])
+                self.send(request["store"], request["call"], request["arguments"])
 
     def read_response(self) -> Any:
         """Read one response, and return its result or raise the error that it reports."""
@@ -196,7 +196,7 @@ def split_command(command: str) -> list[str]:
     return list(lexer)
 
 
-def parse_response(line: bytes, request: Document) -> tuple[Any, Exception | None]:
+def parse_response(line: bytes, request: JsonObject) -> tuple[Any, Exception | None]:
     """Return (result, None), or (None, the error that the program reports).
 
     Raise TypeError or ValueError if the line is not a valid response to the request.
@@ -229,7 +229,7 @@ def parse_response(line: bytes, request: Document) -> tuple[Any, Exception | Non
     )
 
 
-def last_said() -> list[str]:
+def format_recent_exchanges() -> list[str]:
     """Format the most recent requests and responses, if any, for a failure report."""
     lines = [
         f"to {pid}: {abbreviate(request)}\nfrom {pid}: {abbreviate(response)}"

@@ -14,13 +14,13 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any, TypeVar
 
-from experiment.adapters.jsonl import PROTOCOLS, RECENT_EXCHANGES, Skipped, Speaker
-from experiment.adapters.stores import memory
+from experiment.adapters.jsonl import PROTOCOLS, RECENT_EXCHANGES, ProtocolClient, Skipped
+from experiment.adapters.stores import ram_disk
 from leases import Lease, check_int, check_lease, check_name, check_seconds, check_text
-from run_experiment import Document, parameter_names, plain
+from run_experiment import JsonObject, parameter_names, to_json_types
 
 MINIMUM_VALUES = {"now": 0, "ttl": 1, "above": 0, "epoch": 1, "seq": 0}
-PROBE_ARGUMENTS: Document = {
+PROBE_ARGUMENTS: JsonObject = {
     "resource": "r",
     "owner": "A",
     "result": "x",
@@ -42,12 +42,12 @@ def command(text: str) -> str:
     return text
 
 
-def use(command: str, timeout_seconds: float) -> str:
+def select_program(command: str, timeout_seconds: float) -> str:
     """Select COMMAND for this process and its children, and return the store's import name."""
     check_seconds("patience", timeout_seconds)
     if timeout_seconds == 0:
         raise ValueError("patience must be greater than 0")
-    directory = tempfile.mkdtemp(prefix="leases-", dir=memory())
+    directory = tempfile.mkdtemp(prefix="leases-", dir=ram_disk())
     atexit.register(shutil.rmtree, directory, ignore_errors=True)  # killed processes leave files
     os.environ["LEASES_PROCESS"] = command
     os.environ["LEASES_PATIENCE"] = str(timeout_seconds)
@@ -82,20 +82,20 @@ class RemoteTable:
     `timeout` is ignored: the program decides how long a call waits for its database.
     """
 
-    half: str  # the "store" field of a request: "leases" or "sink"
+    store_name: str  # the "store" field of a request: "leases" or "sink"
 
     def __init__(self, location: str, *, timeout: float = 5.0) -> None:
         directory = os.path.dirname(location)
-        for client in Speaker.running:
-            if client.directory == directory and self.half not in client.open_stores:
+        for client in ProtocolClient.running:
+            if client.directory == directory and self.store_name not in client.open_stores:
                 break
         else:
-            client = Speaker(os.environ["LEASES_PROCESS"], directory)
-        client.open_stores.add(self.half)
-        self.speaker = client
+            client = ProtocolClient(os.environ["LEASES_PROCESS"], directory)
+        client.open_stores.add(self.store_name)
+        self.client = client
         self.closed = False
 
-    def request(self, call: str, arguments: Document) -> Any:
+    def request(self, call: str, arguments: JsonObject) -> Any:
         """Validate the arguments as leases.py does, and forward the call."""
         for name, value in arguments.items():
             if name == "lease":
@@ -108,16 +108,16 @@ class RemoteTable:
                 check_name(name, value)
         if self.closed:
             raise RuntimeError(f"cannot call {call} on a closed store")
-        return self.speaker.request(self.half, call, plain(arguments))
+        return self.client.request(self.store_name, call, to_json_types(arguments))
 
     def close(self) -> None:
         """Stop the process unless the other table still uses it. Closing again does nothing."""
         if self.closed:
             return
         self.closed = True
-        self.speaker.open_stores.remove(self.half)
-        if not self.speaker.open_stores:
-            self.speaker.end()
+        self.client.open_stores.remove(self.store_name)
+        if not self.client.open_stores:
+            self.client.close()
 
     def __enter__(self: _Self) -> _Self:
         return self
@@ -129,7 +129,7 @@ class RemoteTable:
 class LeaseTable(RemoteTable):
     """The lease table that COMMAND implements."""
 
-    half = "leases"
+    store_name = "leases"
     claim = forwarding_method("leases", "claim")
     renew = forwarding_method("leases", "renew")
     complete = forwarding_method("leases", "complete")
@@ -142,7 +142,7 @@ class LeaseTable(RemoteTable):
 class FencedSink(RemoteTable):
     """The sink that COMMAND implements."""
 
-    half = "sink"
+    store_name = "sink"
     write = forwarding_method("sink", "write")
     seal = forwarding_method("sink", "seal")
     get = forwarding_method("sink", "get")
@@ -173,7 +173,7 @@ def probe_unsupported(command: str) -> dict[str, str]:
     )
 
     def probe(operation: str, table: RemoteTable, call: str, **overrides: int) -> None:
-        names = parameter_names(getattr(PROTOCOLS[table.half], call))
+        names = parameter_names(getattr(PROTOCOLS[table.store_name], call))
         try:
             table.request(call, {name: PROBE_ARGUMENTS[name] for name in names} | overrides)
         except Skipped as reason:
@@ -194,5 +194,5 @@ def probe_unsupported(command: str) -> dict[str, str]:
         probe("sink.rows", sink, "rows")
         probe("above", leases, "claim", above=1)
         probe("seq", sink, "write", seq=1)
-        leases.speaker.check_clean_exit()
+        leases.client.check_clean_exit()
     return unsupported

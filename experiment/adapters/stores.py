@@ -20,7 +20,7 @@ import run_experiment
 from leases import FencedSink, LeaseTable
 from run_experiment import (
     Databases,
-    Document,
+    JsonObject,
     Scenario,
     ScenarioBackend,
     WorkerSpec,
@@ -31,7 +31,7 @@ READ_DOCUMENTS = "SELECT resource, value FROM document ORDER BY resource"
 MIN_RAM_DISK_FREE_BYTES = 2**30  # a container's /dev/shm may have only 64 MB
 
 
-def read_document(resource: str) -> str:
+def read_document_sql(resource: str) -> str:
     """Return the statement that reads a resource's value from the application table `document`."""
     return f"SELECT value FROM document WHERE resource = '{resource}'"
 
@@ -80,7 +80,7 @@ def fresh(store: ModuleType) -> Iterator[tuple[str, str]]:
             yield str(Path(directory, "leases.db")), str(Path(directory, "sink.db"))
 
 
-def memory(directory: str = "/dev/shm") -> str | None:
+def ram_disk(directory: str = "/dev/shm") -> str | None:
     """Return a RAM disk for temporary files, or None if there is none with enough free space."""
     if (
         os.access(directory, os.W_OK)
@@ -131,11 +131,11 @@ class CustomDatabases(Databases):
         self.lease_reader = lease_reader
         self.sink_reader = sink_reader
 
-    def job_for(self, name: str, worker: WorkerSpec) -> Document:
+    def job_for(self, name: str, worker: WorkerSpec) -> JsonObject:
         """Return the arguments of this module's `run_job`."""
         return {**super().job_for(name, worker), "store_name": self.store_name}
 
-    def read_table(self, database: str, table: str) -> list[Document]:
+    def read_table(self, database: str, table: str) -> list[JsonObject]:
         """Read a table through the store's own API."""
         if database == self.unfenced_sink:
             return super().read_table(database, table)
@@ -145,7 +145,7 @@ class CustomDatabases(Databases):
             return [row._asdict() for row in self.sink_reader.rows()]
         # A store runs SQL only in a transaction, so open one on an unrelated resource.
         rows: list[tuple[str, str]] = []
-        arguments: Document
+        arguments: JsonObject
         if database == self.leases:
             lease = self.lease_reader.claim("reader", "reader", now=0, ttl=1)
             arguments = {"lease": lease, "now": 0, "sql": (READ_DOCUMENTS,)}

@@ -7,7 +7,7 @@ from types import ModuleType
 
 import leases as sqlite_store
 from experiment.adapters.stores import load_store
-from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
+from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, ModelConfig
 from run_experiment import (
     DESCRIPTIONS,
     PLATFORM_SKIPS,
@@ -40,7 +40,7 @@ OPTIONAL_STEPS = ("renew", "complete")
 OPTIONAL_READS = ("leases.get", "sink.get")
 
 
-def lacking(store: ModuleType) -> dict[str, str]:
+def unsupported_operations(store: ModuleType) -> dict[str, str]:
     """Return the operations that a store does not support, with the reason for each."""
     reasons = {}
     if store is not sqlite_store:
@@ -59,13 +59,13 @@ def lacking(store: ModuleType) -> dict[str, str]:
 
 def omitted_calls(store_name: str) -> tuple[str, ...]:
     """Return the optional calls that the model checker must avoid on a store."""
-    unsupported = lacking(load_store(store_name))
+    unsupported = unsupported_operations(load_store(store_name))
     return tuple(call for call in (*OPTIONAL_STEPS, *OPTIONAL_READS) if call in unsupported)
 
 
 def skipped_results(store_name: str) -> Skips:
     """Return the parts of results.json that a store cannot produce, with the reason for each."""
-    unsupported = lacking(load_store(store_name))
+    unsupported = unsupported_operations(load_store(store_name))
     skipped = dict(PLATFORM_SKIPS)
     for path, operations in (*scenario_requirements(), *checker_requirements()):
         reasons = [unsupported[operation] for operation in operations if operation in unsupported]
@@ -122,14 +122,14 @@ def checker_requirements() -> Iterator[tuple[str, list[str]]]:
             for operation in worker_requirements(two_workers(strategy).values())
             if operation not in OPTIONAL_STEPS
         ]
-        by_path = {Row(strategy).path: required}
+        by_path = {ModelConfig(strategy).path: required}
         if strategy in RESTORE_STRATEGIES:
             for_restore = [*required, *OPTIONAL_READS, "release"]
             for_reconcile = [*for_restore, "advance", "seal"]
             yield f"restores.{strategy}", for_restore
             for case in RESTORE_CASES:
-                by_path[Row(strategy, case).path] = for_restore
-                by_path[Row(strategy, case, reconciled=True).path] = for_reconcile
+                by_path[ModelConfig(strategy, case).path] = for_restore
+                by_path[ModelConfig(strategy, case, reconciled=True).path] = for_reconcile
         # "split" and "stuck" compare the recorded result with the document.
         for_comparison = ["complete", "leases.get"]
         if strategy not in UNFENCED_STRATEGIES:

@@ -29,8 +29,8 @@ from experiment.checker.properties import PROPERTY_NAMES, SAFETY_PROPERTIES, stu
 from experiment.checker.state import Event, WorkerVariables
 from experiment.checker.symmetry import WORKER_NAMES, rename_workers
 from experiment.checker.transitions import Model, SharedState, State
-from experiment.checker.world import Row, Snapshot, World, document_value, recorded_result
-from run_experiment import Document
+from experiment.checker.world import ModelConfig, Snapshot, World, document_value, recorded_result
+from run_experiment import JsonObject
 
 TICK_AFTER_ALL_DEADLINES = 100
 IDENTITY = 0  # the index of the permutation that renames no worker
@@ -52,7 +52,7 @@ Level = dict[State, tuple[int, PathNode]]
 class Search(Model):
     """An exhaustive search of one configuration's states."""
 
-    def __init__(self, config: Row, world: World) -> None:
+    def __init__(self, config: ModelConfig, world: World) -> None:
         super().__init__(config, world)
         self.permutations = world.permutations
         self.state_count = 0
@@ -60,12 +60,12 @@ class Search(Model):
         self.checked_counts = dict.fromkeys(PROPERTY_NAMES, 0)
         self.violation_counts = dict.fromkeys(PROPERTY_NAMES, 0)
         self.shortest: dict[str, PathNode] = {}
-        self.judged = cache(self._evaluate)
+        self.evaluate = cache(self._evaluate)
         self.stuck_trace = cache(self._stuck_trace)
         self.permuted_ids = cache(self._permuted_ids)
         self.canonical_permutations = cache(self._canonical_permutations)
 
-    def run(self, on_progress: Callable[[int], object]) -> Document:
+    def run(self, on_progress: Callable[[int], object]) -> JsonObject:
         """Visit every state, and return the results by property.
 
         States are visited in order of progress, and so after all their predecessors. By then, the
@@ -73,7 +73,7 @@ class Search(Model):
         """
         root = PathNode(self.permutations[IDENTITY].positions)
         levels: dict[int, Level] = {0: {}}
-        for index, state in enumerate(self.beginnings()):
+        for index, state in enumerate(self.initial_states()):
             self.enqueue(levels[0], state, 1, root, index)
         while levels:
             progress = min(levels)
@@ -88,7 +88,7 @@ class Search(Model):
                 if is_final:
                     for name in SAFETY_PROPERTIES:
                         self.checked_counts[name] += path_count
-                    for name in self.parts[state.scene].history.broken:
+                    for name in self.parts[state.shared_id].history.broken:
                         self.violation_counts[name] += path_count
         return {name: self.property_result(name) for name in PROPERTY_NAMES}
 
@@ -100,7 +100,7 @@ class Search(Model):
         Symmetric states are represented by the smallest of them, the canonical state.
         """
         permutation = IDENTITY
-        if candidates := self.canonical_permutations(state.scene):
+        if candidates := self.canonical_permutations(state.shared_id):
             state, permutation = min([(self.permute(state, index), index) for index in candidates])
         previous_count, shortest = level.get(state, (0, None))
         if shortest is None or parent.length + 1 < shortest.length:
@@ -113,11 +113,11 @@ class Search(Model):
     def visit(self, state: State, node: PathNode) -> None:
         """Count the states that a canonical state represents, and record its violations."""
         represented = len(self.permutations)
-        if candidates := self.canonical_permutations(state.scene):
+        if candidates := self.canonical_permutations(state.shared_id):
             # Permutations that map the state to itself produce no further states.
             represented //= [self.permute(state, index) for index in candidates].count(state)
         self.state_count += represented
-        unfinished, violations = self.judged(state.scene)
+        unfinished, violations = self.evaluate(state.shared_id)
         if unfinished:
             self.checked_counts["stuck"] += represented
         if "stuck" in violations:
@@ -140,7 +140,7 @@ class Search(Model):
 
     def _stuck_trace(self, leases: Snapshot, sink: Snapshot) -> list[Event]:
         """Run a new worker after all leases expire. Return its calls if it fails, otherwise []."""
-        name = WORKER_NAMES[self.row.workers]
+        name = WORKER_NAMES[self.config.workers]
         worker = WorkerVariables(owner=name, value=name.lower())
         snapshots = {"leases": leases, "sink": sink}
         events: list[Event] = []
@@ -171,7 +171,7 @@ class Search(Model):
         permuted = [self.permuted_ids(actors[position])[permutation] for position in positions]
         return State(self.permuted_ids(shared_id)[permutation], tuple(permuted))
 
-    def property_result(self, name: str) -> Document:
+    def property_result(self, name: str) -> JsonObject:
         """Return a property's verdict, counts and shortest counterexample."""
         if name in self.shortest:
             verdict = "broken"
@@ -193,25 +193,27 @@ class Search(Model):
         while node.parent:
             moves.append(node.move)
             node = node.parent
-        state = list(self.beginnings())[moves.pop()]
+        state = list(self.initial_states())[moves.pop()]
         events = []
         for move in reversed(moves):
             event, _, state = list(self.moves(state))[move]
             if event:
                 events.append(event)
-        _, violations = self.judged(state.scene)
+        _, violations = self.evaluate(state.shared_id)
         return events + violations[name]
 
 
 class SearchResult(NamedTuple):
     """The results for one configuration."""
 
-    properties: Document
+    properties: JsonObject
     state_count: int
     call_count: int  # the number of distinct store calls
 
 
-def explore(config: Row, on_progress: Callable[[int], object] = lambda _: None) -> SearchResult:
+def explore(
+    config: ModelConfig, on_progress: Callable[[int], object] = lambda _: None
+) -> SearchResult:
     """Check one configuration, periodically passing the number of states to `on_progress`."""
     in_memory = nullcontext((":memory:", ":memory:"))  # the same responses, without disk I/O
     locations = fresh(load_store(config.store)) if config.store else in_memory

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from leases import Lease
-from run_experiment import STRATEGIES, Document, StoreProxy, Worker, plain
+from run_experiment import STRATEGIES, JsonObject, StoreProxy, Worker, to_json_types
 
 CLOCK = "clock"  # the step that updates a worker's `now`
 Program = tuple[str, ...]  # a sequence of steps
@@ -31,9 +31,9 @@ class Event(NamedTuple):
     arguments: Arguments
     answer: object
 
-    def as_json(self) -> Document:
+    def as_json(self) -> JsonObject:
         """Return the event as it appears in results.json."""
-        event: Document = plain({**self._asdict(), "arguments": dict(self.arguments)})
+        event: JsonObject = to_json_types({**self._asdict(), "arguments": dict(self.arguments)})
         return event
 
 

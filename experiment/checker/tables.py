@@ -8,38 +8,38 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 
 from experiment.checker.capabilities import omitted_calls, skip_reason
 from experiment.checker.search import SearchResult, explore
-from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, Row
-from run_experiment import STRATEGIES, Document, JobProcess, Skips, send_message
+from experiment.checker.world import RESTORE_CASES, RESTORE_STRATEGIES, ModelConfig
+from run_experiment import STRATEGIES, JobProcess, JsonObject, Skips, send_message
 
 ProgressCallback = Callable[[str], object]  # shows a status line; "" clears it
 
 
-def run_job(config: Document) -> SearchResult:
+def run_job(config: JsonObject) -> SearchResult:
     """Check one configuration in a child process, sending state counts to the parent."""
     config["omitted_calls"] = tuple(config["omitted_calls"])  # JSON has no tuples
-    return explore(Row(**config), send_message)
+    return explore(ModelConfig(**config), send_message)
 
 
-def all_configs(workers: int = 2, store: str = "") -> list[Row]:
+def all_configs(workers: int = 2, store: str = "") -> list[ModelConfig]:
     """Return every strategy and restore case, in the order of the result tables."""
     cases = [(strategy, "", False) for strategy in STRATEGIES]
     cases += itertools.product(RESTORE_STRATEGIES, RESTORE_CASES, (False, True))
     omitted = omitted_calls(store)
     return [
-        Row(strategy, case, reconciled, workers, store, omitted)
+        ModelConfig(strategy, case, reconciled, workers, store, omitted)
         for strategy, case, reconciled in cases
     ]
 
 
 def check_all(
     workers: int, store: str, skipped: Skips, on_progress: ProgressCallback
-) -> tuple[Document, str]:
+) -> tuple[JsonObject, str]:
     """Check all that is not skipped. Return the result tables and a summary of the work done."""
     configs = [
         config for config in all_configs(workers, store) if not skip_reason(config.path, skipped)
     ]
     results = explore_in_parallel(configs, on_progress)
-    tables: Document = {}
+    tables: JsonObject = {}
     interleavings = 0
     calls = 0
     for config in configs:
@@ -56,14 +56,14 @@ def check_all(
 
 
 def explore_in_parallel(
-    configs: list[Row], on_progress: ProgressCallback, module: str = __name__
-) -> dict[Row, Document]:
+    configs: list[ModelConfig], on_progress: ProgressCallback, module: str = __name__
+) -> dict[ModelConfig, JsonObject]:
     """Call a module's `run_job` for each configuration, and return the results as JSON objects.
 
     Each result must have a "state_count".
     """
     pending = iter(sorted(configs, key=lambda config: config.case != "both"))  # largest first
-    results: dict[Row, Document] = {}
+    results: dict[ModelConfig, JsonObject] = {}
     state_counts = dict.fromkeys(configs, 0)
 
     def dispatch_to(process: JobProcess) -> None:

@@ -10,9 +10,16 @@ from typing import Any, NamedTuple, TypeVar
 from experiment.checker.properties import History, Observation, update_history
 from experiment.checker.state import CLOCK, Event, Program, WorkerVariables, program_of, run_step
 from experiment.checker.symmetry import WORKER_NAMES
-from experiment.checker.world import Call, Row, Snapshot, World, document_value, recorded_result
+from experiment.checker.world import (
+    Call,
+    ModelConfig,
+    Snapshot,
+    World,
+    document_value,
+    recorded_result,
+)
 from leases import Finding, reconcile
-from run_experiment import Document, ExperimentError, StoreProxy
+from run_experiment import ExperimentError, JsonObject, StoreProxy
 
 LAST_TICK = 3
 TTL_TICKS = 2
@@ -63,8 +70,8 @@ class SharedState(NamedTuple):
 class State(NamedTuple):
     """A state of the model, as indexes into `Model.parts`, which are fast to hash and compare."""
 
-    scene: int  # a SharedState
-    movers: tuple[int, ...]  # the clock, the workers and the operator, in that order
+    shared_id: int  # a SharedState
+    actor_ids: tuple[int, ...]  # the clock, the workers and the operator, in that order
 
 
 _Actor = TypeVar("_Actor", bound=Actor)
@@ -84,7 +91,7 @@ def replay_step(worker: WorkerState) -> tuple[Call | None, WorkerVariables]:
     responses = list(worker.responses)
     pending: list[Call] = []
 
-    def handle(store: str, method: str, arguments: Document) -> object:
+    def handle(store: str, method: str, arguments: JsonObject) -> object:
         if responses:
             return responses.pop(0)
         pending.append(Call(store, method, tuple(arguments.items())))
@@ -128,8 +135,8 @@ def apply_response(worker: WorkerState, response: object) -> tuple[WorkerState, 
 class Model:
     """The initial states and the transitions for one configuration."""
 
-    def __init__(self, config: Row, world: World) -> None:
-        self.row = config
+    def __init__(self, config: ModelConfig, world: World) -> None:
+        self.config = config
         self.world = world
         self.program = program_of(config.strategy, config.omitted_calls)
         self.parts: list[Any] = []  # each distinct SharedState and Actor, indexed by its ID
@@ -145,7 +152,7 @@ class Model:
             self.parts.append(part)
         return part_id
 
-    def beginnings(self) -> Iterator[State]:
+    def initial_states(self) -> Iterator[State]:
         """Yield the initial states: one for each choice of which workers renew their lease.
 
         In a restore case, no worker renews, and a predecessor P has claimed, written and released.
@@ -155,7 +162,7 @@ class Model:
         programs = [self.program]
         # Every strategy starts by reading the clock and acquiring the lease.
         acquire, rest = self.program[:2], self.program[2:]
-        if self.row.case:
+        if self.config.case:
             predecessor = self.world.run_uninterrupted(
                 WorkerVariables("P", "p", TTL_TICKS),
                 (*acquire, "write"),
@@ -166,14 +173,14 @@ class Model:
             leases, _ = self.world.proxies("P", snapshots, tick=0, events=[])
             leases.release(predecessor.lease, now=0)
             history = History(acquired_epochs=(1,), highest_written_epoch=1)
-        elif "renew" not in self.row.omitted_calls:
+        elif "renew" not in self.config.omitted_calls:
             programs.append((*acquire, CLOCK, "renew", *rest))
         shared_id = self.intern(SharedState(0, snapshots["leases"], snapshots["sink"], history))
-        for choice in itertools.product(programs, repeat=self.row.workers):
+        for choice in itertools.product(programs, repeat=self.config.workers):
             actors: list[Actor] = [ClockState()]
             for name, program in zip(WORKER_NAMES, choice, strict=False):
                 actors.append(WorkerState(WorkerVariables(name, name.lower(), TTL_TICKS), program))
-            actors.append(OperatorState(finished=not self.row.case))
+            actors.append(OperatorState(finished=not self.config.case))
             yield State(shared_id, tuple(self.intern(actor) for actor in actors))
 
     def moves(
@@ -256,8 +263,8 @@ class Model:
         if operator.finished:
             return
         tick, leases, sink, history = shared
-        needs_lease_backup = self.row.case in ("lease", "both") and operator.lease_backup is None
-        needs_sink_backup = self.row.case in ("sink", "both") and operator.sink_backup is None
+        needs_lease_backup = self.config.case in ("lease", "both") and operator.lease_backup is None
+        needs_sink_backup = self.config.case in ("sink", "both") and operator.sink_backup is None
         progress = operator.progress + 1
         if needs_lease_backup:
             event = Event(tick, "operator", "backup", (("of", "lease"),), None)
@@ -272,7 +279,7 @@ class Model:
         sink = operator.sink_backup or sink
         action = "put_back"
         findings = None
-        if self.row.reconciled:
+        if self.config.reconciled:
             action = "put_back, reconcile"
             findings, leases, sink = self.run_reconcile(leases, sink)
             reported = any(finding.what == "value" for finding in findings)
@@ -280,7 +287,7 @@ class Model:
         history = update_history(
             Observation(history, tick, recorded_result(leases), document_value(leases, sink))
         )
-        event = Event(tick, "operator", action, (("of", self.row.case),), findings)
+        event = Event(tick, "operator", action, (("of", self.config.case),), findings)
         finished = OperatorState(progress=OPERATOR_FINISHED, finished=True)
         yield event, SharedState(tick, leases, sink, history), finished
 

@@ -5,26 +5,26 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, NamedTuple
 
-from experiment.adapters.stores import load_store, read_document
+from experiment.adapters.stores import load_store, read_document_sql
 from experiment.checker.state import CLOCK, Arguments, Event, Program, WorkerVariables, run_step
 from experiment.checker.symmetry import name_permutations, rename_workers
 from leases import Lease, SinkRow
 from run_experiment import (
     RESOURCE,
     UNFENCED_STRATEGIES,
-    Document,
     ExperimentError,
+    JsonObject,
     StoreProxy,
     UnfencedSink,
     call_store,
-    store_document,
+    write_document_sql,
 )
 
 RESTORE_CASES = ("lease", "sink", "both")  # which store is restored from a backup
 RESTORE_STRATEGIES = ("fenced", "sealed")  # the strategies that are also checked with a restore
 
 
-class Row(NamedTuple):
+class ModelConfig(NamedTuple):
     """The configuration of one model checker run, which yields one row of the result tables."""
 
     strategy: str
@@ -95,7 +95,7 @@ class World:
     directly: a snapshot is recreated by replaying the calls that produced it on a new resource.
     """
 
-    def __init__(self, config: Row, lease_location: str, sink_location: str) -> None:
+    def __init__(self, config: ModelConfig, lease_location: str, sink_location: str) -> None:
         self.permutations = name_permutations(config.workers)
         module = load_store(config.store)
         fenced = config.strategy not in UNFENCED_STRATEGIES
@@ -105,7 +105,7 @@ class World:
         self.reader_lease: Lease | None = None
         if config.strategy == "guarded":  # reading the document needs `guard`, and so a lease
             self.reader_lease = self.stores["leases"].claim("reader", "reader", now=0, ttl=1)
-            create_table, _ = store_document("")
+            create_table, _ = write_document_sql("")
             self.query_lease_database(create_table)
 
         self.unreadable: set[str] = set()
@@ -138,10 +138,10 @@ class World:
         """Read the state in which `calls` have left a resource."""
         if store in self.unreadable:
             return Snapshot(OpaqueRow(calls))
-        row = renamed(self.stores[store].get(resource), resource, RESOURCE)
+        row = rename_resource(self.stores[store].get(resource), resource, RESOURCE)
         if store == "sink" or not self.reader_lease:
             return Snapshot(row)
-        documents = self.query_lease_database(read_document(resource))
+        documents = self.query_lease_database(read_document_sql(resource))
         return Snapshot(row, documents[0][0] if documents else None)
 
     def execute(self, snapshot: Snapshot, call: Call) -> tuple[object, Snapshot]:
@@ -177,14 +177,14 @@ class World:
             response = self.call_on_resource(call, resource)
             calls = (*earlier_calls, call)
             after = self.take_snapshot(call.store, resource, calls)
-            self.cache[snapshot, call] = renamed(response, resource, RESOURCE), after
+            self.cache[snapshot, call] = rename_resource(response, resource, RESOURCE), after
             self.reusable_resources[call.store, after] = resource
             self.calls_to_reach.setdefault((call.store, after), calls)
         return self.cache[snapshot, call]
 
     def call_on_resource(self, call: Call, resource: str) -> object:
         """Make a call on the real store, with `resource` in place of the model's resource."""
-        arguments = renamed(dict(call.arguments), RESOURCE, resource)
+        arguments = rename_resource(dict(call.arguments), RESOURCE, resource)
         return call_store(self.stores[call.store], call.name, arguments)
 
     def proxies(
@@ -192,7 +192,7 @@ class World:
     ) -> tuple[StoreProxy, StoreProxy]:
         """Return a lease table and a sink whose calls update `snapshots` and append to `events`."""
 
-        def handle(store: str, method: str, arguments: Document) -> object:
+        def handle(store: str, method: str, arguments: JsonObject) -> object:
             if method == "rows":
                 return [snapshots[store].row] if snapshots[store].row else []
             call = Call(store, method, tuple(arguments.items()))
@@ -221,16 +221,16 @@ class World:
         return variables
 
 
-def renamed(value: object, old: str, new: str) -> Any:
+def rename_resource(value: object, old: str, new: str) -> Any:
     """Replace the resource name in a call's arguments or response."""
     if isinstance(value, str):
         return value.replace(old, new)
     if isinstance(value, dict):
-        return {key: renamed(child, old, new) for key, child in value.items()}
+        return {key: rename_resource(child, old, new) for key, child in value.items()}
     if hasattr(value, "_replace"):
         return value._replace(resource=new)
     if type(value) is tuple:
-        return tuple(renamed(child, old, new) for child in value)
+        return tuple(rename_resource(child, old, new) for child in value)
     return value
 
 

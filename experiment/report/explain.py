@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS
 from experiment.checker.search import explore
-from experiment.checker.world import Row
+from experiment.checker.world import ModelConfig
 from experiment.report.terminal import (
     BOLD,
     COUNTEREXAMPLE_LEGEND,
@@ -18,10 +18,10 @@ from experiment.report.terminal import (
     show_table,
 )
 from experiment.report.traces import EMPTY_TABLES, TableLabels, format_event, trace_table
-from run_experiment import Document, print_heading
+from run_experiment import JsonObject, print_heading
 
 
-def explain(config: Row, property_name: str, on_progress: Callable[[str], object]) -> None:
+def explain(config: ModelConfig, property_name: str, on_progress: Callable[[str], object]) -> None:
     """Run the model checker, and print one property's verdict with the evidence for it."""
 
     def report_progress(state_count: int) -> None:
@@ -51,7 +51,7 @@ def explain(config: Row, property_name: str, on_progress: Callable[[str], object
         print(colored(describe_violation(property_name, cell["shortest"], bool(config.case)), RED))
 
 
-def describe_violation(property_name: str, events: list[Document], has_predecessor: bool) -> str:
+def describe_violation(property_name: str, events: list[JsonObject], has_predecessor: bool) -> str:
     """Describe in one sentence how the end of a counterexample violates a property.
 
     `has_predecessor` means that worker P claimed, wrote and released epoch 1 before the trace.
@@ -85,7 +85,7 @@ def describe_violation(property_name: str, events: list[Document], has_predecess
 
 
 def result_and_value_after(
-    events: list[Document], initial_value: str | None
+    events: list[JsonObject], initial_value: str | None
 ) -> tuple[str | None, str | None]:
     """Return the recorded result and the document's value at the end of a trace."""
     current = {"lease": None, "sink": initial_value}
@@ -103,7 +103,7 @@ def result_and_value_after(
     return current["lease"], current["sink"]
 
 
-def epoch_of(event: Document) -> int:
+def epoch_of(event: JsonObject) -> int:
     """Return the epoch that a call returned or passed, or 0 if there is none."""
     for source in (event["answer"], event["arguments"].get("lease"), event["arguments"]):
         if isinstance(source, dict) and "epoch" in source:
@@ -111,12 +111,12 @@ def epoch_of(event: Document) -> int:
     return 0
 
 
-def is_accepted_write(event: Document) -> bool:
+def is_accepted_write(event: JsonObject) -> bool:
     """Return whether a call was a write that was accepted."""
     return event["answer"] in ("written", "committed")
 
 
-def is_refused(event: Document) -> bool:
+def is_refused(event: JsonObject) -> bool:
     """Return whether the store refused a requested change."""
     if event["call"] == "get" or is_lease(event["answer"]):
         return False

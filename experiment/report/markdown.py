@@ -7,7 +7,7 @@ from pathlib import Path
 PROJECT = Path(__file__).resolve().parents[2]
 
 
-def put(blocks: dict[str, dict[str, str]], write: bool = True) -> list[str]:
+def update_blocks(blocks: dict[str, dict[str, str]], write: bool = True) -> list[str]:
     """Return "FILE: NAME" for each outdated block, and update the files if `write` is true.
 
     `blocks` maps a file to its blocks by name. Raise ValueError if a marker is missing or repeated.

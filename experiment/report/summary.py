@@ -11,11 +11,11 @@ from experiment.checker.capabilities import skip_reason
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
 from experiment.checker.tables import all_configs
 from experiment.checker.transitions import Model
-from experiment.checker.world import Call, Row, Snapshots, World
+from experiment.checker.world import Call, ModelConfig, Snapshots, World
 from experiment.report.terminal import STRATEGY_DESCRIPTIONS
 from experiment.report.traces import format_event
 from leases import Lease
-from run_experiment import STRATEGIES, UNFENCED_STRATEGIES, Document, Skips, plain
+from run_experiment import STRATEGIES, UNFENCED_STRATEGIES, JsonObject, Skips, to_json_types
 
 SKIPPED = "skipped"
 BROKEN = "**broken**"
@@ -24,7 +24,7 @@ PASSED = "passed: the model checker found no violations beyond those of `leases.
 
 
 def report_lines(
-    store_name: str, tables: Document, skipped: Skips, work_done: str
+    store_name: str, tables: JsonObject, skipped: Skips, work_done: str
 ) -> Iterator[str]:
     """Yield the report: the overall verdict, a table of the properties, and a legend."""
     groups = group_properties(tables, skipped)
@@ -51,7 +51,7 @@ def report_lines(
         yield f"- violation of *{name}*: {description}"
 
 
-def group_properties(tables: Document, skipped: Skips) -> dict[tuple[str, str, str], list[str]]:
+def group_properties(tables: JsonObject, skipped: Skips) -> dict[tuple[str, str, str], list[str]]:
     """Group the property names by (configuration title, verdict, detail): one group per row."""
     groups: dict[tuple[str, str, str], list[str]] = {}
     for config, name in itertools.product(all_configs(), PROPERTY_NAMES):
@@ -59,14 +59,16 @@ def group_properties(tables: Document, skipped: Skips) -> dict[tuple[str, str, s
             continue  # the unfenced sink is irrelevant to a store that has its own sink
         verdict, detail = cell_verdict(config, name, tables, skipped)
         if config.case:  # list only the skips and unexpected violations that the restore adds
-            normal_verdict, _ = cell_verdict(Row(config.strategy), name, tables, skipped)
+            normal_verdict, _ = cell_verdict(ModelConfig(config.strategy), name, tables, skipped)
             if verdict not in (SKIPPED, BROKEN) or verdict == normal_verdict:
                 continue
         groups.setdefault((config.title, verdict, detail), []).append(name)
     return groups
 
 
-def cell_verdict(config: Row, name: str, tables: Document, skipped: Skips) -> tuple[str, str]:
+def cell_verdict(
+    config: ModelConfig, name: str, tables: JsonObject, skipped: Skips
+) -> tuple[str, str]:
     """Return a property's verdict, and its counterexample or the reason for skipping it."""
     path = f"{config.path}.{name}"
     if reason := skip_reason(path, skipped):
@@ -84,7 +86,7 @@ def escape_markdown(text: str) -> str:
     return re.sub(r"([\\`*_#\[\]<>|~&$])", r"\\\1", " ".join(text.split()))
 
 
-def compare_counterexample(config: Row, events: list[Document]) -> tuple[str, str]:
+def compare_counterexample(config: ModelConfig, events: list[JsonObject]) -> tuple[str, str]:
     """Return a verdict and the trace, marking the first response that differs from leases.py."""
     verdict = BROKEN_AS_EXPECTED
     references = reference_responses(config, events)
@@ -99,12 +101,12 @@ def compare_counterexample(config: Row, events: list[Document]) -> tuple[str, st
     return verdict, "; ".join(steps)
 
 
-def reference_responses(config: Row, events: list[Document]) -> Iterator[object]:
+def reference_responses(config: ModelConfig, events: list[JsonObject]) -> Iterator[object]:
     """Replay a trace on leases.py, and yield its responses as JSON values."""
     config = config._replace(store="", omitted_calls=())
     with closing(World(config, ":memory:", ":memory:")) as world:
         model = Model(config, world)
-        initial = model.parts[next(model.beginnings()).scene]
+        initial = model.parts[next(model.initial_states()).shared_id]
         snapshots = {"leases": initial.leases, "sink": initial.sink}
         backups: Snapshots = {}
         for event in events:
@@ -122,10 +124,10 @@ def reference_responses(config: Row, events: list[Document]) -> Iterator[object]
             else:
                 call = call_from_event(event, config.strategy)
                 response, snapshots[call.store] = world.execute(snapshots[call.store], call)
-            yield plain(response)
+            yield to_json_types(response)
 
 
-def call_from_event(event: Document, strategy: str) -> Call:
+def call_from_event(event: JsonObject, strategy: str) -> Call:
     """Reconstruct a worker's store call from its JSON form."""
     method = event["call"]
     # Both stores have `get`: "check" calls the lease table's, and "take_over" calls the sink's.

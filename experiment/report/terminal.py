@@ -8,16 +8,16 @@ import re
 import sys
 
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
-from experiment.checker.world import RESTORE_CASES, Row
+from experiment.checker.world import RESTORE_CASES, ModelConfig
 from experiment.report.outcomes import final_state_line, outcome
-from experiment.report.traces import aligned, trace_table
+from experiment.report.traces import format_table, trace_table
 from run_experiment import (
     DESCRIPTIONS,
     FINAL_VALUES_LEGEND,
     INTRODUCTION,
     MAIN_SCENARIOS,
     MAX_LISTED_VARIANTS,
-    Document,
+    JsonObject,
     compare_tables,
     print_heading,
     trace_title,
@@ -90,7 +90,7 @@ def highlight_verdicts(line: str) -> str:
     return re.sub(pattern, lambda match: colored(match[0], COLORS[match[0]]), line)
 
 
-def progress(line: str) -> None:
+def show_progress(line: str) -> None:
     """Replace the status line if standard output is a terminal. An empty string clears it."""
     if sys.stdout.isatty():
         print(f"\r\x1b[K{line}", end="", flush=True)
@@ -98,7 +98,7 @@ def progress(line: str) -> None:
 
 def show_table(table: list[list[str]]) -> None:
     """Print rows as aligned columns, with the header in bold."""
-    header, *lines = aligned(table)
+    header, *lines = format_table(table)
     print(colored(header, BOLD), *map(highlight_verdicts, lines), sep="\n")
 
 
@@ -129,7 +129,7 @@ def show_model_legend(workers: int) -> None:
     show_legend("Verdicts:", VERDICTS)
 
 
-def show_scenario(name: str, scenario: Document) -> None:
+def show_scenario(name: str, scenario: JsonObject) -> None:
     """Print a trace for each variant of a scenario or, if there are many, one row for each."""
     variants = variants_of(scenario)
     if len(variants) > MAX_LISTED_VARIANTS:
@@ -149,13 +149,13 @@ def show_scenario(name: str, scenario: Document) -> None:
         print()
 
 
-def show_main_traces(scenarios: Document) -> None:
+def show_main_traces(scenarios: JsonObject) -> None:
     """Print the same interleaving twice: without a fence, and with one."""
     for name in MAIN_SCENARIOS:
         show_scenario(name, scenarios[name])
 
 
-def show_overview(scenarios: Document, with_traces: bool) -> None:
+def show_overview(scenarios: JsonObject, with_traces: bool) -> None:
     """Print the scenario summary, optionally preceded by the two main traces."""
     if with_traces and all(name in scenarios for name in MAIN_SCENARIOS):
         show_introduction()
@@ -166,7 +166,7 @@ def show_overview(scenarios: Document, with_traces: bool) -> None:
     show_legend("Outcomes:", OUTCOMES)
 
 
-def overview(scenarios: Document) -> list[list[str]]:
+def overview(scenarios: JsonObject) -> list[list[str]]:
     """Return a table of each scenario's description, final values and outcome."""
     table = [["scenario", "what it shows", "result / document", "outcome"]]
     for name, scenario in scenarios.items():
@@ -182,7 +182,7 @@ def overview(scenarios: Document) -> list[list[str]]:
     return table
 
 
-def guarantee_table(tables: Document) -> list[list[str]]:
+def guarantee_table(tables: JsonObject) -> list[list[str]]:
     """Return a table of each strategy's verdicts in normal operation, and its requirements."""
     table = [["strategy", *PROPERTY_NAMES, "requires"]]
     for strategy, cells in tables.get("guarantees", {}).items():
@@ -190,7 +190,7 @@ def guarantee_table(tables: Document) -> list[list[str]]:
     return table
 
 
-def restore_table(tables: Document) -> list[list[str]]:
+def restore_table(tables: JsonObject) -> list[list[str]]:
     """Return a table of the verdicts after a restore, without and with `reconcile`."""
     table = [["strategy: restored", *PROPERTY_NAMES, "with reconcile"]]
     for strategy, cases in tables.get("restores", {}).items():
@@ -202,12 +202,12 @@ def restore_table(tables: Document) -> list[list[str]]:
     return table
 
 
-def verdict_row(cells: Document) -> list[str]:
+def verdict_row(cells: JsonObject) -> list[str]:
     """Return a row of verdicts, with a dash for each skipped property."""
     return [cells[name]["verdict"] if name in cells else "-" for name in PROPERTY_NAMES]
 
 
-def show_tables(tables: Document) -> None:
+def show_tables(tables: JsonObject) -> None:
     """Print the verdicts without and with a restore, omitting a table that has no rows."""
     normal = guarantee_table(tables)
     restored = restore_table(tables)
@@ -220,7 +220,7 @@ def show_tables(tables: Document) -> None:
         show_table(restored)
 
 
-def show_counterexamples(tables: Document) -> None:
+def show_counterexamples(tables: JsonObject) -> None:
     """Print a shortest counterexample for every broken property."""
     print("Shortest counterexamples:\n")
     print('"N of M" counts the interleavings (for stuck, the states) that violate the property.')
@@ -230,7 +230,7 @@ def show_counterexamples(tables: Document) -> None:
     for strategy, cases in tables.get("restores", {}).items():
         for case, cells in cases.items():
             restored, _, reconciled = case.partition("_")
-            cells_by_title[Row(strategy, restored, bool(reconciled)).title] = cells
+            cells_by_title[ModelConfig(strategy, restored, bool(reconciled)).title] = cells
     for title, cells in cells_by_title.items():
         labels_by_trace: dict[str, list[str]] = {}  # properties can share a counterexample
         for name, cell in cells.items():

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import zip_longest
 from typing import NamedTuple
 
-from run_experiment import Document
+from run_experiment import JsonObject
 
 WIDTH = 100  # the maximum length of a printed line
 MARGIN = " "
@@ -15,7 +15,7 @@ COLUMN_GAP = "  "
 FIELD_LABELS = {"fence": "fence", "epoch": "epoch", "deadline": "until"}
 
 
-def aligned(table: list[list[str]]) -> Iterator[str]:
+def format_table(table: list[list[str]]) -> Iterator[str]:
     """Yield a table as lines of aligned columns, wrapping the widest columns to fit WIDTH."""
     widths = [max(1, *map(len, column)) for column in zip(*table, strict=True)]
     available = WIDTH - len(MARGIN) - len(COLUMN_GAP) * (len(widths) - 1)
@@ -40,7 +40,7 @@ class TableLabels(NamedTuple):
 EMPTY_TABLES = TableLabels()
 
 
-def trace_table(events: list[Document], initial: TableLabels = EMPTY_TABLES) -> list[list[str]]:
+def trace_table(events: list[JsonObject], initial: TableLabels = EMPTY_TABLES) -> list[list[str]]:
     """Return a table with one row per call: its tick, the call, and what it changed.
 
     The first actor has its own column, and the others share a second one. Unless the tables start
@@ -69,7 +69,7 @@ def trace_table(events: list[Document], initial: TableLabels = EMPTY_TABLES) -> 
     return rows
 
 
-def apply_event(event: Document, labels: TableLabels) -> TableLabels:
+def apply_event(event: JsonObject, labels: TableLabels) -> TableLabels:
     """Return the descriptions of the tables after a call."""
     arguments = event["arguments"]
     response = event["answer"]
@@ -106,7 +106,7 @@ def apply_event(event: Document, labels: TableLabels) -> TableLabels:
     return TableLabels(lease, sink, uncommitted, lease_backup, sink_backup)
 
 
-def format_event(event: Document) -> str:
+def format_event(event: JsonObject) -> str:
     """Format a call and its response, as in `write "old" epoch 1: stale`."""
     arguments = event["arguments"]
     words = [event["call"]]
@@ -142,7 +142,7 @@ def format_response(call: str, response: object) -> str:
     return str(response)
 
 
-def format_item(item: Document | list[str]) -> str:
+def format_item(item: JsonObject | list[str]) -> str:
     """Format a finding of `reconcile`, or a row that a transaction has read."""
     if isinstance(item, dict):
         return f"{item['what']} at {item['found']}, should be {item['expected']}"

@@ -9,9 +9,9 @@ import zlib
 from pathlib import Path
 
 from experiment.checker.tables import ProgressCallback, all_configs, explore_in_parallel
-from experiment.checker.world import Row
+from experiment.checker.world import ModelConfig
 from experiment.web.story import record_walkthrough
-from run_experiment import Document, ExperimentError
+from run_experiment import ExperimentError, JsonObject
 
 HERE = Path(__file__).resolve().parent
 MODULES = (  # in dependency order
@@ -43,7 +43,7 @@ RECORD = re.compile(r'(<script type="application/octet-stream" id="record">)([^<
 MODULE_SYNTAX = re.compile(r"(?m)^import [^;]*;\n|^export ")
 
 
-def rows() -> dict[str, Row]:
+def configs_by_name() -> dict[str, ModelConfig]:
     """Return every strategy and restore case, keyed by its name in the page's URLs."""
     return {
         config.path.removeprefix("guarantees.").removeprefix("restores."): config
@@ -51,9 +51,9 @@ def rows() -> dict[str, Row]:
     }
 
 
-def record_page_data(results: Document, on_progress: ProgressCallback) -> Document:
+def record_page_data(results: JsonObject, on_progress: ProgressCallback) -> JsonObject:
     """Record the data that the page replays, and check it against the saved results."""
-    configs = rows()
+    configs = configs_by_name()
     recordings = explore_in_parallel(
         list(configs.values()), on_progress, "experiment.web.recording"
     )
@@ -88,19 +88,19 @@ def bundle_sources() -> str:
     return page
 
 
-def build_page(results: Document, on_progress: ProgressCallback) -> str:
+def build_page(results: JsonObject, on_progress: ProgressCallback) -> str:
     """Return the complete page, passing progress messages to `on_progress`."""
-    record = packed(record_page_data(results, on_progress))
+    record = pack_recording(record_page_data(results, on_progress))
     return RECORD.sub(lambda match: match[1] + record, bundle_sources())
 
 
-def packed(record: Document) -> str:
+def pack_recording(record: JsonObject) -> str:
     """Encode a recording as JSON, compressed with zlib, in Base64."""
     text = json.dumps(record, separators=(",", ":"))
     return base64.b64encode(zlib.compress(text.encode(), level=9)).decode()
 
 
-def unpacked(page: str) -> str:
+def unpack_recording(page: str) -> str:
     """Decompress a page's recording for comparison, since zlib builds differ in their output."""
     return RECORD.sub(
         lambda match: match[1] + zlib.decompress(base64.b64decode(match[2])).decode(), page

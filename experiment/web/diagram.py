@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from html import escape
 
-from run_experiment import Document
+from run_experiment import JsonObject
 
 COLOR_A = "#8a4b00"
 COLOR_B = "#1f57b8"
@@ -42,7 +42,7 @@ LINE_HEIGHT = 27
 BASELINE_OFFSET = 7
 
 
-def draw_diagram(results: Document) -> str:
+def draw_diagram(results: JsonObject) -> str:
     """Return the SVG diagram of the `unfenced` and `fenced` scenarios in the given results."""
     height = SCENARIO_HEIGHT + ROW_COUNT * (BOX_HEIGHT + GAP) - GAP
     size = f'viewBox="0 0 {EDGES[-1]} {height}"'
@@ -57,7 +57,7 @@ def draw_diagram(results: Document) -> str:
     return "\n".join(lines)
 
 
-def draw_scenario(name: str, events: list[Document], top: int) -> Iterator[str]:
+def draw_scenario(name: str, events: list[JsonObject], top: int) -> Iterator[str]:
     """Draw one scenario, from A's claim to its stale write."""
     title_y, a_y, b_y, storage_y = (top + row * (BOX_HEIGHT + GAP) for row in range(ROW_COUNT))
     calls = events[:CALL_COUNT]
@@ -101,7 +101,7 @@ def column_span(start: int, stop: int) -> tuple[int, int]:
     return EDGES[start], EDGES[stop] - gap
 
 
-def call_label(event: Document, show_token: bool) -> tuple[str, str]:
+def call_label(event: JsonObject, show_token: bool) -> tuple[str, str]:
     """Return the two-line label of a worker's call, with its token if `show_token` is true."""
     is_a = event["actor"] == "A"
     if event["call"] == "claim":

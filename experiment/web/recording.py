@@ -23,8 +23,8 @@ from experiment.checker.transitions import (
     WorkerState,
     next_call,
 )
-from experiment.checker.world import Call, Row, Snapshot, World
-from run_experiment import Document, ExperimentError, plain, send_message
+from experiment.checker.world import Call, ModelConfig, Snapshot, World
+from run_experiment import ExperimentError, JsonObject, send_message, to_json_types
 
 _Key = TypeVar("_Key", bound=Hashable)
 _Value = TypeVar("_Value")
@@ -54,7 +54,7 @@ class ValueTable:
         """Return a value's ID."""
         if isinstance(value, Snapshot):
             value = tuple(value)  # saves repeating the field names in the page
-        return self.ids.setdefault(json.dumps(plain(value)), len(self.ids))
+        return self.ids.setdefault(json.dumps(to_json_types(value)), len(self.ids))
 
     def values(self) -> list[Any]:
         """Return the values, indexed by ID."""
@@ -64,7 +64,7 @@ class ValueTable:
 class RecordingSearch(Search):
     """A search that records the inputs and results of every move."""
 
-    def __init__(self, config: Row, world: World) -> None:
+    def __init__(self, config: ModelConfig, world: World) -> None:
         super().__init__(config, world)
         # Disable symmetry reduction: on the page, either worker can move first.
         self.permutations = self.permutations[:1]
@@ -99,7 +99,7 @@ class RecordingSearch(Search):
         """Record each restore, and the effect of `reconcile` on the restored rows."""
         for event, after, next_operator in super().operator_moves(shared, operator):
             if event and next_operator.finished:
-                if self.row.reconciled:
+                if self.config.reconciled:
                     leases = operator.lease_backup or shared.leases
                     sink = operator.sink_backup or shared.sink
                     effect = (event.answer, after.leases, after.sink)
@@ -150,7 +150,7 @@ def lease_view(worker: WorkerState) -> LeaseView:
     return (lease.epoch, lease.deadline) if lease else None
 
 
-def call_to_json(call: Call) -> Document:
+def call_to_json(call: Call) -> JsonObject:
     """Return a call in the page's format."""
     return {"store": call.store, "name": call.name, "arguments": dict(call.arguments)}
 
@@ -166,7 +166,7 @@ class WorkerAutomaton:
         self.search = search
         self.values = values
         self.node_ids: dict[frozenset[WorkerState], int] = {}
-        self.nodes: list[Document] = []
+        self.nodes: list[JsonObject] = []
 
     def node_id(self, states: Iterable[WorkerState]) -> int:
         """Return the ID of the node for a set of states, building it if necessary."""
@@ -177,7 +177,7 @@ class WorkerAutomaton:
             self.nodes[self.node_ids[key]] = self.build_node(key)
         return self.node_ids[key]
 
-    def build_node(self, states: frozenset[WorkerState]) -> Document:
+    def build_node(self, states: frozenset[WorkerState]) -> JsonObject:
         """Return a node: the worker's lease, and its successor for each tick and each response."""
         (lease,) = {lease_view(worker) for worker in states}
         by_tick: dict[int, set[WorkerState]] = {}
@@ -204,12 +204,14 @@ class WorkerAutomaton:
 class RecordedSearch(NamedTuple):
     """The results for one configuration, with the lookup tables that replay it."""
 
-    properties: Document
+    properties: JsonObject
     state_count: int
-    tables: Document
+    tables: JsonObject
 
 
-def record(config: Row, on_progress: Callable[[int], object] = lambda _: None) -> RecordedSearch:
+def record(
+    config: ModelConfig, on_progress: Callable[[int], object] = lambda _: None
+) -> RecordedSearch:
     """Check one configuration, and record its moves."""
     with closing(World(config, ":memory:", ":memory:")) as world:
         search = RecordingSearch(config, world)
@@ -217,9 +219,11 @@ def record(config: Row, on_progress: Callable[[int], object] = lambda _: None) -
         return RecordedSearch(properties, search.state_count, encode_tables(search))
 
 
-def run_job(config: Document) -> RecordedSearch:
+def run_job(config: JsonObject) -> RecordedSearch:
     """Record one configuration in a child process, sending state counts to the parent."""
-    return record(Row(config["strategy"], config["case"], config["reconciled"]), send_message)
+    return record(
+        ModelConfig(config["strategy"], config["case"], config["reconciled"]), send_message
+    )
 
 
 def transpose(rows: Iterable[Iterable[_Value]]) -> list[list[_Value]]:
@@ -227,7 +231,7 @@ def transpose(rows: Iterable[Iterable[_Value]]) -> list[list[_Value]]:
     return [list(column) for column in zip(*rows, strict=True)]
 
 
-def encode_tables(search: RecordingSearch) -> Document:
+def encode_tables(search: RecordingSearch) -> JsonObject:
     """Encode a search's lookup tables for the page's scripts, replacing each value with its ID."""
     values = ValueTable()
     histories = ValueTable()
@@ -236,14 +240,14 @@ def encode_tables(search: RecordingSearch) -> Document:
     def ids(*items: object) -> list[int]:
         return [values.intern(item) for item in items]
 
-    states = list(search.beginnings())
-    initial: SharedState = search.parts[states[0].scene]
-    _clock, *workers, _operator = transpose(state.movers for state in states)
+    states = list(search.initial_states())
+    initial: SharedState = search.parts[states[0].shared_id]
+    _clock, *workers, _operator = transpose(state.actor_ids for state in states)
     reconciliations = [(*before, *effect) for before, effect in search.reconciliations.items()]
     histories.intern(initial.history)  # the page starts with history 0
     return {
-        "case": search.row.case,
-        "mended": search.row.reconciled,
+        "case": search.config.case,
+        "mended": search.config.reconciled,
         "last": LAST_TICK,
         "start": ids(initial.leases, initial.sink),
         "workers": [

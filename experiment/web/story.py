@@ -11,8 +11,8 @@ from contextlib import closing
 from experiment.checker.properties import History
 from experiment.checker.state import Event, WorkerVariables, program_of
 from experiment.checker.transitions import Model, SharedState, WorkerState
-from experiment.checker.world import Row, World
-from run_experiment import Document, ExperimentError, plain
+from experiment.checker.world import ModelConfig, World
+from run_experiment import ExperimentError, JsonObject, to_json_types
 
 WALKTHROUGH_STRATEGIES = ("unfenced", "fenced")  # nobody checks, or the file compares numbers
 # Keyed by the minute at which A resumes. Each lists the minute and the worker of every call.
@@ -24,7 +24,7 @@ SCHEDULES = {  # when A wakes, in minutes after 12:00: who makes the next call, 
 RECORDED_SCHEDULE = "11"  # the one that results.json contains
 
 
-def record_walkthrough(scenarios: Document) -> Document:
+def record_walkthrough(scenarios: JsonObject) -> JsonObject:
     """Run each scenario without and with fencing, and check the last against `scenarios`."""
     walkthrough = {
         minute: {
@@ -43,9 +43,9 @@ def record_walkthrough(scenarios: Document) -> Document:
     return walkthrough
 
 
-def run_schedule(strategy: str, schedule: str) -> Iterator[Document]:
+def run_schedule(strategy: str, schedule: str) -> Iterator[JsonObject]:
     """Run the calls in `schedule`, and yield each event with the resulting rows."""
-    config = Row(strategy)
+    config = ModelConfig(strategy)
     workers = {
         "A": WorkerState(WorkerVariables(owner="A", value="old"), program_of(strategy)),
         "B": WorkerState(WorkerVariables(owner="B", value="new"), program_of(strategy)),
@@ -59,8 +59,8 @@ def run_schedule(strategy: str, schedule: str) -> Iterator[Document]:
             event, shared, workers[actor] = run_next_call(model, shared, workers[actor])
             yield {
                 **event.as_json(),
-                "leases": plain(list(shared.leases)),
-                "sink": plain(list(shared.sink)),
+                "leases": to_json_types(list(shared.leases)),
+                "sink": to_json_types(list(shared.sink)),
                 "broken": list(shared.history.broken),
             }
 

@@ -11,7 +11,7 @@ import leases
 from leasekit import Taken, hold
 from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.core import DatabaseTest, run_with_mounts
-from tests.support.holds import HoldTest, later, write
+from tests.support.holds import HoldTestCase, clock_ahead, write_output
 
 FILE_MOUNT_ERROR = "mounted as a single file.*; mount its directory instead .*leases.db"
 # One container mounts only the database file, and another mounts its directory.
@@ -85,7 +85,7 @@ class MountTest(DatabaseTest):
         self.assertEqual(lowest_free_descriptor(), before)
 
 
-class SameWorkerIdTest(HoldTest):
+class SameWorkerIdTest(HoldTestCase):
     """Two workers both have PID 1 and the host name "box"."""
 
     def setUp(self):
@@ -96,11 +96,11 @@ class SameWorkerIdTest(HoldTest):
 
     def test_workers_with_the_same_id_still_exclude_and_fence_each_other(self):
         with self.assertRaises(LeaseLost), hold("job", output=self.file) as first:
-            write(first, "old")
+            write_output(first, "old")
             with self.assertRaisesRegex(Taken, "'job' is held by 'box:1'"), hold("job"):
                 self.fail("acquired a lease that is already held")
-            with later(hours=1), hold("job", output=self.file) as second:
-                write(second, "new")
+            with clock_ahead(hours=1), hold("job", output=self.file) as second:
+                write_output(second, "new")
                 self.assertEqual(self.rows("SELECT DISTINCT owner FROM lease"), [("box:1",)])
             with FencedSink(self.db) as sink:
                 self.assertEqual(sink.write("job", first.epoch, "old"), "stale")

@@ -93,7 +93,7 @@ class ConnectionStringTest(LocationTestCase):
     def test_subcommands_exit_with_a_usage_error(self):
         for command in "add a", "status", "cancel a", "check", "backup b", "salvage b", "reconcile":
             subcommand, *arguments = command.split()
-            status, stdout, stderr = self.here(
+            status, stdout, stderr = self.run_in_process(
                 subcommand, "--db", CONNECTION_STRINGS[0], *arguments
             )
             self.assertEqual((status, stdout), (2, ""), stderr)

@@ -19,7 +19,7 @@ from leasekit.__main__ import main
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leases import FencedSink, LeaseTable
-from tests.support.holds import LIMIT, HoldTest, enter
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 
 UNAVAILABLE = ServerBusy("the database system is starting up")
 LOCKED = sqlite3.OperationalError("database is locked")
@@ -51,7 +51,7 @@ def fail_twice(owner, name):
     return mock.patch.object(owner, name, call)
 
 
-class RetryTest(HoldTest):
+class RetryTest(HoldTestCase):
     def setUp(self):
         super().setUp()
         self.time = FakeTime()
@@ -103,7 +103,7 @@ class RetryTest(HoldTest):
         self.assertEqual(self.time.now, 0.5)
 
     def test_reconcile_continues_after_a_short_outage(self):
-        enter(hold("job"))
+        run_empty_block(hold("job"))
         with mock.patch.object(SQLiteBackend, "is_server", True), fail_twice(FencedSink, "seal"):
             self.assertEqual(main(["reconcile", "--quiet"]), 0)
         self.assertEqual(self.rows("SELECT fence FROM sink"), [(1001,)])
@@ -120,15 +120,17 @@ class RetryTest(HoldTest):
         with mock.patch.multiple(SQLiteBackend, session=failing, read=failing, is_server=True):
             for function in add, cancel, forget, retry, status:
                 self.assertEqual(self.seconds_until(UNAVAILABLE, function, "job"), 5)
-            self.assertEqual(self.seconds_until(UNAVAILABLE, enter, hold("job")), 5)
-            self.assertEqual(self.seconds_until(UNAVAILABLE, enter, hold("job", wait=60)), 60)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, hold("job")), 5)
+            self.assertEqual(
+                self.seconds_until(UNAVAILABLE, run_empty_block, hold("job", wait=60)), 60
+            )
             with self.assertLogs("leasekit"):
                 self.assertEqual(self.seconds_until(UNAVAILABLE, work, self.fail), 3600)
 
     def test_hold_waits_for_its_ttl_on_leaving(self):
         with mock.patch.object(LeaseTable, "complete", side_effect=UNAVAILABLE):
             holding = hold("job", once=True, ttl=90)
-            self.assertEqual(self.seconds_until(UNAVAILABLE, enter, holding), 90)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, holding), 90)
 
     def test_only_patience_keeps_a_cancelled_hold_waiting(self):
         for patience in 0, 120:
@@ -138,7 +140,7 @@ class RetryTest(HoldTest):
 
             def fail_once_lost(table, lease, result, now, held=held):
                 table.advance(lease.resource, 9)
-                self.assertTrue(held.lost.wait(LIMIT))
+                self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
                 raise LOCKED
 
             with mock.patch.object(LeaseTable, "complete", fail_once_lost):

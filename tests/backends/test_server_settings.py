@@ -12,7 +12,7 @@ from leasekit.backends.retry import is_transient
 from leasekit.cli.integrity import NoLeaseTables
 from leasekit.errors import ServerBusy, ServerError, Unfit
 from leases import LeasesError, heartbeat
-from tests.support.core import DatabaseTest, Time, waiting
+from tests.support.core import DatabaseTest, FakeTime, patch_time
 
 
 class EtcdSettingsTest(unittest.TestCase):
@@ -44,11 +44,11 @@ class EtcdSettingsTest(unittest.TestCase):
 class StoreTimedeltaTest(DatabaseTest):
     def test_busy_timeout_can_be_a_timedelta(self):
         table = self.table(timeout=timedelta(milliseconds=250))
-        clock = Time()
-        self.plain().execute("BEGIN IMMEDIATE")
-        with waiting(clock), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
+        clock = FakeTime()
+        self.connect().execute("BEGIN IMMEDIATE")
+        with patch_time(clock), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
             table.advance("job", 1)
-        self.assertAlmostEqual(clock.now - Time().now, 0.25, delta=0.02)  # simulated time
+        self.assertAlmostEqual(clock.now - FakeTime().now, 0.25, delta=0.02)  # simulated time
 
     def test_negative_timeout_is_refused(self):
         self.assertRaisesRegex(ValueError, "timeout", self.sink, timeout=timedelta(seconds=-1))

@@ -9,7 +9,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from experiment.web.build import RECORD, packed, unpacked
+from experiment.web.build import RECORD, pack_recording, unpack_recording
 from tests.browser.base import PAGE, PHONE, BrowserTestCase, fragment_param, play, press, text
 
 # Click each button in turn, and collect the text that overflows its box after each click.
@@ -162,13 +162,13 @@ class PrintTest(BrowserTestCase):
 class EscapingTest(BrowserTestCase):
     def test_html_in_the_recording_is_shown_as_text(self) -> None:
         markup = "<img src=x onerror=console.log(1)><script>console.log(2)</script>"
-        source = unpacked(PAGE.read_text(encoding="utf-8"))
+        source = unpack_recording(PAGE.read_text(encoding="utf-8"))
         match = RECORD.search(source)
         assert match
         record = json.loads(match[2])
         for frame in record["story"]["11"]["unfenced"]:
             frame["leases"][0]["owner"] = markup
-        changed = RECORD.sub(lambda match: match[1] + packed(record), source)
+        changed = RECORD.sub(lambda match: match[1] + pack_recording(record), source)
         with tempfile.TemporaryDirectory(prefix="leases-test-") as folder:
             path = Path(folder, "page.html")
             path.write_text(changed, encoding="utf-8")

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import random
 
-from experiment.web.build import rows
+from experiment.web.build import configs_by_name
 from tests.browser.base import (
     PHONE,
     RESULTS,
@@ -287,12 +287,12 @@ class ModelCheckerAgreementTest(BrowserTestCase):
     def test_random_walks_match_the_model_checker(self) -> None:
         page = self.open()
         seed = random.randrange(10**6)
-        names = list(rows())
+        names = list(configs_by_name())
         all_walks: list[Walk] = page.evaluate(f"({WALK_SCRIPT})", [names, seed, WALK_COUNT])
         self.assertEqual(len(all_walks), WALK_COUNT)
         for name in names:
             walks = [walk for walk in all_walks if walk["model"] == name]
-            self.assertIsNone(find_mismatch(rows()[name], walks), f"{name}, seed {seed}")
+            self.assertIsNone(find_mismatch(configs_by_name()[name], walks), f"{name}, seed {seed}")
 
     def test_every_table_cell_plays_a_demo_that_matches_results_json(self) -> None:
         page = self.open()

@@ -10,8 +10,8 @@ from typing import TypedDict
 from experiment.checker.search import Search
 from experiment.checker.state import Event
 from experiment.checker.transitions import State
-from experiment.checker.world import Row, World
-from run_experiment import Document, plain
+from experiment.checker.world import ModelConfig, World
+from run_experiment import JsonObject, to_json_types
 
 MOVES = ("A", "Ar", "Ac", "B", "Br", "Bc", "l", "f", "p", "t")
 BACKUP_MOVES = {"lease": "l", "sink": "f"}
@@ -35,7 +35,7 @@ class Walk(TypedDict):
     states: list[Observation]
 
 
-def find_mismatch(row: Row, walks: list[Walk]) -> str | None:
+def find_mismatch(row: ModelConfig, walks: list[Walk]) -> str | None:
     """Describe the first state in which the page and the checker differ, or return None."""
     with closing(World(row, ":memory:", ":memory:")) as world:
         search = Search(row, world)
@@ -56,8 +56,8 @@ def expected_observations(search: Search, walk: Walk) -> Iterator[Observation]:
     The checker decides at the start whether a worker renews, while the page leaves that open, so
     one page state can correspond to several checker states.
     """
-    states = list(search.beginnings())
-    frames: list[Document] = []
+    states = list(search.initial_states())
+    frames: list[JsonObject] = []
     before: list[str] = []
     for observed in walk["states"]:
         if observed["move"]:
@@ -93,20 +93,20 @@ def apply_move(search: Search, state: State, move: str) -> Iterator[tuple[Event 
 
 def move_name(search: Search, state: State, event: Event | None, successor: State) -> str:
     """Return a checker transition in the page's URL notation."""
-    pairs = zip("tAB ", state.movers, successor.movers, strict=True)  # clock, A, B, operator
+    pairs = zip("tAB ", state.actor_ids, successor.actor_ids, strict=True)  # clock, A, B, operator
     (mover,) = (name for name, before, now in pairs if before != now)
     if mover == "t":
         return mover
     if event and event.actor == "operator":
         return BACKUP_MOVES[dict(event.arguments)["of"]] if event.call == "backup" else "p"
-    if event is None or (event.call == "get" and search.row.strategy == "sealed"):
+    if event is None or (event.call == "get" and search.config.strategy == "sealed"):
         return f"{mover}c"
     return f"{mover}r" if event.call == "renew" else mover
 
 
-def make_frame(search: Search, move: str, event: Event | None, state: State) -> Document:
+def make_frame(search: Search, move: str, event: Event | None, state: State) -> JsonObject:
     """Return the fields of a move that the page hashes, and the guarantees violated after it."""
-    scene = search.parts[state.scene]
+    scene = search.parts[state.shared_id]
     is_operator = move in OPERATOR_CALLS
     return {
         "hashed": [
@@ -118,14 +118,16 @@ def make_frame(search: Search, move: str, event: Event | None, state: State) -> 
             [*scene.leases],
             [*scene.sink],
         ],
-        "broken": search.judged(state.scene)[1],
+        "broken": search.evaluate(state.shared_id)[1],
     }
 
 
-def hash_frames(frames: list[Document]) -> str:
+def hash_frames(frames: list[JsonObject]) -> str:
     """Compute the URL's `seen` parameter, like `hashFrames` in the page."""
     total = 0
-    for char in json.dumps([plain(frame["hashed"]) for frame in frames], separators=(",", ":")):
+    for char in json.dumps(
+        [to_json_types(frame["hashed"]) for frame in frames], separators=(",", ":")
+    ):
         total = (total * 31 + ord(char)) % 2**32
     digits = ""
     while total or not digits:

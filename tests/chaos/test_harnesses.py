@@ -18,7 +18,7 @@ from tests.chaos import async_jobs, async_worker, worker_pool
 from tests.chaos.config import ChaosConfig
 from tests.chaos.supervisor import ChaosSupervisor, FaultPolicy
 from tests.support.core import DatabaseTest, lease
-from tests.support.spawned import FOREVER
+from tests.support.spawned import TIMEOUT_SECONDS
 
 
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "the harnesses require POSIX signals")
@@ -64,7 +64,7 @@ class AsyncJobRunnerTest(ChaosHarnessTest):
         self.assertEqual(
             self.stored("SELECT epoch, deadline, result FROM lease"), [(1, async_jobs.TTL_MS, "x")]
         )
-        self.assertEqual(self.sunk(), [("r", 1, 1, 0, "x")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "x")])
 
     def test_heartbeat_runs_until_completion(self) -> None:
         complete = self.runner.complete
@@ -86,8 +86,8 @@ class AsyncJobRunnerTest(ChaosHarnessTest):
         barrier = threading.Barrier(4)
 
         def blocked_renew(*arguments: object, **kwargs: int) -> None:
-            barrier.wait(FOREVER)  # until all three renewals have started
-            barrier.wait(FOREVER)  # until the test lets them finish
+            barrier.wait(TIMEOUT_SECONDS)  # until all three renewals have started
+            barrier.wait(TIMEOUT_SECONDS)  # until the test lets them finish
 
         with mock.patch.object(async_jobs, "heartbeat") as heartbeat:
             async_jobs.AsyncHeartbeat(str(self.path), lease())
@@ -101,11 +101,11 @@ class AsyncJobRunnerTest(ChaosHarnessTest):
         threads = [threading.Thread(target=renew, daemon=True) for _ in range(3)]
         for thread in threads:
             thread.start()
-        barrier.wait(FOREVER)
+        barrier.wait(TIMEOUT_SECONDS)
         got_fourth_slot = renewal_slots.acquire(blocking=False)
-        barrier.wait(FOREVER)
+        barrier.wait(TIMEOUT_SECONDS)
         for thread in threads:
-            thread.join(FOREVER)
+            thread.join(TIMEOUT_SECONDS)
         self.assertFalse(got_fourth_slot)
         self.assertTrue(renewal_slots.acquire(blocking=False))
         renewal_slots.release()
@@ -125,7 +125,7 @@ class AsyncJobRunnerTest(ChaosHarnessTest):
             return "old"
 
         self.assertEqual(asyncio.run(self.run_once(old)), "stale")
-        self.assertEqual(self.sunk(), [("r", 2, 2, 0, "new")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 2, 0, "new")])
 
     def test_cancellation_stops_the_heartbeat(self) -> None:
         async def cancel_job(times: int) -> None:
@@ -139,7 +139,9 @@ class AsyncJobRunnerTest(ChaosHarnessTest):
 
             task = asyncio.create_task(self.run_once(work))
             await started.wait()
-            futures = [async_jobs.DATABASE_THREADS.submit(gate.wait, FOREVER) for _ in range(3)]
+            futures = [
+                async_jobs.DATABASE_THREADS.submit(gate.wait, TIMEOUT_SECONDS) for _ in range(3)
+            ]
             for _ in range(times):
                 task.cancel()
                 for _ in range(3):
@@ -149,7 +151,7 @@ class AsyncJobRunnerTest(ChaosHarnessTest):
                 await task
             all_idle = threading.Barrier(3)  # passes once all earlier calls have finished
             futures += [
-                async_jobs.DATABASE_THREADS.submit(all_idle.wait, FOREVER) for _ in range(3)
+                async_jobs.DATABASE_THREADS.submit(all_idle.wait, TIMEOUT_SECONDS) for _ in range(3)
             ]
             await asyncio.gather(*map(asyncio.wrap_future, futures))
 
@@ -176,7 +178,7 @@ class AsyncJobRunnerTest(ChaosHarnessTest):
                 pass
 
             def __exit__(self, *_: object) -> None:
-                loop_ran_during_exit.append(loop_ran.wait(FOREVER))
+                loop_ran_during_exit.append(loop_ran.wait(TIMEOUT_SECONDS))
 
         loop_ran_during_exit: list[bool] = []
 

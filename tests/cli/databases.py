@@ -29,7 +29,7 @@ class DatabaseTestCase(CommandTest):
 
     def replace_bytes(self, btree, old, new):
         """Modify the root page of a table or index."""
-        ((page,),) = self.stored(f"SELECT rootpage FROM sqlite_master WHERE name = '{btree}'")
+        ((page,),) = self.query(f"SELECT rootpage FROM sqlite_master WHERE name = '{btree}'")
         data = bytearray(self.db.read_bytes())
         start = data.index(old, (page - 1) * PAGE_SIZE, page * PAGE_SIZE)
         data[start : start + len(new)] = new
@@ -41,7 +41,7 @@ class DatabaseTestCase(CommandTest):
 
     def assert_damaged(self, expected):
         before = self.files()
-        status, output, stderr = self.here("check", "-q")
+        status, output, stderr = self.run_in_process("check", "-q")
         self.assertEqual((status, stderr), (1, ""))
         self.assertIn(expected, output)
         self.assertEqual(self.files(), before)
@@ -49,7 +49,7 @@ class DatabaseTestCase(CommandTest):
 
     def assert_refused(self, *argv, message, status=125):
         before = self.files()
-        actual_status, stdout, stderr = self.here(*argv)
+        actual_status, stdout, stderr = self.run_in_process(*argv)
         self.assertEqual((actual_status, stdout), (status, ""))
         self.assertIn(message, stderr)
         self.assertEqual(self.files(), before)

@@ -27,7 +27,7 @@ class EditCommandTestCase(CommandTest):
     def edit(self, *argv: str, status: int = 0, message: str = "") -> None:
         """Run `leases edit plan.md`, and assert its exit status and message."""
         stderr = f"leases: {message}\n" if message else ""
-        self.assertEqual(self.here("edit", "plan.md", *argv), (status, "", stderr))
+        self.assertEqual(self.run_in_process("edit", "plan.md", *argv), (status, "", stderr))
 
     def file_names(self) -> set[str]:
         return {path.name for path in self.folder.iterdir()}

@@ -18,7 +18,7 @@ class ScriptTestCase(CommandTest):
         """Run a shell script under `leases run`, and wait until it writes a line to `begun`."""
         (self.folder / "begun").unlink(missing_ok=True)
         process = self.start("run", "a", *options, "--", "sh", "-c", command, program=program)
-        self.read("begun")
+        self.wait_for_text("begun")
         return process
 
 
@@ -33,4 +33,4 @@ def write_lock(database: Path) -> Iterator[None]:
 def wait_until_stopped(test: CommandTest, process: Process) -> None:
     """Wait until a signal has suspended `process`."""
     flags = os.WSTOPPED | os.WNOHANG
-    test.until(lambda: os.waitid(os.P_PID, process.pid, flags), "the process is stopped")
+    test.wait_until(lambda: os.waitid(os.P_PID, process.pid, flags), "the process is stopped")

@@ -6,7 +6,7 @@ import signal
 import sys
 import unittest
 
-from tests.support.commands import LEASES, LIMIT, CommandTest, Terminal, patched_leases
+from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest, Terminal, patched_leases
 
 SHORT_WRITER_WAIT = patched_leases("child.WRITER_WAIT_SECONDS = 0.2")
 LONG_WRITER_WAIT = patched_leases("child.WRITER_WAIT_SECONDS = 1000")
@@ -33,7 +33,7 @@ class BackgroundWriterTest(CommandTest):
         self.output.write_text("old\n")
 
     def test_run_work_and_edit_wait_for_the_writer(self):
-        self.here("add", "out")
+        self.run_in_process("add", "out")
         for subcommand in RUN, ("work", "--output", "{name}"), ("edit", "out"):
             self.output.write_text("old\n")
             result = self.leases(*subcommand, *background(OPEN, "sleep 0.2; echo last"))
@@ -63,7 +63,7 @@ class BackgroundWriterTest(CommandTest):
                 self.assertIn("background process", stderr)
 
     def test_terminated_writer_fails_its_job(self):
-        self.here("add", "out")
+        self.run_in_process("add", "out")
         argv = "work", "--attempts", "1", "--output", "{name}", *background(OPEN, IDLE)
         self.assertEqual(self.leases(*argv, program=SHORT_WRITER_WAIT)[0], 123)
         self.assertEqual(self.output.read_text(), "old\n")
@@ -94,9 +94,9 @@ class BackgroundWriterTest(CommandTest):
         process = self.start(
             *RUN, *background(OPEN, f"echo > waiting; {IDLE}"), program=LONG_WRITER_WAIT
         )
-        self.read("waiting")
+        self.wait_for_text("waiting")
         os.kill(process.pid, signal.SIGTERM)
-        process.communicate(timeout=LIMIT)
+        process.communicate(timeout=TIMEOUT_SECONDS)
         self.assertEqual((process.returncode, self.output.read_text()), (-signal.SIGTERM, "old\n"))
 
     def test_limit_ends_the_wait(self):

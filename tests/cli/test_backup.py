@@ -7,13 +7,13 @@ import sqlite3
 from contextlib import closing
 
 from leases import LeaseTable
-from tests.support.commands import LIMIT, CommandTest, patched_leases
+from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
 
 
 class BackupTest(CommandTest):
     def setUp(self) -> None:
         super().setUp()
-        self.here("run", "a", "--once", "true")
+        self.run_in_process("run", "a", "--once", "true")
         self.copy = self.folder / "copy.db"
 
     def test_backup_of_an_open_database_is_complete(self) -> None:
@@ -34,7 +34,7 @@ class BackupTest(CommandTest):
         os.link(self.db, self.folder / "hard.db")
         (self.folder / "soft.db").symlink_to("jobs.db")
         (self.folder / "report.md").write_text("All is well.")
-        rows = self.stored("SELECT * FROM lease")
+        rows = self.query("SELECT * FROM lease")
         with LeaseTable(self.folder / "other.db"):
             for name, expected in {
                 "jobs.db": 2,
@@ -47,7 +47,7 @@ class BackupTest(CommandTest):
             }.items():
                 status, _, stderr = self.leases("backup", name)
                 self.assertEqual((status, stderr.count("\n")), (expected, 1), stderr)
-        self.assertEqual(self.stored("SELECT * FROM lease"), rows)
+        self.assertEqual(self.query("SELECT * FROM lease"), rows)
         self.assertEqual((self.folder / "report.md").read_text(), "All is well.")
 
     def test_stale_backup_does_not_replace_a_newer_one(self) -> None:
@@ -61,19 +61,19 @@ backup._copy = copy_then_pause"""
         program = patched_leases(pause_after_copy)
         older = self.start("backup", "copy.db", program=program)
         self.assertEqual(older.stdout.readline(), "copied\n")
-        status, _, stderr = self.here("backup", "copy.db")
+        status, _, stderr = self.run_in_process("backup", "copy.db")
         self.assertEqual(status, 75)
         self.assertRegex(stderr, "^leases: .*copy.db' is held by .*\n$")
         with closing(sqlite3.connect(self.db)) as connection, connection:
             connection.execute("UPDATE lease SET deadline = 0 WHERE result IS NULL")
-        self.assertEqual(self.here("backup", "copy.db"), (0, "", ""))
+        self.assertEqual(self.run_in_process("backup", "copy.db"), (0, "", ""))
         newer = self.copy.read_bytes()
-        stderr = older.communicate("\n", LIMIT)[1]
+        stderr = older.communicate("\n", TIMEOUT_SECONDS)[1]
         self.assertEqual((older.returncode, stderr.count("\n")), (76, 1))
         self.assertEqual(self.copy.read_bytes(), newer)
 
     def test_damaged_database_does_not_replace_the_last_backup(self) -> None:
-        self.here("backup", "copy.db")
+        self.run_in_process("backup", "copy.db")
         before = self.copy.read_bytes()
         with closing(sqlite3.connect(self.db)) as connection:
             connection.execute("CREATE TABLE ballast (text)")
@@ -84,13 +84,13 @@ backup._copy = copy_then_pause"""
         with self.db.open("r+b") as file:
             file.seek(-2 * page_size, os.SEEK_END)
             file.write(b"\xff" * 2 * page_size)
-        status, _, stderr = self.here("backup", "copy.db")
+        status, _, stderr = self.run_in_process("backup", "copy.db")
         self.assertEqual((status, stderr.count("\n")), (125, 1))
         self.assertEqual(self.copy.read_bytes(), before)
 
     def test_missing_database_is_not_created(self) -> None:
         self.db.unlink()
         for argv in ("backup", "copy.db"), ("reconcile",):
-            status, _, stderr = self.here(*argv)
+            status, _, stderr = self.run_in_process(*argv)
             self.assertEqual((status, self.db.exists()), (125, False))
             self.assertIn(str(self.db), stderr)

@@ -32,16 +32,16 @@ class HealthyTest(DatabaseTestCase):
             "backup copy.db",
             "reconcile",
         ):
-            self.assertIn(self.here(*command.split())[0], (0, 123), command)
+            self.assertIn(self.run_in_process(*command.split())[0], (0, 123), command)
             before = self.files()
-            self.assertEqual(self.here("check"), OK, command)
+            self.assertEqual(self.run_in_process("check"), OK, command)
             self.assertEqual(self.files(), before)
-        self.assertEqual(self.here("check", "-q"), (0, "", ""))
+        self.assertEqual(self.run_in_process("check", "-q"), (0, "", ""))
 
     def test_library_use_needs_no_sink_seal_or_write(self):
         with LeaseTable(self.db) as table:
             table.complete(table.claim("a", "A", now=0, ttl=1), "done", now=0)
-            self.assertEqual(self.here("check"), OK)
+            self.assertEqual(self.run_in_process("check"), OK)
             take_over(table, FencedSink(table), "b", "A", now=0, ttl=1)
             table.claim("b", "B", now=1, ttl=1)
             with table.together():
@@ -50,26 +50,26 @@ class HealthyTest(DatabaseTestCase):
     def test_fence_of_another_lease_is_not_damage(self):
         with FencedSink(self.db) as sink:
             sink.seal("document", 7)
-            self.assertEqual(self.here("check"), OK)
+            self.assertEqual(self.run_in_process("check"), OK)
             self.populate()
-            self.assertRegex(self.here("check")[1], r"^note: .*\n  'document': .*\nok: ")
-            self.here("reconcile")
+            self.assertRegex(self.run_in_process("check")[1], r"^note: .*\n  'document': .*\nok: ")
+            self.run_in_process("reconcile")
             sink.seal("document", 5000)
-            self.assertEqual(self.here("check", "-q"), (0, "", ""))
+            self.assertEqual(self.run_in_process("check", "-q"), (0, "", ""))
 
     def test_completed_and_exhausted_resources_are_not_damage(self):
         self.populate()
-        self.here("run", "done", "--once", "true")
+        self.run_in_process("run", "done", "--once", "true")
         with FencedSink(self.db) as sink:
             sink.seal("done", 9)
             sink.seal("name0000", LARGEST)
-        self.assertEqual(self.here("check")[0], 0)
+        self.assertEqual(self.run_in_process("check")[0], 0)
 
     def test_application_functions_and_collations_do_not_prevent_the_check(self):
         for expression in "custom(x)", "x COLLATE custom":
             self.populate()
             self.execute(f"CREATE TABLE app (x); CREATE INDEX i ON app ({expression})")
-            self.assertEqual(self.here("check")[0], 0)
+            self.assertEqual(self.run_in_process("check")[0], 0)
             self.corrupt_index()
             self.assert_damaged("missing from index")
             self.db.unlink()
@@ -82,8 +82,8 @@ class HealthyTest(DatabaseTestCase):
 
         with LeaseTable(self.db):
             with mock.patch.object(integrity, "_check_constraints", write):
-                self.assertEqual(self.here("check"), OK)
-            self.assertEqual(self.here("check")[0], 1)  # the change is only in the WAL
+                self.assertEqual(self.run_in_process("check"), OK)
+            self.assertEqual(self.run_in_process("check")[0], 1)  # the change is only in the WAL
 
     def test_unlocked_read_is_repeated_if_a_writer_appears(self):
         self.populate()
@@ -95,7 +95,7 @@ class HealthyTest(DatabaseTestCase):
             return ["torn read"]
 
         with mock.patch.object(integrity, "_check_constraints", torn_read):
-            self.assertEqual(self.here("check"), OK)
+            self.assertEqual(self.run_in_process("check"), OK)
 
 
 class UnavailableTest(DatabaseTestCase):
@@ -125,7 +125,7 @@ class DamageTest(DatabaseTestCase):
     def setUp(self):
         super().setUp()
         self.populate()
-        self.here("backup", "copy.db")
+        self.run_in_process("backup", "copy.db")
 
     def test_unreadable_file_is_reported(self):
         data = self.db.read_bytes()
@@ -141,22 +141,22 @@ class DamageTest(DatabaseTestCase):
         self.execute("UPDATE sink SET fence = 2")
         self.assertNotIn("salvage", self.assert_damaged("'name0000': fence 2, lease epoch 1"))
         self.assert_refused("backup", "copy.db", message="damaged")
-        self.here("reconcile")
-        self.assertEqual(self.here("check"), OK)
+        self.run_in_process("reconcile")
+        self.assertEqual(self.run_in_process("check"), OK)
 
     def test_lost_attempt_is_repaired_by_reconcile(self):
-        self.here("add", "job")
-        self.here("work", "--attempts", "1", "false")
+        self.run_in_process("add", "job")
+        self.run_in_process("work", "--attempts", "1", "false")
         for script in "DELETE FROM sink", "DELETE FROM lease", "DELETE FROM lease;DELETE FROM sink":
             self.execute(script)
             self.assert_damaged("'job': attempt epoch 1")
             self.assert_refused("reconcile", "--margin", "0", message="margin", status=2)
-            self.here("reconcile")
-            self.assertEqual(self.here("check"), OK)
+            self.run_in_process("reconcile")
+            self.assertEqual(self.run_in_process("check"), OK)
 
     def test_output_is_bounded_and_escaped(self):
         self.populate(200)
-        self.here("run", "\x1b[2J\n\u00e9" + "x" * 5000, "true")
+        self.run_in_process("run", "\x1b[2J\n\u00e9" + "x" * 5000, "true")
         self.execute("UPDATE sink SET fence = 2")
         self.environment["PYTHONIOENCODING"] = "ascii"
         output = self.leases("check")[1]
@@ -186,7 +186,7 @@ class DamageTest(DatabaseTestCase):
             original(*arguments)
 
         with mock.patch.object(backup, "_copy", damage_and_copy):
-            self.assertEqual(self.here("backup", "copy.db")[0], 125)
+            self.assertEqual(self.run_in_process("backup", "copy.db")[0], 125)
         self.assertEqual(self.files()["copy.db"], before)
 
     def recover(self, omit):
@@ -197,8 +197,8 @@ class DamageTest(DatabaseTestCase):
         script = script.replace("DB", "jobs.db").replace("BACKUP", "copy.db")
         script = f'leases() {{ "{sys.executable}" -m leasekit "$@"; }}\n{script}'
         self.assertEqual(self.leases(script, program=("sh", "-c"))[0], 0)
-        self.assertEqual(self.here("check"), OK)
-        self.assertEqual(self.stored("SELECT epoch FROM lease WHERE owner='worker'"), [(1001,)] * 3)
+        self.assertEqual(self.run_in_process("check"), OK)
+        self.assertEqual(self.query("SELECT epoch FROM lease WHERE owner='worker'"), [(1001,)] * 3)
 
     def test_printed_steps_work_with_a_backup(self):
         self.recover(omit="salvage")

@@ -8,7 +8,7 @@ import sys
 
 from leasekit.__main__ import SUBCOMMANDS
 from leases import LeaseTable, __version__
-from tests.support.commands import LIMIT, CommandTest, patched_leases
+from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
 
 INTERRUPT_RECONCILE = """
 import leases, signal
@@ -20,7 +20,7 @@ leases.reconcile = interrupt"""
 class ArgumentsTest(CommandTest):
     def assert_usage_error(self, *argv: str, message: str) -> None:
         """Assert that the command prints `message`, exits with 2 and creates no database."""
-        status, stdout, stderr = self.here(*argv)
+        status, stdout, stderr = self.run_in_process(*argv)
         self.assertEqual((status, stdout), (2, ""))
         self.assertIn(message, stderr)
         self.assertFalse(self.db.exists())
@@ -46,29 +46,31 @@ class ArgumentsTest(CommandTest):
             self.environment["LEASES_DB"] = database
             for subcommand in ("run", "a", "true"), ("backup", "b"), ("reconcile",), ("check",):
                 self.assert_usage_error(*subcommand, message="LEASES_DB")
-        self.assertEqual(self.here("run", "--db", "jobs.db", "a", "true"), (0, "", ""))
+        self.assertEqual(self.run_in_process("run", "--db", "jobs.db", "a", "true"), (0, "", ""))
         self.assertTrue(self.db.exists())
 
     def test_every_subcommand_has_help(self) -> None:
-        stdout = self.here("--help")[1]
+        stdout = self.run_in_process("--help")[1]
         for subcommand in SUBCOMMANDS:
             self.assertIn(f"\n  {subcommand} ", stdout)
-            self.assertRegex(self.here(subcommand, "--help")[1], f"^usage: leases {subcommand} ")
+            self.assertRegex(
+                self.run_in_process(subcommand, "--help")[1], f"^usage: leases {subcommand} "
+            )
 
     def test_help_fits_80_columns(self):
         for subcommand in [], *([name] for name in SUBCOMMANDS):
-            for line in self.here(*subcommand, "--help")[1].splitlines():
+            for line in self.run_in_process(*subcommand, "--help")[1].splitlines():
                 self.assertLessEqual(len(line), 80, line)
 
     def test_help_lists_environment_and_exit_statuses(self):
         for subcommand in SUBCOMMANDS:
-            output = self.here(subcommand, "--help")[1]
+            output = self.run_in_process(subcommand, "--help")[1]
             self.assertIn("\nenvironment:\n  LEASES_DB ", output)
             self.assertIn("\nexit status", output)
 
     def test_version_option_prints_the_library_version(self) -> None:
         """The command, the library and pyproject.toml share one version."""
-        self.assertEqual(self.here("--version"), (0, f"leases {__version__}\n", ""))
+        self.assertEqual(self.run_in_process("--version"), (0, f"leases {__version__}\n", ""))
         self.assertRegex(__version__, r"\A\d+\.\d+\.\d+\Z")
 
     def test_broken_stdout_pipe_exits_silently(self) -> None:
@@ -78,7 +80,7 @@ class ArgumentsTest(CommandTest):
             os.close(read_fd)
             process = self.start(*argv, stdout=write_fd)
             os.close(write_fd)
-            self.assertEqual(process.communicate(timeout=LIMIT)[1], "")
+            self.assertEqual(process.communicate(timeout=TIMEOUT_SECONDS)[1], "")
             self.assertEqual(process.returncode, 128 + signal.SIGPIPE)
 
     def test_full_disk_on_stdout_is_reported(self) -> None:
@@ -86,7 +88,7 @@ class ArgumentsTest(CommandTest):
             self.skipTest("there is no /dev/full")
         with open("/dev/full", "w", encoding="utf-8") as full:
             process = self.start("--help", stdout=full)
-        stderr = process.communicate(timeout=LIMIT)[1]
+        stderr = process.communicate(timeout=TIMEOUT_SECONDS)[1]
         self.assertEqual((process.returncode, stderr.count("\n")), (125, 1), stderr)
 
     def test_usage_errors_never_show_a_password(self):
@@ -97,13 +99,13 @@ class ArgumentsTest(CommandTest):
             (f"--db={url}", "status"),
             ("check", url),
         ):
-            status, output, stderr = self.here(*argv)
+            status, output, stderr = self.run_in_process(*argv)
             self.assertEqual((status, output, os.listdir(self.folder)), (2, "", []))
             self.assertIn("postgresql://", stderr)
             self.assertNotIn("secret", stderr)
 
     def test_no_arguments_prints_help(self):
-        self.assertEqual(self.here(), (2, self.here("--help")[1], ""))
+        self.assertEqual(self.run_in_process(), (2, self.run_in_process("--help")[1], ""))
 
 
 class MessageTest(CommandTest):
@@ -113,7 +115,7 @@ class MessageTest(CommandTest):
             ("run", unprintable, unprintable),
             ("run", "a", "--output", f"{unprintable}/b", "true"),
         ):
-            status, _, stderr = self.here(*argv)
+            status, _, stderr = self.run_in_process(*argv)
             self.assertIn(status, (125, 127))
             self.assertEqual((stderr.count("\n"), stderr[:8]), (1, "leases: "))
             self.assertTrue(stderr[:-1].isprintable(), stderr)
@@ -127,7 +129,9 @@ class MessageTest(CommandTest):
     def test_broken_stderr_pipe_does_not_change_the_exit_status(self) -> None:
         read_fd, write_fd = os.pipe()
         os.close(read_fd)
-        self.assertEqual(self.start("run", "a", "no-such", stderr=write_fd).wait(LIMIT), 127)
+        self.assertEqual(
+            self.start("run", "a", "no-such", stderr=write_fd).wait(TIMEOUT_SECONDS), 127
+        )
         os.close(write_fd)
 
     def test_internal_error_exits_125_with_a_traceback(self) -> None:
@@ -149,10 +153,10 @@ class MessageTest(CommandTest):
         }
         for subcommand in SUBCOMMANDS.keys() - {"edit"}:  # `edit` needs no database
             argv = required_arguments.get(subcommand, [])
-            status, stdout, stderr = self.here(subcommand, *argv)
+            status, stdout, stderr = self.run_in_process(subcommand, *argv)
             self.assertEqual((status, stdout, stderr.count("\n")), (2, "", 1), subcommand)
             self.assertIn("LEASES_DB", stderr)
-        self.assertEqual(self.here("forget", "--before", "1d")[0], 2)
+        self.assertEqual(self.run_in_process("forget", "--before", "1d")[0], 2)
 
     def test_sigint_prints_no_traceback(self) -> None:
         with LeaseTable(self.db):
@@ -161,7 +165,7 @@ class MessageTest(CommandTest):
 
     def test_error_names_the_damaged_database(self) -> None:
         self.db.write_text("no database, however long it is; " * 100)
-        status, _, stderr = self.here("run", "a", "true")
+        status, _, stderr = self.run_in_process("run", "a", "true")
         self.assertEqual((status, stderr.count("\n")), (125, 1))
         self.assertIn(str(self.db), stderr)
 

@@ -9,9 +9,9 @@ from datetime import timedelta
 
 from leasekit import add, coroutines, edit, forget, hold, status
 from leasekit.cli.durations import parse_duration
-from tests.support.commands import LIMIT, CommandTest
-from tests.support.holds import enter, write
-from tests.support.queues import QueueTest
+from tests.support.commands import TIMEOUT_SECONDS, CommandTest
+from tests.support.holds import run_empty_block, write_output
+from tests.support.queues import QueueTestCase
 
 HOUR = timedelta(hours=1)
 INSTANT = timedelta(milliseconds=10)
@@ -40,15 +40,15 @@ class CommandLineDurationTest(CommandTest):
         with hold("a", db=self.db):
             waiter = self.start("run", "a", "--wait", "forever", "--ttl", "5min", "echo", "ran")
             self.assertIn("waiting", waiter.stderr.readline())
-        self.assertEqual(waiter.communicate(timeout=LIMIT), ("ran\n", ""))
+        self.assertEqual(waiter.communicate(timeout=TIMEOUT_SECONDS), ("ran\n", ""))
 
 
-class TimedeltaTest(QueueTest):
+class TimedeltaTest(QueueTestCase):
     def test_hold_accepts_timedeltas(self):
         with hold("a", ttl=HOUR, wait=HOUR, limit=HOUR):
-            self.assertAlmostEqual(status("a").jobs[0].seconds, 3600, delta=LIMIT)
+            self.assertAlmostEqual(status("a").jobs[0].seconds, 3600, delta=TIMEOUT_SECONDS)
         with self.assertRaises(TimeoutError), hold("a", limit=INSTANT, wait=math.inf) as held:
-            held.lost.wait(LIMIT)
+            held.lost.wait(TIMEOUT_SECONDS)
 
     def test_negative_values_are_refused(self):
         for argument in "ttl", "wait", "limit":
@@ -58,20 +58,20 @@ class TimedeltaTest(QueueTest):
     def test_edit_accepts_timedeltas(self):
         for wait in HOUR, math.inf:
             with edit(self.file, ttl=HOUR, wait=wait, limit=HOUR) as held:
-                write(held, str(wait))
+                write_output(held, str(wait))
             self.assertEqual(self.file.read_text(), str(wait))
 
     def test_work_accepts_timedeltas(self):
         async def handler(held):
-            await asyncio.to_thread(held.lost.wait, LIMIT)
+            await asyncio.to_thread(held.lost.wait, TIMEOUT_SECONDS)
 
         options = {"ttl": HOUR, "limit": INSTANT, "attempts": 1}
         add("a")
-        self.assertEqual(self.work(lambda held: held.lost.wait(LIMIT), **options), ["a"])
+        self.assertEqual(self.work(lambda held: held.lost.wait(TIMEOUT_SECONDS), **options), ["a"])
         add("b")
         self.assertEqual(asyncio.run(coroutines.work(handler, **options)), ["b"])
 
     def test_forget_accepts_a_timedelta(self):
-        enter(hold("a", once=True))
+        run_empty_block(hold("a", once=True))
         self.clock.sleep(2 * 3600)
         self.assertEqual((forget(before=3 * HOUR), forget(before=HOUR)), (0, 1))

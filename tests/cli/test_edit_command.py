@@ -7,7 +7,7 @@ import os
 from unittest import mock
 
 from tests.cli.edits import OLD, EditCommandTestCase, quoted_paths
-from tests.support.commands import LIMIT
+from tests.support.commands import TIMEOUT_SECONDS
 
 if os.name == "posix":
     from fcntl import LOCK_SH, flock
@@ -30,13 +30,13 @@ class EditCommandTest(EditCommandTestCase):
 
     def test_empty_output_is_not_published(self) -> None:
         script = 'sort "$LEASE_OUTPUT" > "$LEASE_OUTPUT"'
-        status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
+        status, _, stderr = self.run_in_process("edit", "plan.md", "--", "sh", "-c", script)
         self.assertEqual((status, self.file.read_text()), (125, OLD))
         self.assertRegex(stderr, "with an empty file; read .*LEASE_INPUT")
 
     def test_concurrent_change_is_kept_and_the_error_names_the_copy(self) -> None:
         script = 'echo new > plan.md; echo ours > "$LEASE_OUTPUT"'
-        status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
+        status, _, stderr = self.run_in_process("edit", "plan.md", "--", "sh", "-c", script)
         self.assertEqual((status, self.file.read_text(), stderr.count("\n")), (76, "new\n", 1))
         _, ours, base = quoted_paths(stderr)
         self.assertEqual((ours.read_text(), base.read_text()), ("ours\n", OLD))
@@ -50,10 +50,10 @@ class EditCommandTest(EditCommandTestCase):
         increment = 'echo $(($(cat "$LEASE_INPUT") + 1)) > "$LEASE_OUTPUT"'
         paused = f"echo > begun; until [ -e resume ]; do sleep 0.01; done; {increment}"
         second = self.start("edit", "plan.md", "--", "sh", "-c", paused)
-        self.read("begun")
+        self.wait_for_text("begun")
         self.edit("--", "sh", "-c", increment)
         (self.folder / "resume").touch()
-        _, stderr = second.communicate(timeout=LIMIT)
+        _, stderr = second.communicate(timeout=TIMEOUT_SECONDS)
         self.assertEqual(second.returncode, 76)
         self.assertIn("repeat the edit", stderr)
         self.assertNotRegex(stderr, r"--end|\.edit-")
@@ -62,7 +62,7 @@ class EditCommandTest(EditCommandTestCase):
         self.assertEqual(self.file_names(), {"plan.md", "begun", "resume"})
 
     def test_copy_of_a_failed_command_is_kept_and_reported(self) -> None:
-        status, _, stderr = self.here(
+        status, _, stderr = self.run_in_process(
             "edit", "plan.md", "--", "sh", "-c", 'echo a > "$LEASE_OUTPUT"; exit 3'
         )
         self.assertEqual((status, self.file.read_text()), (3, OLD))
@@ -72,12 +72,12 @@ class EditCommandTest(EditCommandTestCase):
         read_fd, write_fd = os.pipe()  # the editor blocks until the pipe is closed
         process = self.start("edit", "plan.md", "--", "sh", "-c", EDITOR, stdin=read_fd)
         self.addCleanup(os.close, read_fd)
-        self.read("begun")
+        self.wait_for_text("begun")
         process.kill()
-        process.wait(LIMIT)
+        process.wait(TIMEOUT_SECONDS)
         self.edit("--", "true")
         os.close(write_fd)
-        self.read("saved")
+        self.wait_for_text("saved")
         (staging_dir,) = self.folder.glob(".plan.md.edit-*")
         with (staging_dir / ".gitignore").open() as lock_file:
             flock(lock_file, LOCK_SH)  # blocks until the editor exits
@@ -85,7 +85,7 @@ class EditCommandTest(EditCommandTestCase):
 
     def test_modified_input_can_be_published_with_end(self) -> None:
         script = 'chmod u+w "$LEASE_INPUT"; echo four >> "$LEASE_INPUT"'
-        status, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
+        status, _, stderr = self.run_in_process("edit", "plan.md", "--", "sh", "-c", script)
         self.assertEqual((status, self.file.read_text()), (125, OLD))
         self.edit("--end", str(quoted_paths(stderr)[0]))
         self.edit("--", "true")
@@ -96,7 +96,7 @@ class EditCommandTest(EditCommandTestCase):
             "leasekit.files.publish.copy_permissions",
             side_effect=PermissionError(errno.EPERM, "no"),
         ):
-            self.assertEqual(self.here("edit", "plan.md", "--begin", "mine.md")[0], 125)
+            self.assertEqual(self.run_in_process("edit", "plan.md", "--begin", "mine.md")[0], 125)
         self.assertEqual(self.file_names(), {"plan.md"})
 
     def test_command_that_names_only_the_original_is_rejected(self) -> None:
@@ -115,5 +115,5 @@ class EditCommandTest(EditCommandTestCase):
 
     def test_exactly_one_of_command_begin_and_end_is_required(self) -> None:
         for argv in ((), ("--begin", "a", "--end", "b"), ("--begin", "a", "--", "true")):
-            self.assertEqual(self.here("edit", "plan.md", *argv)[0], 2)
-        self.assertNotIn("--output", self.here("edit", "--help")[1])
+            self.assertEqual(self.run_in_process("edit", "plan.md", *argv)[0], 2)
+        self.assertNotIn("--output", self.run_in_process("edit", "--help")[1])

@@ -20,7 +20,7 @@ from leasekit.backends.retry import POLL_SECONDS
 from leasekit.cli.exits import CommandError
 from leasekit.files import copies, swap
 from tests.cli.edits import OLD, EditCommandTestCase, quoted_paths
-from tests.support.commands import LIMIT, LIMIT_AFTER_START, patched_leases
+from tests.support.commands import LIMIT_AFTER_START, TIMEOUT_SECONDS, patched_leases
 
 
 @unittest.skipUnless(shutil.which("git"), "merging requires git")
@@ -35,7 +35,7 @@ class BeginEndTest(EditCommandTestCase):
     def abandon_edit(self, line: str) -> Path:
         """Append `line` with a command that then fails, and return the path of its copy."""
         script = f'echo {line} >> "$LEASE_OUTPUT"; exit 3'
-        _, _, stderr = self.here("edit", "plan.md", "--", "sh", "-c", script)
+        _, _, stderr = self.run_in_process("edit", "plan.md", "--", "sh", "-c", script)
         return quoted_paths(stderr)[0]
 
     def test_both_changes_are_merged(self) -> None:
@@ -81,10 +81,10 @@ class BeginEndTest(EditCommandTestCase):
             copy.write_text(f"{OLD}ours\n")
             self.file.write_text(f"{OLD}theirs\n")
             with mock.patch("shutil.copyfile", fill_disk):
-                status, _, stderr = self.here("edit", "plan.md", "--end", copy.name)
+                status, _, stderr = self.run_in_process("edit", "plan.md", "--end", copy.name)
             self.assertEqual(status, 76)
             self.assertIn("disk full", stderr)
-            self.assertEqual(self.here("edit", "plan.md", "--end", copy.name)[0], 76)
+            self.assertEqual(self.run_in_process("edit", "plan.md", "--end", copy.name)[0], 76)
             self.assertRegex(copy.read_text(), "(?s)theirs\n.*\nours\n")
             self.assertEqual(self.file.read_text(), f"{OLD}theirs\n")
 
@@ -104,7 +104,7 @@ class BeginEndTest(EditCommandTestCase):
             text = f"<<<<<<< others\n{theirs}"
             self.file.write_text(text)
             for _ in range(2):
-                self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+                self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 76)
                 self.assertEqual(self.file.read_text(), text)
             self.assertIn(ours, self.copy.read_text())
 
@@ -112,7 +112,7 @@ class BeginEndTest(EditCommandTestCase):
         self.copy.write_text("ours")
         with hold("job", output=self.file, db=self.db) as held:
             argv = "--end", "mine.md", "--db", "jobs.db", "--wait", "0"
-            self.assertEqual(self.here("edit", "plan.md", *argv)[0], 75)
+            self.assertEqual(self.run_in_process("edit", "plan.md", *argv)[0], 75)
             held.output.write_text(OLD)
         self.edit("--end", "mine.md")
         self.assertEqual(self.file.read_text(), "ours")
@@ -128,7 +128,7 @@ class BeginEndTest(EditCommandTestCase):
         self.copy.write_text(f"ours\n{OLD}")
         self.file.write_text(f"theirs\n{OLD}four\n")
         for theirs in "theirs", "theirs again":  # the file changes again after the first conflict
-            self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+            self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 76)
             self.copy.write_text(f"ours\n{OLD}")
             self.file.write_text(self.file.read_text().replace(theirs, "theirs again"))
         self.edit("--end", "mine.md")
@@ -137,7 +137,7 @@ class BeginEndTest(EditCommandTestCase):
     def test_conflict_keeps_the_copy_private_and_its_bases_read_only(self):
         self.copy.write_text("ours\n")
         self.file.write_text("theirs\n")
-        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+        self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 76)
         self.assertEqual(stat.S_IMODE(self.copy.stat().st_mode), 0o600)
         bases = {
             path.name: (path.read_text(), stat.S_IMODE(path.stat().st_mode))
@@ -148,7 +148,7 @@ class BeginEndTest(EditCommandTestCase):
     def test_resolved_conflict_is_published_without_git(self):
         self.copy.write_text("ours\n")
         self.file.write_text("theirs\n")
-        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+        self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 76)
         self.copy.write_text("resolved\n")
         self.environment["PATH"] = str(self.folder)
         self.edit("--end", "mine.md")
@@ -183,13 +183,13 @@ class BeginEndTest(EditCommandTestCase):
         for name in "other.md", "sub/plan.md":
             other = self.folder / name
             other.write_text("other")
-            status, _, stderr = self.here("edit", name, "--end", "mine.md")
+            status, _, stderr = self.run_in_process("edit", name, "--end", "mine.md")
             self.assertEqual((status, other.read_text()), (2, "other"))
             self.assertIn("'mine.md' is not an active copy of", stderr)
         self.copy.unlink()
-        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 2)
-        self.assertEqual(self.here("edit", "sub/plan.md", "--begin", "mine.md")[0], 0)
-        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 2)
+        self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 2)
+        self.assertEqual(self.run_in_process("edit", "sub/plan.md", "--begin", "mine.md")[0], 0)
+        self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 2)
 
     def test_write_just_before_the_exchange_is_merged_on_retry(self) -> None:
         def write_then_exchange(new: str, file: str) -> bool:
@@ -206,7 +206,9 @@ class BeginEndTest(EditCommandTestCase):
             clock = mock.Mock(wraps=time, sleep=mock.Mock())
             with mock.patch.object(swap, "exchange", write_then_exchange):
                 with mock.patch("leasekit.cli.edit.time", clock):
-                    self.assertEqual(self.here("edit", "plan.md", "--end", str(copy))[0], 0)
+                    self.assertEqual(
+                        self.run_in_process("edit", "plan.md", "--end", str(copy))[0], 0
+                    )
             clock.sleep.assert_called_once_with(POLL_SECONDS)
             self.assertEqual(self.file.read_text(), f"zero\n{OLD}four\n")
 
@@ -216,18 +218,20 @@ class BeginEndTest(EditCommandTestCase):
         self.environment["PATH"] = str(tools)
         self.copy.write_text("ours")
         self.file.write_text("theirs")
-        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 127)  # without git
+        self.assertEqual(
+            self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 127
+        )  # without git
         git = tools / "git"
         git.write_text('#!/bin/sh\nshift $(($# - 3)); : > "$1"; exit 255\n')
         git.chmod(0o700)
-        self.assertEqual(self.here("edit", "plan.md", "--end", "mine.md")[0], 76)
+        self.assertEqual(self.run_in_process("edit", "plan.md", "--end", "mine.md")[0], 76)
         self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs", "ours"))
 
     def test_resolved_copy_is_not_pruned(self) -> None:
         kept_copy = self.abandon_edit("ours")
         for theirs in "theirs", "theirs again":  # round two first merges the resolved copy
             self.file.write_text(f"{OLD}{theirs}\n")
-            self.assertEqual(self.here("edit", "plan.md", "--end", str(kept_copy))[0], 76)
+            self.assertEqual(self.run_in_process("edit", "plan.md", "--end", str(kept_copy))[0], 76)
             kept_copy.write_text(f"{OLD}resolved\n")
         self.edit("--", "true", message=f"unpublished changes are kept in {str(kept_copy)!r}")
         self.assertEqual(kept_copy.read_text(), f"{OLD}resolved\n")
@@ -245,7 +249,7 @@ class BeginEndTest(EditCommandTestCase):
         real_exchange = swap.exchange
         kept_copy = self.abandon_edit("four")
         with mock.patch.object(swap, "exchange", prune_then_exchange):
-            self.assertEqual(self.here("edit", "plan.md", "--end", str(kept_copy))[0], 0)
+            self.assertEqual(self.run_in_process("edit", "plan.md", "--end", str(kept_copy))[0], 0)
         self.assertEqual(self.file.read_text(), f"{OLD}four\n")
 
     def test_end_stops_retrying_when_the_wait_expires(self) -> None:
@@ -285,7 +289,7 @@ class MergeResultTest(EditCommandTestCase):
         self.edit("--begin", str(copy))
         self.file.write_text(theirs)
         copy.write_text(ours)
-        status = self.here("edit", "plan.md", "--end", str(copy), *options)[0]
+        status = self.run_in_process("edit", "plan.md", "--end", str(copy), *options)[0]
         return status, (copy if status else self.file).read_text()
 
     def write_before_publishing(self, text: str):
@@ -390,9 +394,9 @@ class MergeProcessTest(EditCommandTestCase):
         self.assertEqual((self.file.read_text(), self.copy.read_text()), ("theirs\n", "ours\n"))
 
     def assert_stopped(self, process, status):
-        _, stderr = process.communicate(timeout=LIMIT)
+        _, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
         self.assertEqual(process.returncode, status, stderr)
-        self.assertRaises(ProcessLookupError, os.kill, int(self.read("begun")), 0)
+        self.assertRaises(ProcessLookupError, os.kill, int(self.wait_for_text("begun")), 0)
         self.assert_nothing_changed()
         return stderr
 
@@ -406,7 +410,7 @@ class MergeProcessTest(EditCommandTestCase):
         for script in "kill -KILL $$", "exit 1", "exit 127":
             self.install_git(script)
             for options in (), ("--union",):
-                status, _, stderr = self.here(*self.END, *options)
+                status, _, stderr = self.run_in_process(*self.END, *options)
                 self.assertEqual(status, 76)
                 self.assertIn("cannot be merged by git", stderr)
                 self.assert_nothing_changed()
@@ -419,21 +423,21 @@ class MergeProcessTest(EditCommandTestCase):
     def test_cancel_terminates_git(self):
         self.install_git(self.HANG)
         process = self.start(*self.END, "--db", "jobs.db", "--ttl", "3")
-        self.read("begun")
-        self.assertEqual(self.here("cancel", "--db", "jobs.db", "plan.md")[0], 0)
+        self.wait_for_text("begun")
+        self.assertEqual(self.run_in_process("cancel", "--db", "jobs.db", "plan.md")[0], 0)
         self.assertIn("cancelled", self.assert_stopped(process, 76))
 
     def test_signals_are_forwarded_to_git(self):
         for signum in signal.SIGINT, signal.SIGTERM, signal.SIGUSR1:
             self.install_git(self.HANG)
             process = self.start(*self.END)
-            self.read("begun")
+            self.wait_for_text("begun")
             process.send_signal(signum)
             self.assert_stopped(process, -signum if signum == signal.SIGINT else 128 + signum)
 
     def test_sigterm_prevents_publishing_even_if_git_succeeds(self):
         self.install_git("trap 'exit 0' TERM; echo $$ > {pid_file}; while :; do sleep 0.1; done")
         process = self.start(*self.END)
-        self.read("begun")
+        self.wait_for_text("begun")
         process.terminate()
         self.assert_stopped(process, 128 + signal.SIGTERM)

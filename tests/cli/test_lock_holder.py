@@ -52,7 +52,7 @@ class LockHolderTest(CommandTest):
         for name in "log.db", "link.db", "journal.db", "whole.db", "jobs.db":
             self.assertIn(holder, describe_lock_holder(str(self.folder / name), only_stopped=True))
         for argv in ("run", "a", "--ttl", "0.1", "true"), ("status",):
-            stderr = self.here(*argv)[2]
+            stderr = self.run_in_process(*argv)[2]
             self.assertIn(holder, stderr)
             self.assertTrue(stderr.endswith(advice), stderr)
         process.send_signal(signal.SIGCONT)
@@ -62,7 +62,7 @@ class LockHolderTest(CommandTest):
     def test_running_lock_holder_is_reported_only_for_lock_errors(self) -> None:
         add("a", db=self.db)
         with write_lock(self.db):
-            self.assertEqual(self.here("status")[2], "")
+            self.assertEqual(self.run_in_process("status")[2], "")
             description = describe_lock_holder(str(self.db))
             self.assertRegex(description, rf"^process {os.getpid()} \(.+\) holds the write lock$")
             with mock.patch("os.major", return_value=0):  # on btrfs, the device numbers differ
@@ -84,5 +84,5 @@ class LockHolderTest(CommandTest):
 
     def test_command_summary_shows_leases_instead_of_python(self) -> None:
         pid = str(self.start("add", "-q", "--db", "jobs.db").pid)  # blocks on stdin
-        self.until(lambda: _command_summary(pid), "/proc shows the command line")
+        self.wait_until(lambda: _command_summary(pid), "/proc shows the command line")
         self.assertEqual(_command_summary(pid), "leases add -q")

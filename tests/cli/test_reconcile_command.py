@@ -8,14 +8,14 @@ from tests.support.commands import CommandTest
 
 class ReconcileTest(CommandTest):
     def run_and_get_epoch(self, name: str) -> int:
-        return int(self.here("run", name, "--", "sh", "-c", 'echo "$LEASE_EPOCH"')[1])
+        return int(self.run_in_process("run", name, "--", "sh", "-c", 'echo "$LEASE_EPOCH"')[1])
 
     def test_no_epoch_is_granted_twice_after_a_restore(self) -> None:
         self.run_and_get_epoch("a")
-        self.here("backup", "copy.db")
+        self.run_in_process("backup", "copy.db")
         lost_epochs = [self.run_and_get_epoch("a") for _ in range(2)]
         (self.folder / "copy.db").rename(self.db)
-        status, stdout, stderr = self.here("reconcile", "--margin", "5")
+        status, stdout, stderr = self.run_in_process("reconcile", "--margin", "5")
         self.assertEqual((status, stderr), (0, ""))
         self.assertIn("Make a new backup", stdout)
         self.assertGreater(self.run_and_get_epoch("a"), max(lost_epochs))
@@ -28,10 +28,10 @@ class ReconcileTest(CommandTest):
             assert lease
             leases.complete(lease, "x", now=1)
             leases.advance("worn out", LARGEST)
-        lines = [line.split(": ") for line in self.here("reconcile")[1].splitlines()]
+        lines = [line.split(": ") for line in self.run_in_process("reconcile")[1].splitlines()]
         names = ["'older\\nfence'", "'older lease'", "'value'", "'value'", "'worn out'"]
         self.assertEqual([line[0] for line in lines[:5]], names)
         self.assertRegex(lines[0][1], "^fence 0 was below the lease epoch; both are now 1004$")
         self.assertRegex(lines[1][1], "^lease epoch 0 was below the fence; both are now 1003$")
-        quiet_lines = self.here("reconcile", "-q")[1].splitlines()
+        quiet_lines = self.run_in_process("reconcile", "-q")[1].splitlines()
         self.assertEqual([line.split(":")[0] for line in quiet_lines], names[3:])

@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from tests.support.commands import LIMIT, CommandTest, patched_leases
+from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
 
 PRINT_ARGV: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.argv[1:]))")
 SPECIAL_NAMES: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "отчёт 报告"
@@ -33,12 +33,12 @@ class LateLossTest(CommandTest):
         status, _, stderr = self.leases(
             "run", "a", "--once", "--output", "f", *command, program=program
         )
-        self.assertEqual((status, self.read("f")), (76, "new\n"))
+        self.assertEqual((status, self.wait_for_text("f")), (76, "new\n"))
         self.assertIn(f"{str(self.folder / 'f')!r} was published", stderr)
-        self.assertEqual(self.stored("SELECT result FROM lease WHERE resource = 'a'"), [(None,)])
+        self.assertEqual(self.query("SELECT result FROM lease WHERE resource = 'a'"), [(None,)])
 
 
-class GivenTest(CommandTest):
+class InvocationTest(CommandTest):
     """How COMMAND is found, and the arguments, variables and descriptors that it receives."""
 
     def test_environment_has_the_name_epoch_and_staged_path(self) -> None:
@@ -50,7 +50,7 @@ class GivenTest(CommandTest):
         folder.mkdir()
         for epoch, report in enumerate((folder / "the 'report'\n報告.md", Path("-o")), 1):
             argv = "run", "a b", f"--output={report}", "--", "sh", "-c", script
-            path = Path(self.here(*argv)[1].removesuffix("\n"))
+            path = Path(self.run_in_process(*argv)[1].removesuffix("\n"))
             self.assertEqual(path.name, report.name)
             self.assertNotEqual(path.parent, (self.folder / report).parent)
             self.assertEqual((self.folder / report).read_text(), f"a b {epoch}\n")
@@ -64,7 +64,7 @@ class GivenTest(CommandTest):
 
     def test_placeholder_must_be_a_whole_argument_or_value(self) -> None:
         arguments = "{name}", "to={name}", "{name}s", "a={name}=b", "x{output}", "--to={output}"
-        stdout = self.here(
+        stdout = self.run_in_process(
             "run", "--output", "o", "n", "--ttl", "9", "--", *PRINT_ARGV, *arguments
         )[1]
         *argv, path = json.loads(stdout)
@@ -73,13 +73,15 @@ class GivenTest(CommandTest):
 
     def test_nested_run_does_not_inherit_lease_output(self) -> None:
         inner = """exec "$0" -m leasekit run b -- sh -c 'echo "${LEASE_OUTPUT-none}"'"""
-        status, stdout, _ = self.here(
+        status, stdout, _ = self.run_in_process(
             "run", "a", "--output", "o", "--", "sh", "-c", inner, sys.executable
         )
         self.assertEqual((status, stdout), (125, "none\n"))
 
     def test_streams_and_descriptors_are_inherited(self) -> None:
-        status, stdout, stderr = self.here("run", "a", "sh", "-c", "cat; echo b >&2", typed="a")
+        status, stdout, stderr = self.run_in_process(
+            "run", "a", "sh", "-c", "cat; echo b >&2", stdin_text="a"
+        )
         self.assertEqual((status, stdout, stderr), (0, "a", "b\n"))
         read_fd, write_fd = os.pipe()
         os.write(write_fd, b"inherited")
@@ -95,7 +97,7 @@ class GivenTest(CommandTest):
         script.chmod(0o755)
         self.environment["PATH"] += f":{script.parent}"
         for name in "bin/a script", "a script":
-            self.assertEqual(self.here("run", "a", name, "b  c"), (0, "b  c\n", ""))
+            self.assertEqual(self.run_in_process("run", "a", name, "b  c"), (0, "b  c\n", ""))
 
     def test_command_not_found_error_suggests_a_fix(self) -> None:
         (self.folder / "make-it").write_text("echo a\n")
@@ -104,12 +106,12 @@ class GivenTest(CommandTest):
             ("", "'' was not found"),
             ("date > out", "to run a shell command, use: sh -c 'date > out'"),
         ):
-            status, _, stderr = self.here("run", "a", name)
+            status, _, stderr = self.run_in_process("run", "a", name)
             self.assertEqual((status, stderr.count("\n")), (127, 1))
             self.assertIn(hint, stderr)
 
 
-class EndTest(CommandTest):
+class OutcomeTest(CommandTest):
     """The exit status, and whether the output is published."""
 
     def setUp(self) -> None:
@@ -118,7 +120,7 @@ class EndTest(CommandTest):
         self.report.write_text("old")
 
     def run_with_output(self, *argv: str) -> tuple[int, str]:
-        status, _, stderr = self.here("run", "a", "--output", "report.md", *argv)
+        status, _, stderr = self.run_in_process("run", "a", "--output", "report.md", *argv)
         self.assertEqual([path.name for path in self.folder.glob(".report*")], [])
         return status, stderr
 
@@ -146,13 +148,13 @@ class EndTest(CommandTest):
         script.write_text("#!/no/such/shell\n")
         script.chmod(0o755)
         for command, expected in (("no-such-command", 127), ("./report.md", 126), ("./wrong", 126)):
-            status, _, stderr = self.here("run", "a", command)
+            status, _, stderr = self.run_in_process("run", "a", command)
             self.assertEqual((status, stderr.count("\n")), (expected, 1), stderr)
             self.assertIn(command, stderr)
 
     def test_exit_status_is_kept_if_the_database_disappears(self) -> None:
         script = f"rm '{self.db}'*; mkdir '{self.db}'; exit 4"
-        result = self.here("run", "a", "--", "sh", "-c", script)
+        result = self.run_in_process("run", "a", "--", "sh", "-c", script)
         self.assertEqual(result, (4, "", ""))
 
     def test_once_skips_the_command_after_its_first_success(self) -> None:
@@ -161,13 +163,15 @@ class EndTest(CommandTest):
             ("echo worked", 0, "worked\n"),
             ("echo again", 0, ""),
         ):
-            result = self.here("run", "a", "--once", "-q", "--", "sh", "-c", command)
+            result = self.run_in_process("run", "a", "--once", "-q", "--", "sh", "-c", command)
             self.assertEqual(result, (status, stdout, ""))
-        self.assertEqual(self.here("run", "a", "true"), (0, "", "leases: 'a' is already done\n"))
-        self.assertEqual(self.here("reconcile", "-q"), (0, "", ""))
+        self.assertEqual(
+            self.run_in_process("run", "a", "true"), (0, "", "leases: 'a' is already done\n")
+        )
+        self.assertEqual(self.run_in_process("reconcile", "-q"), (0, "", ""))
 
 
-class RivalTest(CommandTest):
+class ContentionTest(CommandTest):
     """Two processes compete for one name or output file."""
 
     def start_holder(self, *argv: str) -> subprocess.Popen[str]:
@@ -176,7 +180,7 @@ class RivalTest(CommandTest):
         for marker in "begun", "go":
             (self.folder / marker).unlink(missing_ok=True)
         process = self.start("run", *argv, "--", "sh", "-c", wait + 'exit "$status"')
-        self.read("begun")
+        self.wait_for_text("begun")
         return process
 
     def test_held_lease_exits_75_and_names_the_holder(self) -> None:
@@ -185,43 +189,50 @@ class RivalTest(CommandTest):
             (("a\x1b[2J",), r"'a\\x1b\[2J'"),
             (("b", "--output", "./report.md"), "report.md"),
         ):
-            status, stdout, stderr = self.here("run", *argv, "echo", "worked")
+            status, stdout, stderr = self.run_in_process("run", *argv, "echo", "worked")
             self.assertEqual((status, stdout), (75, ""))
             self.assertRegex(
                 stderr, rf"^leases: .*{resource_pattern}.*{holder.pid}.* until [-0-9]+ [:0-9]+\n$"
             )
-            self.assertEqual(self.here("run", "-q", *argv, "echo", "worked"), (75, "", ""))
+            self.assertEqual(
+                self.run_in_process("run", "-q", *argv, "echo", "worked"), (75, "", "")
+            )
 
     def test_waiter_runs_after_the_holder_exits(self) -> None:
         self.start_holder("a")
         waiter = self.start("run", "a", "--wait", "1m", "echo", "worked")
         self.assertRegex(waiter.stderr.readline(), "^leases: 'a' is held by .*; waiting\n$")
         (self.folder / "go").write_text("0\n")
-        self.assertEqual(waiter.communicate(timeout=LIMIT), ("worked\n", ""))
+        self.assertEqual(waiter.communicate(timeout=TIMEOUT_SECONDS), ("worked\n", ""))
 
     def test_lost_lease_exits_76_even_if_the_command_failed(self) -> None:
         for status in "0", "1":
             holder = self.start_holder("a", "--ttl", "0.2")
-            self.stop(holder)
-            self.assertEqual(self.here("run", "a", "--wait", "9", "-q", "true"), (0, "", ""))
+            self.suspend(holder)
+            self.assertEqual(
+                self.run_in_process("run", "a", "--wait", "9", "-q", "true"), (0, "", "")
+            )
             (self.folder / "go").write_text(f"{status}\n")
             holder.send_signal(signal.SIGCONT)
-            stderr = holder.communicate(timeout=LIMIT)[1]
+            stderr = holder.communicate(timeout=TIMEOUT_SECONDS)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1))
 
     def test_loss_between_renewals_is_detected_at_exit(self) -> None:
         report = "--output", "report.md"
         for status in "0", "1":
             holder = self.start_holder("a", *report, "--ttl", "1h")
-            with closing(sqlite3.connect(self.db, timeout=LIMIT)) as connection, connection:
+            with (
+                closing(sqlite3.connect(self.db, timeout=TIMEOUT_SECONDS)) as connection,
+                connection,
+            ):
                 connection.execute("UPDATE lease SET deadline = 0")
             copy = "cp", "/dev/null", "{output}"
-            self.assertEqual(self.here("run", "a", *report, *copy), (0, "", ""))
+            self.assertEqual(self.run_in_process("run", "a", *report, *copy), (0, "", ""))
             (self.folder / "go").write_text(f"{status}\n")
-            stderr = holder.communicate(timeout=LIMIT)[1]
+            stderr = holder.communicate(timeout=TIMEOUT_SECONDS)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)
 
     def test_exceeding_the_limit_exits_124(self) -> None:
-        status, _, stderr = self.here("run", "a", "--limit", "0.2", "sleep", "60")
+        status, _, stderr = self.run_in_process("run", "a", "--limit", "0.2", "sleep", "60")
         self.assertEqual(status, 124)
         self.assertRegex(stderr, "^leases: 'a' .* 0.2 s; nothing was published\n$")

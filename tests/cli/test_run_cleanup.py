@@ -8,8 +8,8 @@ from typing import Final
 
 from tests.cli.processes import ScriptTestCase
 from tests.support.commands import (
-    LIMIT,
     LIMIT_AFTER_START,
+    TIMEOUT_SECONDS,
     patched_leases,
 )
 
@@ -35,16 +35,16 @@ class CleanupTest(ScriptTestCase):
         trap = """trap 'echo ended > report.md; exit' TERM"""
         background = f"({trap}; echo > begun; while :; do sleep 0.02; done) & "
         process = self.start_script(background + UNTIL_BEGUN)
-        self.assertEqual(process.wait(LIMIT), 0)
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 0)
         self.assertEqual((self.folder / "report.md").read_text(), "ended\n")
         self.assertIn("warning: terminated processes", process.stderr.read())
 
     def test_process_that_ignores_sigterm_is_killed(self) -> None:
         ignore_sigterm = 'trap "" TERM; echo > begun; while :; do sleep 0.02; done'
         process = self.start_script(ignore_sigterm, "--limit", "0.5", program=SHORT_GRACE)
-        self.assertEqual(process.wait(LIMIT), 124)
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 124)
         process = self.start_script(f"({ignore_sigterm}) & {UNTIL_BEGUN}", program=SHORT_GRACE)
-        self.assertEqual(process.wait(LIMIT), 0)
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 0)
 
     def test_stopped_command_is_resumed_to_handle_sigterm(self) -> None:
         command = "trap 'echo heard; exit' TERM; echo > begun; kill -STOP $$"
@@ -82,5 +82,5 @@ class CleanupTest(ScriptTestCase):
         copy = "cp", "/dev/null", "{output}"
         status = self.leases("run", "a", "-q", "--wait", "9", "--output", "report.md", *copy)[0]
         (self.folder / "go").write_text("\n")
-        self.assertEqual((status, self.read("end")), (0, "refused\n"))
+        self.assertEqual((status, self.wait_for_text("end")), (0, "refused\n"))
         self.assertEqual((self.folder / "report.md").read_text(), "")

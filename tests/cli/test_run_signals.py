@@ -13,7 +13,7 @@ from leasekit.cli.signals import Signals
 from tests.cli.processes import ScriptTestCase
 from tests.support.commands import (
     LEASES,
-    LIMIT,
+    TIMEOUT_SECONDS,
     patched_leases,
 )
 
@@ -29,13 +29,13 @@ class SignalTest(ScriptTestCase):
         for name in "TERM", "HUP", "USR1":
             process = self.start_script(REPORT_SIGNAL)
             process.send_signal(signal.Signals[f"SIG{name}"])
-            self.assertEqual(process.communicate(timeout=LIMIT)[0], f"{name}\n")
+            self.assertEqual(process.communicate(timeout=TIMEOUT_SECONDS)[0], f"{name}\n")
             self.assertEqual(process.returncode, 7)
 
     def test_sigint_that_kills_the_command_also_kills_leases(self) -> None:
         process = self.start_script("echo > begun; exec sleep 60")
         process.send_signal(signal.SIGINT)
-        self.assertEqual(process.communicate(timeout=LIMIT), ("", ""))
+        self.assertEqual(process.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
         self.assertEqual(process.returncode, -signal.SIGINT)
         self.assertEqual(self.leases("run", "a", "true"), (0, "", ""))
 
@@ -45,7 +45,7 @@ class SignalTest(ScriptTestCase):
             waiter = self.start("run", "a", "--wait", "1d", "true")
             waiter.stderr.readline()
             waiter.send_signal(signum)
-            self.assertEqual(waiter.communicate(timeout=LIMIT), ("", ""))
+            self.assertEqual(waiter.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
             self.assertEqual(waiter.returncode, -signum)
 
     def test_signal_ignored_at_startup_stays_ignored(self) -> None:
@@ -57,7 +57,7 @@ class SignalTest(ScriptTestCase):
         )
         process.send_signal(signal.SIGHUP)
         (self.folder / "go").write_text("\n")
-        self.assertEqual(process.wait(LIMIT), 0)
+        self.assertEqual(process.wait(TIMEOUT_SECONDS), 0)
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_command_inherits_the_original_signal_mask(self) -> None:
@@ -113,4 +113,6 @@ os.execv(sys.executable, [sys.executable, "-m", "leasekit", *sys.argv[1:]])"""
     def test_signals_are_forwarded_on_macos(self) -> None:
         process = self.start_script(REPORT_SIGNAL, program=MACOS)
         process.send_signal(signal.SIGTERM)
-        self.assertEqual((process.communicate(timeout=LIMIT)[0], process.returncode), ("TERM\n", 7))
+        self.assertEqual(
+            (process.communicate(timeout=TIMEOUT_SECONDS)[0], process.returncode), ("TERM\n", 7)
+        )

@@ -10,10 +10,10 @@ from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
 class SalvageTest(DatabaseTestCase):
     def salvage(self):
         before = self.db.read_bytes()
-        status, _, warnings = self.here("salvage", "-q", "new.db")
+        status, _, warnings = self.run_in_process("salvage", "-q", "new.db")
         self.assertEqual((status, self.db.read_bytes()), (0, before), warnings)
         self.db = self.folder / "new.db"
-        self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
+        self.assertEqual(self.query("PRAGMA integrity_check"), [("ok",)])
         return warnings
 
     def test_latest_version_of_a_duplicate_row_is_kept(self):
@@ -24,7 +24,7 @@ class SalvageTest(DatabaseTestCase):
             for name in b"name0000", b"name0002":
                 self.replace_bytes(table, name, b"name0001")
         self.salvage()
-        self.assertEqual(self.stored("SELECT lease.epoch, fence FROM lease, sink"), [(5, 5)])
+        self.assertEqual(self.query("SELECT lease.epoch, fence FROM lease, sink"), [(5, 5)])
 
     def test_invalid_rows_are_skipped(self):
         self.populate(4)
@@ -33,7 +33,7 @@ class SalvageTest(DatabaseTestCase):
         self.execute("""PRAGMA ignore_check_constraints = ON;
             UPDATE lease SET epoch = 0 WHERE resource = 'name0002'""")
         self.assertIn("3 invalid rows", self.salvage())
-        self.assertEqual(self.stored("SELECT resource FROM lease"), [("name0003",)])
+        self.assertEqual(self.query("SELECT resource FROM lease"), [("name0003",)])
 
     def test_rows_around_an_unreadable_page_are_kept(self):
         self.populate(2000)
@@ -42,16 +42,16 @@ class SalvageTest(DatabaseTestCase):
         data[page_start] = 0  # an invalid page type
         self.db.write_bytes(data)
         self.assertIn("partly unreadable", self.salvage())
-        self.assertGreater(len(self.stored("SELECT * FROM lease")), 1700)
+        self.assertGreater(len(self.query("SELECT * FROM lease")), 1700)
 
     def test_rows_of_a_truncated_file_are_kept(self):
         self.populate()
         self.db.write_bytes(self.db.read_bytes()[:-PAGE_SIZE])
         self.salvage()
-        self.assertEqual(len(self.stored("SELECT * FROM lease")), 3)
+        self.assertEqual(len(self.query("SELECT * FROM lease")), 3)
 
     def test_queue_application_data_and_settings_are_kept(self):
-        self.here("add", "b", "a")
+        self.run_in_process("add", "b", "a")
         self.execute("""
             CREATE TABLE "a b" (id INTEGER PRIMARY KEY AUTOINCREMENT);
             INSERT INTO "a b" VALUES (1), (7); DELETE FROM "a b" WHERE id = 7;
@@ -64,9 +64,9 @@ class SalvageTest(DatabaseTestCase):
             "PRAGMA journal_mode",
             "PRAGMA user_version",
         ]
-        before = list(map(self.stored, queries))
+        before = list(map(self.query, queries))
         self.assertEqual(self.salvage(), "")
-        self.assertEqual(list(map(self.stored, queries)), before)
+        self.assertEqual(list(map(self.query, queries)), before)
         self.assertEqual(self.db.stat().st_mode & 0o777, 0o640)
 
     def test_unsupported_objects_are_reported(self):

@@ -16,13 +16,13 @@ from leasekit import Held, add, cancel, hold, status, work
 from leasekit.cli.status import _width
 from leasekit.queue.api import STATES
 from tests.support.commands import CommandTest
-from tests.support.holds import write
-from tests.support.queues import QueueTest
+from tests.support.holds import write_output
+from tests.support.queues import QueueTestCase
 
 NOBODY_UID = 65534
 
 
-class StateTest(QueueTest):
+class StateTest(QueueTestCase):
     def test_states_follow_the_job_lifecycle(self) -> None:
         add("done", "bad", "ended", "died", "late", "new")
         cancel("ended")
@@ -76,7 +76,7 @@ class StateTest(QueueTest):
                 self.assertEqual((job.name, job.state, report.counts["held"]), ("a", "held", 1))
                 self.assertEqual((job.owner, job.reason), (self.owner("a"), None))
                 self.assertTrue(job.seconds is not None and job.seconds > 0, job)
-                write(held, "a")
+                write_output(held, "a")
             self.assertEqual(status().counts["held"], 0)
 
     def owner(self, name: str) -> object:
@@ -84,7 +84,7 @@ class StateTest(QueueTest):
         return owner
 
 
-class ReadOnlyTest(QueueTest):
+class ReadOnlyTest(QueueTestCase):
     """`status` changes neither the database nor its directory."""
 
     def files(self) -> dict[str, bytes]:
@@ -151,7 +151,7 @@ class TableTest(CommandTest):
         """Run a subcommand whose standard output claims to be a terminal."""
         with redirect_stdout(io.StringIO()) as screen:
             screen.isatty = lambda: True
-            exit_status, _, stderr = self.here(*argv)
+            exit_status, _, stderr = self.run_in_process(*argv)
         return exit_status, screen.getvalue(), stderr
 
     def test_nothing_is_truncated_when_piped_or_requested_by_name(self):
@@ -159,14 +159,14 @@ class TableTest(CommandTest):
         add(*names, db=self.db)
         with self.assertLogs("leasekit"):
             work(mock.Mock(side_effect=ValueError("why" * 500)), attempts=1, db=self.db)
-        for _, output, _ in self.here("status"), self.on_terminal("status", *names):
+        for _, output, _ in self.run_in_process("status"), self.on_terminal("status", *names):
             rows = [line.split() for line in output.splitlines()[3:]]
             self.assertCountEqual([row[0] for row in rows], names)
             self.assertEqual({row[-1] for row in rows}, {"why" * 500})
 
     def add_and_show(self, *names: str) -> list[str]:
         """Add jobs, assert that the status table fits the terminal, and return its lines."""
-        self.assertEqual(self.here("add", typed="\n".join(names))[0], 0)
+        self.assertEqual(self.run_in_process("add", stdin_text="\n".join(names))[0], 0)
         self.environment["COLUMNS"] = "80"
         exit_status, stdout, stderr = self.on_terminal("status")
         self.assertEqual((exit_status, stderr), (0, ""))
@@ -191,13 +191,13 @@ class TableTest(CommandTest):
         lines = self.add_and_show(*(f"report/{number}" for number in range(30_000)))
         self.assertEqual(lines[0], "   30,000 waiting")
         self.assertEqual(lines[-1], "and 29,985 more; use --json to list all")
-        report = json.loads(self.here("status", "--json")[1])
+        report = json.loads(self.run_in_process("status", "--json")[1])
         self.assertEqual((report["counts"]["waiting"], len(report["jobs"])), (30_000, 30_000))
 
     def test_long_and_wide_names_and_errors_fit(self) -> None:
         long_name = "a/very/long/name/of/a/report/that/ends/in/its/day/2026-12-02"
-        self.here("add", long_name, "报告" * 30 + "/2026", "\x1b[2J")
-        self.here("work", "--attempts", "1", "cp", "nothing", "here")
+        self.run_in_process("add", long_name, "报告" * 30 + "/2026", "\x1b[2J")
+        self.run_in_process("work", "--attempts", "1", "cp", "nothing", "here")
         lines = self.add_and_show("e\u0301" * 30)
         stdout = "\n".join(lines)
         self.assertIn(
@@ -208,7 +208,7 @@ class TableTest(CommandTest):
 
     def test_unencodable_names_are_escaped(self) -> None:
         self.environment["PYTHONIOENCODING"] = "ascii"
-        self.here("add", "报")
+        self.run_in_process("add", "报")
         self.assertIn("\\u62a5", self.leases("status")[1])
 
     def test_wide_terminal_shows_more_of_an_error(self) -> None:
@@ -225,10 +225,10 @@ class TableTest(CommandTest):
         self.assertGreater(widths[2], 80)
 
     def test_names_and_done_option_select_the_jobs(self) -> None:
-        self.here("add", "a", "b", "c")
+        self.run_in_process("add", "a", "b", "c")
         work(lambda _: None, db=self.db)
-        self.here("add", "d")
-        lines = self.here("status", "a", "d")[1].splitlines()
+        self.run_in_process("add", "d")
+        lines = self.run_in_process("status", "a", "d")[1].splitlines()
         self.assertEqual(
             [line.split() for line in lines if line],
             [
@@ -239,18 +239,18 @@ class TableTest(CommandTest):
                 ["a", "done", "1"],
             ],
         )
-        jobs = json.loads(self.here("status", "--json", "--done")[1])["jobs"]
+        jobs = json.loads(self.run_in_process("status", "--json", "--done")[1])["jobs"]
         self.assertEqual([job["name"] for job in jobs], ["a", "b", "c", "d"])
-        self.assertEqual(len(json.loads(self.here("status", "--json")[1])["jobs"]), 1)
+        self.assertEqual(len(json.loads(self.run_in_process("status", "--json")[1])["jobs"]), 1)
         message = "leases: 'e' is not in the queue and is not held\n"
-        self.assertEqual(self.here("status", "e"), (2, "", message))
-        self.assertIn("1 done", self.here("status", "a", "e")[1])
+        self.assertEqual(self.run_in_process("status", "e"), (2, "", message))
+        self.assertIn("1 done", self.run_in_process("status", "a", "e")[1])
 
     def test_empty_queue_is_distinguished_from_a_missing_database(self) -> None:
         with hold("a", db=self.db):
             pass
-        self.assertEqual(self.here("status"), (0, "the queue is empty\n", ""))
+        self.assertEqual(self.run_in_process("status"), (0, "the queue is empty\n", ""))
         self.assertEqual(
-            self.here("status", "--db", "no.db"),
+            self.run_in_process("status", "--db", "no.db"),
             (125, "", f"leases: no such database: {str(Path(self.folder, 'no.db'))!r}\n"),
         )

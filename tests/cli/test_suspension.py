@@ -10,7 +10,7 @@ from unittest import mock
 
 from leasekit import add, hold
 from tests.cli.processes import wait_until_stopped, write_lock
-from tests.support.commands import LEASES, CommandTest, Process, end, patched_leases
+from tests.support.commands import LEASES, CommandTest, Process, patched_leases, terminate_process
 
 # The renewal thread creates a marker file in each transaction, and pauses there.
 SLOW_TRANSACTIONS: Final = """
@@ -56,7 +56,7 @@ class SuspensionTest(CommandTest):
             cwd=self.folder,
             preexec_fn=os.setpgrp,
         )
-        self.addCleanup(end, process)
+        self.addCleanup(terminate_process, process)
         return process
 
     def suspend_during_renewal(self, patch: str, *signums: signal.Signals) -> None:
@@ -69,7 +69,7 @@ class SuspensionTest(CommandTest):
         marker = self.folder / "in_transaction"
         for signum in signums:
             marker.unlink(missing_ok=True)
-            self.until(marker.exists, "a renewal is in progress")
+            self.wait_until(marker.exists, "a renewal is in progress")
             process.send_signal(signum)
             wait_until_stopped(self, process)
             self.assertFalse(self.is_locked())
@@ -85,7 +85,7 @@ class SuspensionTest(CommandTest):
 
     def test_suspension_waits_for_a_reclaim_to_commit(self) -> None:
         self.suspend_during_renewal(SLOW_TRANSACTIONS + REFUSE_RENEWALS, signal.SIGTSTP)
-        ((epoch,),) = self.stored("SELECT epoch FROM lease")
+        ((epoch,),) = self.query("SELECT epoch FROM lease")
         self.assertGreater(epoch, 1, "the lease was never claimed again")
 
     def test_waiting_process_can_be_suspended(self) -> None:
@@ -99,7 +99,7 @@ class SuspensionTest(CommandTest):
         ):
             with obstacle:
                 process = self.start_as_shell_job(*argv, "touch", "done", program=program)
-                self.until((self.folder / "waiting").exists, "the process is waiting")
+                self.wait_until((self.folder / "waiting").exists, "the process is waiting")
                 process.send_signal(signal.SIGTSTP)
                 wait_until_stopped(self, process)
             process.send_signal(signal.SIGCONT)
@@ -113,11 +113,11 @@ class SuspensionTest(CommandTest):
         with hold("a", db=self.db):
             argv = "run", "a", "-q", "--wait", "9", "--", "sh", "-c", command
             process = self.start_as_shell_job(*argv, program=macos)
-            self.until((self.folder / "waiting").exists, "the process is waiting")
+            self.wait_until((self.folder / "waiting").exists, "the process is waiting")
             process.send_signal(signal.SIGTSTP)
             wait_until_stopped(self, process)
         process.send_signal(signal.SIGCONT)
-        self.read("begun")
+        self.wait_for_text("begun")
         process.send_signal(signal.SIGTSTP)
         wait_until_stopped(self, process)
         process.send_signal(signal.SIGCONT)
@@ -138,7 +138,7 @@ class SuspensionTest(CommandTest):
 
     def test_main_restores_signal_handling_on_return(self) -> None:
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
-        self.here("add", "a")
+        self.run_in_process("add", "a")
         self.assertEqual(signal.pthread_sigmask(signal.SIG_BLOCK, ()), blocked)
         with (
             mock.patch("leasekit.backends.suspension._suspension_lock") as lock,

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.project.documentation import ExampleTest, code_blocks
-from tests.support.commands import CHANGED, LIMIT_AFTER_START, CommandTest, Terminal
+from tests.support.commands import LIMIT_AFTER_START, PATCHED_MAIN, CommandTest, Terminal
 
 RUN: Final = f"{sys.executable} -m leasekit run"
 # Counts SIGINTs, and waits long enough to notice a duplicate.
@@ -49,7 +49,7 @@ class TerminalTest(CommandTest):
 
     def test_sigint_reaches_the_command_exactly_once(self) -> None:
         (self.folder / "count.py").write_text(COUNT_INTERRUPTS)
-        (self.folder / "patched.py").write_text(CHANGED.format(DELAY_FORWARDING))
+        (self.folder / "patched.py").write_text(PATCHED_MAIN.format(DELAY_FORWARDING))
         for from_keyboard in True, False:
             self.terminal.type(f"{sys.executable} patched.py run a {sys.executable} count.py\n")
             leases_pid = int(self.terminal.expect(r"parent: \d+\r\n").split()[-1])
@@ -94,18 +94,18 @@ class TerminalTest(CommandTest):
         self.terminal.expect("fg\r\n.*\r\n")
         self.terminal.type("a\n\x04")
         self.terminal.expect("ready> ")
-        self.assertEqual(self.stored("SELECT name FROM leases_job"), [("a",)])
+        self.assertEqual(self.query("SELECT name FROM leases_job"), [("a",)])
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_limit_kills_the_descendants_of_the_command(self) -> None:
         (self.folder / "patched.py").write_text(
-            CHANGED.format("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
+            PATCHED_MAIN.format("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
         )
         ignore_sigterm = 'trap "" TERM; echo $$ > begun; while :; do sleep 0.02; done'
         (self.folder / "loop.sh").write_text(ignore_sigterm)
         run = f"{sys.executable} patched.py run a -q --limit 0.5"
         self.assertIn("124\r\n", self.terminal.run(f"{run} -- sh -c 'sh loop.sh | cat'; echo $?"))
-        process_stat = Path("/proc", self.read("begun").strip(), "stat")
+        process_stat = Path("/proc", self.wait_for_text("begun").strip(), "stat")
         with suppress(FileNotFoundError, ProcessLookupError):  # it can be reaped at any moment
             self.assertIn(") Z", process_stat.read_text())
 
@@ -114,7 +114,7 @@ class TerminalTest(CommandTest):
         self.terminal.type(f'{RUN} a -- sh -c "{script}"\n')
         self.terminal.expect("\r\nbegun\r\n")
         self.terminal.close()
-        self.assertEqual(self.read("end"), "hung up\n")
+        self.assertEqual(self.wait_for_text("end"), "hung up\n")
         self.assertEqual(self.leases("run", "a", "-q", "--wait", "9", "true"), (0, "", ""))
 
 

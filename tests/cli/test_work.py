@@ -9,31 +9,33 @@ import sys
 from typing import Final
 from unittest import mock
 
-from tests.support.commands import LIMIT, CommandTest, Process, Terminal
+from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, Terminal
 
 ADD: Final = f"{sys.executable} -m leasekit add"
 WORK: Final = f"{sys.executable} -m leasekit work"
 # Creates `begun`, waits for the file `go`, and exits with the status written there.
-ASK: Final = "echo > begun; until read status < go; do sleep 0.02; done 2> /dev/null; exit $status"
+WAIT_FOR_GO: Final = (
+    "echo > begun; until read status < go; do sleep 0.02; done 2> /dev/null; exit $status"
+)
 
 
-class QueueTest(CommandTest):
+class QueueCommandTestCase(CommandTest):
     """Base class for tests of the queue's subcommands."""
 
     def jobs(self) -> list[tuple[object, ...]]:
         """Return each job's name, state and attempt count, in queue order."""
-        return self.stored("SELECT name, state, attempts FROM leases_job ORDER BY number")
+        return self.query("SELECT name, state, attempts FROM leases_job ORDER BY number")
 
-    def begin(self, *argv: str, command: str = ASK) -> Process:
+    def start_worker(self, *argv: str, command: str = WAIT_FOR_GO) -> Process:
         """Start a worker, and wait until its command writes a line to `begun`."""
         process = self.start("work", *argv, "--", "sh", "-c", command)
-        self.read("begun")
+        self.wait_for_text("begun")
         return process
 
 
-class AddTest(QueueTest):
+class AddTest(QueueCommandTestCase):
     def test_names_are_read_one_per_line(self) -> None:
-        self.assertEqual(self.here("add", typed="a b\n\nc\r\nd"), (0, "", ""))
+        self.assertEqual(self.run_in_process("add", stdin_text="a b\n\nc\r\nd"), (0, "", ""))
         self.assertEqual([name for name, *_ in self.jobs()], ["a b", "c", "d"])
 
     def test_prompt_is_shown_on_a_terminal(self) -> None:
@@ -45,64 +47,64 @@ class AddTest(QueueTest):
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
     def test_duplicate_names_are_reported(self) -> None:
-        self.here("add", "a")
+        self.run_in_process("add", "a")
         message = "leases: 1 of 2 names were already in the queue\n"
-        self.assertEqual(self.here("add", "a", "b"), (0, "", message))
-        self.assertEqual(self.here("add", "-q", "a", "b"), (0, "", ""))
+        self.assertEqual(self.run_in_process("add", "a", "b"), (0, "", message))
+        self.assertEqual(self.run_in_process("add", "-q", "a", "b"), (0, "", ""))
 
     def test_one_invalid_name_rejects_the_whole_list(self) -> None:
         for names in ("a\nfile:///b\n", "a\nb\0\n"):
-            status, _, stderr = self.here("add", typed=names)
+            status, _, stderr = self.run_in_process("add", stdin_text=names)
             self.assertEqual((status, stderr.count("\n")), (2, 1))
         self.assertFalse(self.db.exists())
 
 
-class ForgetTest(QueueTest):
+class ForgetTest(QueueCommandTestCase):
     """Forgetting a finished name makes it reusable, without reusing an epoch."""
 
     def test_forgotten_name_runs_again_with_a_higher_epoch(self) -> None:
         echo = "run", "--once", "a", "--", "sh", "-c", 'echo "$LEASE_EPOCH"'
-        self.assertEqual(self.here(*echo), (0, "1\n", ""))
-        self.assertEqual(self.here(*echo), (0, "", "leases: 'a' is already done\n"))
-        self.assertEqual(self.here("forget", "a"), (0, "", ""))
-        self.assertEqual(self.here(*echo), (0, "2\n", ""))
+        self.assertEqual(self.run_in_process(*echo), (0, "1\n", ""))
+        self.assertEqual(self.run_in_process(*echo), (0, "", "leases: 'a' is already done\n"))
+        self.assertEqual(self.run_in_process("forget", "a"), (0, "", ""))
+        self.assertEqual(self.run_in_process(*echo), (0, "2\n", ""))
 
     def test_finished_jobs_are_forgotten_by_name(self) -> None:
-        self.here("add", "done", "bad", "ended", "new")
-        self.here("cancel", "ended")
+        self.run_in_process("add", "done", "bad", "ended", "new")
+        self.run_in_process("cancel", "ended")
         argv = "work", "--attempts", "1", "-q", "--", "sh", "-c", '[ "$LEASE_NAME" != bad ]'
-        self.here(*argv)
-        self.here("add", "open")
-        self.assertEqual(self.here("forget", "done", "bad", "ended"), (0, "", ""))
+        self.run_in_process(*argv)
+        self.run_in_process("add", "open")
+        self.assertEqual(self.run_in_process("forget", "done", "bad", "ended"), (0, "", ""))
         self.assertEqual(self.jobs(), [("new", "done", 1), ("open", "open", 0)])
-        rows = self.stored("SELECT result, value FROM lease JOIN sink USING (resource)")
+        rows = self.query("SELECT result, value FROM lease JOIN sink USING (resource)")
         self.assertEqual(sorted(rows, key=str), [("done", "done"), (None, None), (None, None)])
         message = "leases: cannot forget 'open': it is unknown or unfinished\n"
-        self.assertEqual(self.here("forget", "open"), (2, "", message))
+        self.assertEqual(self.run_in_process("forget", "open"), (2, "", message))
 
     def test_finished_jobs_are_forgotten_by_age(self) -> None:
-        self.here("add", "a", "b")
-        self.here("run", "--once", "c", "true")
-        self.here("work", "true")
+        self.run_in_process("add", "a", "b")
+        self.run_in_process("run", "--once", "c", "true")
+        self.run_in_process("work", "true")
         self.assertEqual(
-            self.here("forget", "--before", "1d"), (0, "", "leases: names forgotten: 0\n")
+            self.run_in_process("forget", "--before", "1d"), (0, "", "leases: names forgotten: 0\n")
         )
         self.assertEqual(
-            self.here("forget", "--before", "0"), (0, "", "leases: names forgotten: 3\n")
+            self.run_in_process("forget", "--before", "0"), (0, "", "leases: names forgotten: 3\n")
         )
         self.assertEqual(self.jobs(), [])
-        self.assertEqual(self.stored("SELECT count(*) FROM lease WHERE epoch = 1"), [(3,)])
-        self.assertEqual(self.here("forget")[0], 2)
+        self.assertEqual(self.query("SELECT count(*) FROM lease WHERE epoch = 1"), [(3,)])
+        self.assertEqual(self.run_in_process("forget")[0], 2)
 
 
-class WorkTest(QueueTest):
+class WorkTest(QueueCommandTestCase):
     def test_command_does_not_inherit_redirected_stdin(self) -> None:
-        self.here("add", "a", "b")
-        self.assertEqual(self.here("work", "cat", typed="a\nb\n"), (0, "", ""))
+        self.run_in_process("add", "a", "b")
+        self.assertEqual(self.run_in_process("work", "cat", stdin_text="a\nb\n"), (0, "", ""))
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
     def test_command_can_read_from_a_terminal(self) -> None:
-        self.here("add", "a")
+        self.run_in_process("add", "a")
         terminal = Terminal(self)
         terminal.type(f"{WORK} -- head -n 1\n")
         terminal.type("typed\n")
@@ -111,100 +113,102 @@ class WorkTest(QueueTest):
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     def test_retry_without_names_requeues_all_failed_jobs(self) -> None:
-        self.here("add", "a", "b", "c")
-        self.here("cancel", "c")
-        self.here("work", "--attempts", "1", "-q", "false")
-        self.assertEqual(self.here("retry"), (0, "", "leases: jobs requeued: 2\n"))
+        self.run_in_process("add", "a", "b", "c")
+        self.run_in_process("cancel", "c")
+        self.run_in_process("work", "--attempts", "1", "-q", "false")
+        self.assertEqual(self.run_in_process("retry"), (0, "", "leases: jobs requeued: 2\n"))
         expected = [("a", "open", 0), ("b", "open", 0), ("c", "cancelled", 0)]
         self.assertEqual(self.jobs(), expected)
 
     def test_each_job_publishes_its_own_file(self) -> None:
-        self.here("add", "a", "b/c")
+        self.run_in_process("add", "a", "b/c")
         write = 'echo "$LEASE_NAME $LEASE_EPOCH" > "$LEASE_OUTPUT"'
-        result = self.here("work", "--output", "{name}.md", "--", "sh", "-c", write)
+        result = self.run_in_process("work", "--output", "{name}.md", "--", "sh", "-c", write)
         self.assertEqual(result, (0, "", ""))
-        self.assertEqual((self.read("a.md"), self.read("b/c.md")), ("a 1\n", "b/c 1\n"))
+        self.assertEqual(
+            (self.wait_for_text("a.md"), self.wait_for_text("b/c.md")), ("a 1\n", "b/c 1\n")
+        )
 
     def test_worker_exits_with_a_notice_if_no_job_was_ever_added(self) -> None:
         message = f"leases: no jobs have been added to {str(self.db)!r}\n"
-        self.assertEqual(self.here("work", "false"), (0, "", message))
+        self.assertEqual(self.run_in_process("work", "false"), (0, "", message))
 
     def test_failed_attempt_is_logged_with_its_retry_delay(self):
-        self.here("add", "a")
-        result = self.here("work", "sh", "-c", 'test "$LEASE_EPOCH" = 2')
+        self.run_in_process("add", "a")
+        result = self.run_in_process("work", "sh", "-c", 'test "$LEASE_EPOCH" = 2')
         message = "leases: 'a' failed (attempt 1 of 5): exit status 1; retrying in 1 s\n"
         self.assertEqual(result, (0, "", message))
 
     def test_job_is_given_up_after_its_last_attempt(self) -> None:
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         fail = '[ "$1" != a ] || exit 3'
         argv = "work", "--attempts", "1", "--", "sh", "-c", fail, "sh", "{name}"
-        status, _, stderr = self.here(*argv)
+        status, _, stderr = self.run_in_process(*argv)
         self.assertEqual((status, stderr), (123, "leases: 'a' was given up: exit status 3\n"))
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
         self.assertEqual(
-            self.here("run", "--once", "a", "true"),
+            self.run_in_process("run", "--once", "a", "true"),
             (75, "", "leases: 'a' was given up; requeue it with `leases retry`\n"),
         )
-        self.assertEqual(self.here("retry", "a"), (0, "", ""))
-        self.assertEqual(self.here("work", "true"), (0, "", ""))
+        self.assertEqual(self.run_in_process("retry", "a"), (0, "", ""))
+        self.assertEqual(self.run_in_process("work", "true"), (0, "", ""))
 
     def test_command_that_interrupts_itself_does_not_block_the_queue(self):
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         argv = "work", "--attempts", "1", "sh", "-c", '[ "$LEASE_NAME" = b ] || kill -INT $$'
         self.assertEqual([self.leases(*argv)[0] for _ in range(2)], [-signal.SIGINT, 0])
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
 
     def test_unrunnable_command_stops_the_worker(self) -> None:
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         (self.folder / "text").touch()
         for command, expected in (("no-such-command", 127), ("./text", 126)):
-            status, _, stderr = self.here("work", command)
+            status, _, stderr = self.run_in_process("work", command)
             self.assertEqual((status, stderr.count("\n")), (expected, 1))
         self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
     def test_invalid_arguments_are_usage_errors(self) -> None:
-        self.here("add", "a")
+        self.run_in_process("add", "a")
         for argv in (
             ("--attempts", "0", "true"),
             ("--output", "report.md", "true"),
             ("cp", "a", "{output}"),
             ("--attempts", "2"),
         ):
-            self.assertEqual(self.here("work", *argv)[0], 2, argv)
+            self.assertEqual(self.run_in_process("work", *argv)[0], 2, argv)
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
 
-class SignalTest(QueueTest):
+class SignalTest(QueueCommandTestCase):
     def test_shutdown_signal_requeues_the_job_without_counting_the_attempt(self) -> None:
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         for signum in signal.SIGTERM, signal.SIGINT, signal.SIGHUP:
             (self.folder / "begun").unlink(missing_ok=True)
-            worker = self.begin()
+            worker = self.start_worker()
             worker.send_signal(signum)
-            self.assertEqual(worker.communicate(timeout=LIMIT), ("", ""))
+            self.assertEqual(worker.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
             self.assertEqual(worker.returncode, -signum)
             self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
     def test_job_that_succeeds_during_shutdown_is_completed(self) -> None:
-        self.here("add", "a", "b")
-        worker = self.begin(command=f"trap '' TERM; {ASK}")
+        self.run_in_process("add", "a", "b")
+        worker = self.start_worker(command=f"trap '' TERM; {WAIT_FOR_GO}")
         worker.send_signal(signal.SIGTERM)
         (self.folder / "go").write_text("0\n")
-        self.assertEqual(worker.wait(LIMIT), -signal.SIGTERM)
+        self.assertEqual(worker.wait(TIMEOUT_SECONDS), -signal.SIGTERM)
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "open", 0)])
 
     def test_sigusr1_is_forwarded_without_stopping_the_worker(self) -> None:
-        self.here("add", "a", "b")
-        worker = self.begin(command=f"trap 'echo > heard' USR1; {ASK}")
+        self.run_in_process("add", "a", "b")
+        worker = self.start_worker(command=f"trap 'echo > heard' USR1; {WAIT_FOR_GO}")
         worker.send_signal(signal.SIGUSR1)
-        self.read("heard")  # otherwise the signal could reach the next job
+        self.wait_for_text("heard")  # otherwise the signal could reach the next job
         (self.folder / "go").write_text("0\n")
-        self.assertEqual(worker.wait(LIMIT), 0)
+        self.assertEqual(worker.wait(TIMEOUT_SECONDS), 0)
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
     def test_ctrl_c_stops_the_worker_even_if_the_command_handles_it(self) -> None:
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         terminal = Terminal(self)
         for trap in "", "trap 'exit 1' INT; ":
             wait = "while :; do sleep 0.02; done"
@@ -216,52 +220,54 @@ class SignalTest(QueueTest):
         self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
 
-class CancelTest(QueueTest):
+class CancelTest(QueueCommandTestCase):
     def test_cancelled_run_frees_its_name_immediately(self) -> None:
         argv = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
         holder = self.start(*argv)
-        self.read("begun")
-        self.assertEqual(self.here("cancel", "a"), (0, "", ""))
-        self.assertEqual(self.here("run", "a", "--", "echo", "free"), (0, "free\n", ""))
-        stderr = holder.communicate(timeout=LIMIT)[1]
+        self.wait_for_text("begun")
+        self.assertEqual(self.run_in_process("cancel", "a"), (0, "", ""))
+        self.assertEqual(self.run_in_process("run", "a", "--", "echo", "free"), (0, "free\n", ""))
+        stderr = holder.communicate(timeout=TIMEOUT_SECONDS)[1]
         self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)
-        self.assertEqual(self.here("cancel", "a")[0], 2)  # no longer held
+        self.assertEqual(self.run_in_process("cancel", "a")[0], 2)  # no longer held
 
     def test_cancelled_run_reports_the_cancellation(self) -> None:
         argv = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
         holder = self.start(*argv)
-        self.read("begun")
-        self.here("cancel", "a")
+        self.wait_for_text("begun")
+        self.run_in_process("cancel", "a")
         message = "leases: 'a' was cancelled; nothing was published\n"
-        self.assertEqual(holder.communicate(timeout=LIMIT), ("", message))
+        self.assertEqual(holder.communicate(timeout=TIMEOUT_SECONDS), ("", message))
         self.assertEqual(holder.returncode, 76)
 
     def test_command_of_a_cancelled_job_is_terminated(self) -> None:
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         script = 'echo > begun; [ "$LEASE_NAME" = b ] || exec sleep 60; : > "$LEASE_OUTPUT"'
-        worker = self.begin("--ttl", "0.5", "--output", "{name}.md", command=script)
-        self.assertEqual(self.here("cancel", "a"), (0, "", ""))
-        stderr = worker.communicate(timeout=LIMIT)[1]
+        worker = self.start_worker("--ttl", "0.5", "--output", "{name}.md", command=script)
+        self.assertEqual(self.run_in_process("cancel", "a"), (0, "", ""))
+        stderr = worker.communicate(timeout=TIMEOUT_SECONDS)[1]
         self.assertEqual((worker.returncode, stderr), (0, "leases: 'a' was cancelled\n"))
         self.assertEqual(self.jobs(), [("a", "cancelled", 0), ("b", "done", 1)])
         self.assertEqual(set(os.listdir(self.folder)) - {"jobs.db"}, {"b.md", "begun"})
 
     def test_error_on_one_name_does_not_skip_the_others(self) -> None:
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         error = PermissionError(errno.EACCES, "Permission denied", "place")
         with mock.patch("leasekit.queue.api.cancel", side_effect=[error, None]) as cancel:
             message = "leases: 'a': Permission denied: 'place'\n"
-            self.assertEqual(self.here("cancel", "a", "b"), (125, "", message))
+            self.assertEqual(self.run_in_process("cancel", "a", "b"), (125, "", message))
         self.assertEqual(len(cancel.mock_calls), 2)
 
     def test_cancel_and_retry_reject_completed_and_unknown_jobs(self) -> None:
-        self.here("add", "a")
-        self.here("work", "true")
+        self.run_in_process("add", "a")
+        self.run_in_process("work", "true")
         for subcommand, suffix in ("cancel", " and is not held"), ("retry", ""):
-            self.assertEqual(self.here(subcommand, "a"), (125, "", "leases: 'a' is already done\n"))
+            self.assertEqual(
+                self.run_in_process(subcommand, "a"), (125, "", "leases: 'a' is already done\n")
+            )
             message = f"leases: 'b' is not in the queue{suffix}\n"
-            self.assertEqual(self.here(subcommand, "b"), (2, "", message))
+            self.assertEqual(self.run_in_process(subcommand, "b"), (2, "", message))
             both = (2, "", f"{message}leases: 'a' is already done\n")
-            self.assertEqual(self.here(subcommand, "b", "a"), both)
-            self.assertEqual(self.here(subcommand, "--db", "no.db", "a")[0], 125)
+            self.assertEqual(self.run_in_process(subcommand, "b", "a"), both)
+            self.assertEqual(self.run_in_process(subcommand, "--db", "no.db", "a")[0], 125)
         self.assertFalse((self.folder / "no.db").exists())

@@ -212,7 +212,7 @@ def get_outside_block(table: LeaseTable, resource: str) -> LeaseRow | None:
 # ---- Sinks
 
 
-class FirstWins(FencedSink):
+class AcceptsStaleEpoch(FencedSink):
     """`write` accepts any epoch that differs from the last one, as a well-known demo does."""
 
     def write(self, resource: str, epoch: int, value: str, *, seq: int = 0) -> Any:
@@ -364,7 +364,7 @@ def forgets_above(table: Any, sink: Any, resource: str, owner: str, **ticks: int
     return take_over(with_methods(table, claim=claim), sink, resource, owner, **ticks)
 
 
-def takes_a_replay(table: Any, sink: Any, resource: str, owner: str, **ticks: int) -> Any:
+def accepts_replayed_seal(table: Any, sink: Any, resource: str, owner: str, **ticks: int) -> Any:
     """Take over even if another worker has already sealed the same epoch."""
 
     def seal(resource: str, epoch: int) -> Any:
@@ -408,12 +408,12 @@ def with_a_margin_of_one(table: Any, sink: Any, *, margin: int = 1000) -> list[F
     return reconcile(table, sink, margin=1)
 
 
-def leaves_the_lease(table: Any, sink: Any, *, margin: int = 1000) -> list[Finding]:
+def skips_advance(table: Any, sink: Any, *, margin: int = 1000) -> list[Finding]:
     """Reconcile without advancing the lease table."""
     return reconcile(with_methods(table, advance=do_nothing), sink, margin=margin)
 
 
-def leaves_the_fence(table: Any, sink: Any, *, margin: int = 1000) -> list[Finding]:
+def skips_seal(table: Any, sink: Any, *, margin: int = 1000) -> list[Finding]:
     """Reconcile without sealing the sink."""
     return reconcile(table, with_methods(sink, seal=do_nothing), margin=margin)
 
@@ -458,7 +458,7 @@ MUTANTS: dict[str, tuple[Any, ...]] = {
         OpenDeletesRows,
     ),
     "FencedSink": (
-        FirstWins,
+        AcceptsStaleEpoch,
         StrictlyHigher,
         IgnoresSeq,
         TwoTransactions,
@@ -471,20 +471,20 @@ MUTANTS: dict[str, tuple[Any, ...]] = {
         never_seals,
         only_claims,
         forgets_above,
-        takes_a_replay,
+        accepts_replayed_seal,
         keeps_superseded_lease,
         keeps_lease_after_seal_error,
     ),
     "reconcile": (
         with_a_margin_of_one,
-        leaves_the_lease,
-        leaves_the_fence,
+        skips_advance,
+        skips_seal,
         skips_sink_only_resources,
         stops_after_first_resource,
     ),
 }
 
 
-def replaced(mutant: Any) -> str:
+def patch_target(mutant: Any) -> str:
     """Return the name of the class or function in `leases` that a mutant replaces."""
     return next(name for name, mutants in MUTANTS.items() if mutant in mutants)

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 import leases
 from experiment.adapters.jsonl import ProtocolError, Skipped
-from experiment.adapters.stores import fresh, load_store, read_document
+from experiment.adapters.stores import fresh, load_store, read_document_sql
 from leases import Lease, LeasesError
-from run_experiment import store_document
+from run_experiment import write_document_sql
 from tests.conformance.oracle import DATABASES, Oracle
 from tests.conformance.sequences import Program, render_step
 
@@ -135,9 +135,9 @@ class StoreHarness:
 
     def swap(self, connection: Any, resource: str, value: str) -> str | None:
         """Replace a document and return its previous value."""
-        create, store = store_document(value, resource)
+        create, store = write_document_sql(value, resource)
         connection.execute(create)
-        found: list[Any] = connection.execute(read_document(resource)).fetchall()
+        found: list[Any] = connection.execute(read_document_sql(resource)).fetchall()
         connection.execute(store)
         return found[0][0] if found else None
 
@@ -187,7 +187,7 @@ def connect(location: str) -> sqlite3.Connection:
     """Open a direct SQLite connection and create the document table."""
     connection = sqlite3.connect(location, isolation_level=None, timeout=0)
     connection.execute("PRAGMA synchronous = OFF")
-    create, _ = store_document("")
+    create, _ = write_document_sql("")
     connection.execute(create)
     return connection
 

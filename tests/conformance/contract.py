@@ -6,7 +6,7 @@ import unittest
 from typing import Any
 
 from experiment.adapters import process
-from experiment.checker.capabilities import lacking
+from experiment.checker.capabilities import unsupported_operations
 from test_leases import (
     AdvanceTest,
     ArgumentsTest,
@@ -79,7 +79,7 @@ def contract(store: Any, name: str = "", only: str = "") -> unittest.TestSuite:
         The tests that apply to the store.
     """
     suite = unittest.TestSuite()
-    unsupported = lacking(store)
+    unsupported = unsupported_operations(store)
     cases = CONTRACT
     skip_reasons = {case: unsupported[case.needs] for case in CONTRACT if case.needs in unsupported}
     if store is process:

@@ -1,6 +1,6 @@
 """Serve leases.py, or a faulty variant from broken_stores.py, over the JSON protocol.
 
-The first argument names the variant, such as `FirstWins`, or is `none` for the unmodified library.
+The first argument names the variant, such as `AcceptsStaleEpoch`, or is `none` for leases.py.
 Further arguments name what to report as skipped: a store (`sink`), a call (`leases.complete`) or
 an argument (`above`). With `noise`, a log line precedes the 20th response and breaks the protocol.
 """
@@ -42,7 +42,7 @@ def main(name: str, *skipped: str) -> None:
     if name != "none":  # imported only if needed, to start faster
         broken_stores: Any = importlib.import_module("tests.conformance.broken_stores")
         mutant = getattr(broken_stores, name)
-        classes[broken_stores.replaced(mutant)] = mutant
+        classes[broken_stores.patch_target(mutant)] = mutant
     directory = os.environ["LEASES_LOCATION"]
     with (
         classes["LeaseTable"](f"{directory}/leases.db") as table,

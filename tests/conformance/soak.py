@@ -11,10 +11,10 @@ from random import Random
 from typing import Any
 
 from experiment.adapters import process
-from experiment.adapters.jsonl import last_said
+from experiment.adapters.jsonl import format_recent_exchanges
 from experiment.adapters.stores import load_store
-from experiment.checker.capabilities import lacking
-from experiment.report.terminal import progress
+from experiment.checker.capabilities import unsupported_operations
+from experiment.report.terminal import show_progress
 from tests.conformance.comparison import Difference, StoreHarness, first_difference
 from tests.conformance.sequences import CALLS, Program, random_program, shrink
 
@@ -29,7 +29,7 @@ REQUIRED_OPERATIONS = {  # the store operations that each composite call uses
 
 def supported_calls(store: Any) -> list[str]:
     """Return the names in `CALLS` that a store supports."""
-    unsupported = set(lacking(store))
+    unsupported = set(unsupported_operations(store))
     calls = []
     for call in CALLS:
         operations = REQUIRED_OPERATIONS.get(call, "").split()
@@ -45,7 +45,7 @@ def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time
     program.
     """
     store = load_store(name)
-    for call, reason in lacking(store).items():
+    for call, reason in unsupported_operations(store).items():
         print(f"skipped: {call} ({reason})")
     print(f"seed {seed}", flush=True)
     started = clock()
@@ -61,18 +61,18 @@ def soak(name: str, seconds: float, seed: int, clock: Callable[[], float] = time
                 harness = cleanup.enter_context(StoreHarness(store))
             difference = first_difference(program, harness)
             if difference:
-                progress("")
+                show_progress("")
                 report(name, seed + programs, program, difference)
                 return 1
             programs += 1
             calls += len(program)
             summary = f"{programs} sequences, {calls} calls in {elapsed:.0f} s"
-            progress(summary)
+            show_progress(summary)
             if elapsed - last_logged >= LOG_INTERVAL_SECONDS:
                 last_logged = elapsed
-                progress("")
+                show_progress("")
                 print(summary, flush=True)
-    progress("")
+    show_progress("")
     print(
         f"{programs} sequences, {calls} calls in {elapsed:.1f} s, "
         f"{programs / elapsed:.1f} sequences and {calls / elapsed:.0f} calls per second: passed"
@@ -101,7 +101,7 @@ def report(name: str, seed: int, program: Program, difference: Difference) -> No
     else:
         print("the failure did not recur on a fresh store, so the sequence was not minimized:\n")
     print(format_reproducer(name, difference))
-    print(*last_said(), sep="\n")
+    print(*format_recent_exchanges(), sep="\n")
     store_option = f" --store {name}" if name else ""
     if name == process.__name__:
         store_option = f" --process {shlex.quote(os.environ['LEASES_PROCESS'])}"

@@ -19,26 +19,26 @@ from experiment.adapters.stores import load_store
 from leases import FencedSink, LeaseTable
 from tests.conformance import broken_stores
 from tests.conformance.broken_stores import (
-    FirstWins,
+    AcceptsStaleEpoch,
     ReleaseDeletesRow,
     ReleaseSetsDeadlineToNow,
     RenewIgnoresEpoch,
     RevivesExpired,
     SealLeavesNoRow,
     StrictlyHigher,
-    replaced,
+    patch_target,
 )
-from tests.support.core import ANSWERING, HERE, behind
-from tests.support.spawned import FOREVER
+from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
+from tests.support.spawned import TIMEOUT_SECONDS
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 class BrokenStoreTest(unittest.TestCase):
     """Each mutant fails a specific contract test and both model-based tests."""
 
     DETECTED_BY: ClassVar[dict[Any, str]] = {
-        FirstWins: "SinkTest.test_write_outcome_depends_on_epoch_then_value",
+        AcceptsStaleEpoch: "SinkTest.test_write_outcome_depends_on_epoch_then_value",
         StrictlyHigher: "SealTest.test_seal_rejects_older_epochs_and_does_not_count_as_a_write",
         SealLeavesNoRow: "SealTest.test_seal_returns_sealed_only_if_it_raised_the_fence",
         ReleaseDeletesRow: "ClaimTest.test_epoch_and_fence_survive_release_expiry_and_restart",
@@ -69,7 +69,7 @@ class BrokenStoreTest(unittest.TestCase):
 
     def test_contract_detects_each_mutant(self) -> None:
         for mutant, name in self.DETECTED_BY.items():
-            target = replaced(mutant)
+            target = patch_target(mutant)
             table = "lease_table" if target == "LeaseTable" else "sink"
             expected = [name, f"StepsTest.test_each_call_on_each_row_of_the_{table}"]
             expected += ["ProgramsTest.test_random_programs_agree_with_the_oracle"]
@@ -83,10 +83,15 @@ class BrokenStoreTest(unittest.TestCase):
             "FencedSink": process.FencedSink,
             "fresh": process.fresh,
         }
-        with behind(f"{ANSWERING} none"):
-            self.assertEqual(self.failed_tests([self.DETECTED_BY[FirstWins]], **adapter), set())
+        with use_store_command(f"{JSONL_STORE_COMMAND} none"):
+            self.assertEqual(
+                self.failed_tests([self.DETECTED_BY[AcceptsStaleEpoch]], **adapter), set()
+            )
         for mutant, name in self.DETECTED_BY.items():
-            with self.subTest(mutant.__name__), behind(f"{ANSWERING} {mutant.__name__}"):
+            with (
+                self.subTest(mutant.__name__),
+                use_store_command(f"{JSONL_STORE_COMMAND} {mutant.__name__}"),
+            ):
                 self.assertEqual(self.failed_tests([name], **adapter), {name})
 
     def write_store_module(self, mutant: str) -> str:
@@ -94,9 +99,9 @@ class BrokenStoreTest(unittest.TestCase):
         directory = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(directory.cleanup)
         path = Path(directory.name, "broken.py")
-        target = replaced(getattr(broken_stores, mutant))
+        target = patch_target(getattr(broken_stores, mutant))
         path.write_text(
-            f"import sys\n\nsys.path.insert(0, {str(HERE)!r})\n"
+            f"import sys\n\nsys.path.insert(0, {str(PROJECT_ROOT)!r})\n"
             "from leases import FencedSink, LeaseTable\n"
             f"from tests.conformance.broken_stores import {mutant} as {target}\n",
             encoding="utf-8",
@@ -118,15 +123,17 @@ class BrokenStoreTest(unittest.TestCase):
         ):
             case = type("Contending", (test_leases.ProcessTest,), attributes)
             result = unittest.TestResult()
-            with behind(f"{ANSWERING} TwoTransactions"):
+            with use_store_command(f"{JSONL_STORE_COMMAND} TwoTransactions"):
                 case("test_competing_processes_never_get_the_same_epoch").run(result)
             self.assertEqual(len(result.failures), expected_failures, result.errors)
             self.assertEqual(result.errors, [])
 
     def test_missing_store_is_reported_in_one_line(self) -> None:
         for script in ("test_leases.py", "run_experiment.py"):
-            command = [sys.executable, str(HERE / script), "--store", "no/such/store.py"]
-            result = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
+            command = [sys.executable, str(PROJECT_ROOT / script), "--store", "no/such/store.py"]
+            result = subprocess.run(
+                command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
+            )
             self.assertEqual(
                 (result.returncode, len(result.stderr.splitlines())), (2, 1), result.stderr
             )
@@ -134,13 +141,15 @@ class BrokenStoreTest(unittest.TestCase):
 
     def test_experiment_detects_mutants(self) -> None:
         for mutant, scenario in (
-            ("FirstWins", "fenced"),
+            ("AcceptsStaleEpoch", "fenced"),
             ("StrictlyHigher", "sealed"),
             ("RevivesExpired", "renewal"),
         ):
-            command = [sys.executable, str(HERE / "run_experiment.py"), scenario, "--quiet"]
+            command = [sys.executable, str(PROJECT_ROOT / "run_experiment.py"), scenario, "--quiet"]
             command += ["--store", self.write_store_module(mutant), "--check", str(RESULTS)]
-            result = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
+            result = subprocess.run(
+                command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
+            )
             with self.subTest(mutant):
                 self.assertEqual(result.returncode, 1, result.stderr)
                 self.assertIn(f"first at scenarios.{scenario}", result.stdout)

@@ -10,18 +10,18 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from experiment.adapters import process
-from experiment.adapters.jsonl import Skipped, Speaker
-from experiment.checker.world import renamed
+from experiment.adapters.jsonl import ProtocolClient, Skipped
+from experiment.checker.world import rename_resource
 from leases import Lease, LeaseTable, SinkRow
-from run_experiment import plain
+from run_experiment import to_json_types
 from tests.conformance.oracle import Oracle
-from tests.support.core import ContractTest, DatabaseTest, behind
+from tests.support.core import ContractTest, DatabaseTest, use_store_command
 from tests.support.spawned import (
     CRASH_EXIT_STATUS,
-    FOREVER,
+    FAST_CONTEXT,
     NEW_FILE_COUNT,
-    QUICK,
     SPAWN,
+    TIMEOUT_SECONDS,
     open_new_files,
     set_barrier,
     write_and_crash,
@@ -36,7 +36,7 @@ class KilledTest(ContractTest):
             target=write_and_crash, args=(self.name or self.store.__name__, self.sink_location)
         )
         worker.start()
-        worker.join(FOREVER)
+        worker.join(TIMEOUT_SECONDS)
         self.assertEqual(worker.exitcode, CRASH_EXIT_STATUS)
         self.assert_sink_rows(SinkRow("r", fence=1, epoch=1, seq=0, value="acknowledged"))
         self.assert_usable()
@@ -50,7 +50,7 @@ class StoreCall(NamedTuple):
     arguments: dict[str, Any]
 
     def arguments_for(self, resource: str) -> dict[str, Any]:
-        return renamed(self.arguments, "r", resource)
+        return rename_resource(self.arguments, "r", resource)
 
 
 def claim_call(owner: str, *, now: int) -> StoreCall:
@@ -78,12 +78,12 @@ def run_on_oracle(setup: list[StoreCall], *calls: StoreCall) -> tuple[list[Any],
     return results, table.get("r")
 
 
-def receive_all(speakers: Iterable[Speaker]) -> list[Any]:
+def receive_all(clients: Iterable[ProtocolClient]) -> list[Any]:
     """Return each process's response. Read them all before raising `Skipped` for any."""
     responses: list[Any] = []
-    for speaker in speakers:
+    for client in clients:
         try:
-            responses.append(speaker.hear())
+            responses.append(client.receive())
         except Skipped as skipped:
             responses.append(skipped)
     for response in responses:
@@ -99,7 +99,7 @@ class OverlapTest(ContractTest):
 
     def setUp(self) -> None:
         if not self.name:  # with --process, `contract` sets the name and a command is configured
-            self.enter(behind())
+            self.enter(use_store_command())
         super().setUp()
 
     def kill_during(self, call: StoreCall, *, acknowledged: bool) -> Iterator[str]:
@@ -112,17 +112,17 @@ class OverlapTest(ContractTest):
             resource = f"{acknowledged} {number}"
             with process.LeaseTable(self.table_location) as table:
                 # Any response shows that the process has started.
-                table.speaker.tell("leases", "get", {"resource": resource})
+                table.client.send("leases", "get", {"resource": resource})
                 with contextlib.suppress(Skipped):
-                    table.speaker.hear()
+                    table.client.receive()
 
-                table.speaker.tell(call.table, call.method, call.arguments_for(resource))
+                table.client.send(call.table, call.method, call.arguments_for(resource))
                 if acknowledged:
-                    table.speaker.hear()
+                    table.client.receive()
                 else:
                     for _ in range(16**number):  # spin, so that the call gets further each round
                         pass
-                table.speaker.kill()
+                table.client.kill()
             yield resource
 
     def test_killed_write_is_atomic_and_durable_once_acknowledged(self) -> None:
@@ -144,7 +144,7 @@ class OverlapTest(ContractTest):
             self.assertEqual(self.leases.claim(name, "B", now=10, ttl=10).epoch, 2)
 
     def test_concurrent_calls_are_linearizable(self) -> None:
-        speakers = [self.leases.speaker, self.table().speaker]
+        clients = [self.leases.client, self.table().client]
         for setup, first, second in (
             ([], OLD_WRITE, NEW_WRITE),
             ([], OLD_WRITE, SEAL),
@@ -153,9 +153,9 @@ class OverlapTest(ContractTest):
             ([FIRST_CLAIM], COMPLETE, CLAIM_AFTER_EXPIRY),
         ):
             with self.subTest(f"{first.method} and {second.method}"):
-                self.assert_linearizable(speakers, setup, first, second)
+                self.assert_linearizable(clients, setup, first, second)
 
-    def assert_linearizable(self, speakers, setup, first, second):
+    def assert_linearizable(self, clients, setup, first, second):
         """Assert that two concurrent calls always behave as if one of them ran before the other."""
         in_order = run_on_oracle(setup, first, second)
         (second_result, first_result), row = run_on_oracle(setup, second, first)
@@ -166,21 +166,21 @@ class OverlapTest(ContractTest):
             resource = f"{first.method} {second.method} {number}"
             for call in setup:
                 getattr(table, call.method)(**call.arguments_for(resource))
-            for speaker, call in zip(speakers, (first, second), strict=True):
-                speaker.tell(call.table, call.method, plain(call.arguments_for(resource)))
-            results = [renamed(result, resource, "r") for result in receive_all(speakers)]
-            row = renamed(table.get(resource), resource, "r")
+            for client, call in zip(clients, (first, second), strict=True):
+                client.send(call.table, call.method, to_json_types(call.arguments_for(resource)))
+            results = [rename_resource(result, resource, "r") for result in receive_all(clients)]
+            row = rename_resource(table.get(resource), resource, "r")
             self.assertIn((results, row), (in_order, in_reverse))
-            speakers = list(reversed(speakers))
+            clients = list(reversed(clients))
 
 
 class FreshFileTest(DatabaseTest):
     def test_eight_processes_can_create_the_same_database(self) -> None:
         arguments = [(str(self.folder), owner) for owner in "ABCDEFGH"]
-        with QUICK.Pool(8, set_barrier, (QUICK.Barrier(8),)) as pool:
-            pool.starmap_async(open_new_files, arguments, 1).get(FOREVER)
+        with FAST_CONTEXT.Pool(8, set_barrier, (FAST_CONTEXT.Barrier(8),)) as pool:
+            pool.starmap_async(open_new_files, arguments, 1).get(TIMEOUT_SECONDS)
         for number in range(NEW_FILE_COUNT):
-            rows = self.plain(self.folder / f"fresh{number}")
+            rows = self.connect(self.folder / f"fresh{number}")
             self.assertEqual(rows.execute("SELECT count(*) FROM lease").fetchone(), (8,))
             self.assertEqual(rows.execute("SELECT count(*) FROM sink").fetchone(), (8,))
 
@@ -194,7 +194,7 @@ class RaceTest(DatabaseTest):
         grant = "REPLACE INTO lease VALUES (?, ?, 1, 10, NULL)"
         for number in range(20):
             resource = f"r{number}"
-            connections = {"A": self.plain(), "B": self.plain()}
+            connections = {"A": self.connect(), "B": self.connect()}
             # Both workers read before either writes.
             winners = [
                 owner

@@ -13,8 +13,8 @@ from unittest import mock
 
 import leases
 from leases import Lease, LeaseTable, heartbeat
-from tests.support.core import TOP, ContractTest, DatabaseTest, SteppedClock
-from tests.support.spawned import FOREVER
+from tests.support.core import MAX_INT, ContractTest, DatabaseTest, SteppedClock
+from tests.support.spawned import TIMEOUT_SECONDS
 
 
 class WaitingTest(ContractTest):
@@ -45,7 +45,7 @@ class WaitingTest(ContractTest):
         return heartbeat(open_table, self.lease, ttl=9, clock=self.clock, tick=1e-6)
 
     def wait_for_loss(self, beat: Any) -> None:
-        self.assertTrue(beat.lost.wait(FOREVER), "`lost` was not set")
+        self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS), "`lost` was not set")
         self.assertIs(beat.held(), False)
 
     def test_next_renewal_is_scheduled_from_the_start_of_the_previous_one(self) -> None:
@@ -86,11 +86,11 @@ class WaitingTest(ContractTest):
 
         def wait() -> None:
             started.set()
-            resume.wait(FOREVER)
+            resume.wait(TIMEOUT_SECONDS)
 
         with self.make_heartbeat(wait) as beat:
             self.clock.now = 3
-            self.assertTrue(started.wait(FOREVER))
+            self.assertTrue(started.wait(TIMEOUT_SECONDS))
             self.clock.now = 12
             self.assertEqual((beat.held(), self.lease_rows()[0].deadline), (False, 9))
             resume.set()
@@ -190,10 +190,10 @@ class SQLiteHeartbeatTest(DatabaseTest):
         return heartbeat(opens, self.lease, **arguments)
 
     def next_event(self) -> Any:
-        return self.events.get(timeout=FOREVER)
+        return self.events.get(timeout=TIMEOUT_SECONDS)
 
     def test_renewal_is_retried_while_the_database_is_busy(self) -> None:
-        other = self.plain()
+        other = self.connect()
         other.execute("BEGIN IMMEDIATE")
         with self.make_heartbeat() as beat:
             for tick in (3, 4, 5):
@@ -211,7 +211,7 @@ class SQLiteHeartbeatTest(DatabaseTest):
         self.assertEqual(len(self.closed), 4)  # the table is reopened after each error
 
     def test_lease_is_lost_if_the_database_is_busy_until_the_deadline(self) -> None:
-        self.plain().execute("BEGIN IMMEDIATE")
+        self.connect().execute("BEGIN IMMEDIATE")
         with self.make_heartbeat() as beat:
             self.clock.now = 8
             self.assertEqual(
@@ -219,14 +219,14 @@ class SQLiteHeartbeatTest(DatabaseTest):
             )
             self.clock.now = 9
             self.assertFalse(beat.held())
-            self.assertTrue(beat.lost.wait(FOREVER))
+            self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
         self.assertTrue(self.events.empty())
 
     def test_expired_lease_is_not_renewed(self) -> None:
         for now in (9, 30):
             self.clock.now = now
             with self.make_heartbeat() as beat:
-                self.assertTrue(beat.lost.wait(FOREVER))
+                self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
             self.assertEqual((self.events.empty(), self.closed), (True, []))
 
     def test_failure_to_open_the_table_is_retried(self) -> None:
@@ -248,7 +248,7 @@ class SQLiteHeartbeatTest(DatabaseTest):
 
         self.clock.now = 3
         with self.assertRaisesRegex(TypeError, "a bug"), self.make_heartbeat(open_with_bug) as beat:
-            self.assertTrue(beat.lost.wait(FOREVER))
+            self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
             self.assertFalse(beat.held())
 
     def test_renewal_thread_is_a_daemon(self) -> None:
@@ -261,11 +261,11 @@ class SQLiteHeartbeatTest(DatabaseTest):
             ("opens", TypeError, [1.0]),
             ("clock", TypeError, [1.0]),
             ("ttl", TypeError, [1.0]),
-            ("ttl", ValueError, [0, -1, TOP + 1]),
+            ("ttl", ValueError, [0, -1, MAX_INT + 1]),
             ("tick", TypeError, [True, "1", None]),
             ("tick", ValueError, [0, -1, float("inf"), float("nan")]),
             ("until", TypeError, [True, 1.0, "1"]),
-            ("until", ValueError, [-1, TOP + 1]),
+            ("until", ValueError, [-1, MAX_INT + 1]),
         ):
             for value in values:
                 with self.subTest(parameter, value=value), self.assertRaises(error):
@@ -307,7 +307,7 @@ class SQLiteHeartbeatTest(DatabaseTest):
         opens = opens or partial(LeaseTable, self.path)
         with mock.patch.object(leases, "threading", fake_threading):
             with heartbeat(opens, lease, ttl=ttl, clock=clock, **options) as beat:
-                self.assertTrue(beat.lost.wait(FOREVER))
+                self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
         return pauses
 
     def test_thread_sleeps_until_the_next_renewal(self) -> None:
@@ -334,7 +334,7 @@ class SQLiteHeartbeatTest(DatabaseTest):
         self.assertEqual(self.pauses(9, opens, tick=1), [3, *[1] * 6])  # at least a tick
 
     def test_maximum_ttl_does_not_overflow(self) -> None:
-        self.lease = self.table().claim("s", "A", now=0, ttl=TOP)
-        with self.make_heartbeat(ttl=TOP, tick=1) as beat:
+        self.lease = self.table().claim("s", "A", now=0, ttl=MAX_INT)
+        with self.make_heartbeat(ttl=MAX_INT, tick=1) as beat:
             self.assertTrue(beat.held())
         self.assertFalse(beat.lost.is_set())

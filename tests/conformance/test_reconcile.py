@@ -57,10 +57,10 @@ class SQLiteReconcileTest(TableAndSinkTest, DatabaseTest):
         """Restore the same backup and reconcile once per margin. Return all epochs granted."""
         epochs = [self.leases.claim("r", "A", now=0, ttl=10).epoch]
         with closing(sqlite3.connect(":memory:")) as backup:
-            self.plain().backup(backup)
+            self.connect().backup(backup)
             epochs.append(self.leases.claim("r", "B", now=10, ttl=10).epoch)
             for margin in margins:
-                backup.backup(self.plain())
+                backup.backup(self.connect())
                 self.reconcile(margin)
                 epochs += [
                     self.leases.claim("r", f"{n}", now=n * 10, ttl=10).epoch for n in range(5)

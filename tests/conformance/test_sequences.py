@@ -20,11 +20,11 @@ from typing import Any, ClassVar
 from unittest import mock
 
 import leases
-from experiment.adapters.stores import memory
-from experiment.checker.capabilities import lacking
+from experiment.adapters.stores import ram_disk
+from experiment.checker.capabilities import unsupported_operations
 from leases import FencedSink, LeaseTable
 from tests.conformance import broken_stores, soak
-from tests.conformance.broken_stores import replaced
+from tests.conformance.broken_stores import patch_target
 from tests.conformance.comparison import (
     TABLE_NAMES,
     Difference,
@@ -44,8 +44,8 @@ from tests.conformance.sequences import (
 )
 from tests.conformance.soak import format_reproducer, supported_calls
 from tests.support import main, runner
-from tests.support.core import HERE, ScriptTest
-from tests.support.spawned import FOREVER
+from tests.support.core import PROJECT_ROOT, ScriptTest
+from tests.support.spawned import TIMEOUT_SECONDS
 
 SWAP_WORKERS = {"A": "B", "B": "A"}
 SWAP_RESOURCES = {"r": "s", "s": "r"}
@@ -201,7 +201,7 @@ def run_seed(seed: int, harness: StoreHarness, *on_call: Any) -> Difference | No
 
 def patch_library(mutant: Any) -> Any:
     """Return a patch that installs a mutant in `leases`."""
-    return mock.patch.object(leases, replaced(mutant), mutant)
+    return mock.patch.object(leases, patch_target(mutant), mutant)
 
 
 # These bugs depend on an object's lifetime, so each attempt needs a new harness.
@@ -374,12 +374,15 @@ class SoakTest(ScriptTest):
         with mock.patch.object(soak, "load_store", lambda _: other):
             status, printed = self.run_soak("other", 5, 0)
         self.assertEqual(status, 0, printed)
-        self.assertIn(f"skipped: put_back ({lacking(other)['put_back']})\n", printed)
+        self.assertIn(f"skipped: put_back ({unsupported_operations(other)['put_back']})\n", printed)
         self.assertIn("4 sequences, ", printed)
 
     def test_unsupported_calls_are_excluded(self) -> None:
         bare: Any = types.SimpleNamespace(LeaseTable=object, FencedSink=object)
-        self.assertEqual([*lacking(bare)], ["copy", "put_back", "guard", "together", "transaction"])
+        self.assertEqual(
+            [*unsupported_operations(bare)],
+            ["copy", "put_back", "guard", "together", "transaction"],
+        )
         self.assertEqual(supported_calls(leases), [*CALLS])
         self.assertEqual(len(supported_calls(bare)), len(CALLS) - 5)
 
@@ -391,14 +394,14 @@ class SoakTest(ScriptTest):
                 (f"{writable}/none", 2**40, None),
             ):
                 with mock.patch.object(shutil, "disk_usage", return_value=mock.Mock(free=free)):
-                    self.assertEqual(memory(location), found)
-        for ram_disk, environment, expected in (
+                    self.assertEqual(ram_disk(location), found)
+        for detected, environment, expected in (
             ("memory", {}, "memory"),
             (None, {}, None),
             ("memory", {"TMPDIR": "mine"}, "mine"),
         ):
             with (
-                mock.patch.object(runner, "memory", return_value=ram_disk),
+                mock.patch.object(runner, "memory", return_value=detected),
                 mock.patch.dict(os.environ, environment, clear=True),
             ):
                 runner.use_ram_disk()
@@ -431,7 +434,7 @@ class SoakTest(ScriptTest):
             self.assertIn(cause, error)
 
     def test_soak_runs_from_the_command_line(self) -> None:
-        command = [sys.executable, str(HERE / "test_leases.py"), "--soak", "0.1"]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=FOREVER)
+        command = [sys.executable, str(PROJECT_ROOT / "test_leases.py"), "--soak", "0.1"]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
         self.assertEqual((result.returncode, result.stderr), (0, ""))
         self.assertRegex(result.stdout, r"\Aseed \d+\n\d+ sequences, .* per second: passed\n\Z")

@@ -11,17 +11,17 @@ import warnings
 from unittest import mock
 
 from experiment.adapters import process
-from experiment.adapters.jsonl import Speaker
+from experiment.adapters.jsonl import ProtocolClient
 from tests.conformance import soak
 from tests.conformance.sequences import CALLS
 from tests.support import main
-from tests.support.core import ANSWERING, HERE, ScriptTest, behind
+from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, ScriptTest, use_store_command
 
 
 def clean_up_aborted_run() -> None:
     """Stop leftover store processes and finalize leaked objects without a ResourceWarning."""
-    for speaker in [*Speaker.running]:
-        speaker.end()
+    for client in [*ProtocolClient.running]:
+        client.close()
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ResourceWarning)
         gc.collect()
@@ -30,7 +30,7 @@ def clean_up_aborted_run() -> None:
 class StoreOptionsTest(ScriptTest):
     def run_against(self, variant: str, *arguments: str) -> tuple[int, str, str]:
         """Run test_leases.py against jsonl_store.py, which gets `variant` as its arguments."""
-        return self.run_script("--process", f"{ANSWERING} {variant}", *arguments)
+        return self.run_script("--process", f"{JSONL_STORE_COMMAND} {variant}", *arguments)
 
     def test_single_test_can_be_selected(self) -> None:
         name = "SealTest.test_seal_returns_sealed_only_if_it_raised_the_fence"
@@ -45,7 +45,7 @@ class StoreOptionsTest(ScriptTest):
         self.assertRegex(stdout, r"\Askipped: ArgumentsTest \(applies only to Python stores\)\n\Z")
 
     def test_careless_example_fails_the_sink_tests(self) -> None:
-        example = HERE / "examples" / "careless_store.py"
+        example = PROJECT_ROOT / "examples" / "careless_store.py"
         command = shlex.join([sys.executable, str(example)])
         status, _, stderr = self.run_script("--process", command, "SinkTest")
         self.assertEqual(status, 1, stderr)
@@ -67,7 +67,7 @@ class StoreOptionsTest(ScriptTest):
             )
 
     def test_soak_uses_only_supported_calls(self) -> None:
-        with behind(f"{ANSWERING} none sink.seal"):
+        with use_store_command(f"{JSONL_STORE_COMMAND} none sink.seal"):
             skipped = {*CALLS} - {*soak.supported_calls(process)}
         blocks = {"guard", "together", "transaction", "copy", "put_back"}
         self.assertEqual(skipped, {"seal", "take_over", "reconcile", *blocks})

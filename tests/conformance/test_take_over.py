@@ -54,7 +54,7 @@ class SQLiteTakeOverTest(TableAndSinkTest, DatabaseTest):
         return self.enter(FencedSink(path))
 
     def sink_rows(self) -> list[Any]:
-        return self.plain(self.sink_path).execute("SELECT * FROM sink").fetchall()
+        return self.connect(self.sink_path).execute("SELECT * FROM sink").fetchall()
 
     def test_restore_during_takeover_does_not_give_an_epoch_two_holders(self) -> None:
         for rival in ("C", "B"):  # the rival may have the same owner name
@@ -65,10 +65,10 @@ class SQLiteTakeOverTest(TableAndSinkTest, DatabaseTest):
     def check_restore_during_takeover(self, rival: str) -> None:
         self.leases.claim("r", "A", now=0, ttl=10)
         with closing(sqlite3.connect(":memory:")) as backup:
-            self.plain().backup(backup)
+            self.connect().backup(backup)
 
             def restore_and_let_rival_take_over() -> None:
-                backup.backup(self.plain())
+                backup.backup(self.connect())
                 other = self.table()
                 sink = self.open_sink(self.sink_path)
                 taken = take_over(other, sink, "r", rival, now=10, ttl=10)

@@ -12,8 +12,8 @@ from unittest import mock
 
 import leases
 from leases import FencedSink, LeaseTable
-from tests.support.core import HERE, DatabaseTest
-from tests.support.spawned import FOREVER
+from tests.support.core import PROJECT_ROOT, DatabaseTest
+from tests.support.spawned import TIMEOUT_SECONDS
 
 requires_posix = unittest.skipUnless(hasattr(os, "fork"), "requires POSIX file locks")
 
@@ -110,13 +110,15 @@ class MultiprocessTestCase(DatabaseTest):
         """Run a script in a new process, assert that it succeeds, and return its output."""
         command = self.script_command(script)
         process = subprocess.run(
-            command, input=stdin, capture_output=True, text=True, timeout=FOREVER
+            command, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
         )
         self.assertEqual((process.returncode, process.stderr), (0, ""))
         return process.stdout.strip()
 
     def script_command(self, script):
-        program = f"import sys\nsys.path.insert(0, {str(HERE)!r})\nfrom leases import *\n{script}"
+        program = (
+            f"import sys\nsys.path.insert(0, {str(PROJECT_ROOT)!r})\nfrom leases import *\n{script}"
+        )
         return [sys.executable, "-S", "-c", program, str(self.path)]
 
     @contextmanager
@@ -126,7 +128,7 @@ class MultiprocessTestCase(DatabaseTest):
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
             self.assertEqual(process.stdout.readline(), b"\n")
             yield process
-            process.communicate(timeout=FOREVER)
+            process.communicate(timeout=TIMEOUT_SECONDS)
 
     def open_and_close_in_subprocess(self):
         self.run_script("LeaseTable(sys.argv[1]).close()")

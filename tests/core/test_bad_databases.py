@@ -11,8 +11,8 @@ from functools import partial
 from itertools import islice
 
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, SinkRow
-from tests.support.core import DatabaseTest, mounted, writing
-from tests.support.spawned import FOREVER
+from tests.support.core import DatabaseTest, mounted_tmpfs, write_calls
+from tests.support.spawned import TIMEOUT_SECONDS
 
 ROW_COUNT = 300
 PAGE_SIZE = 4096
@@ -25,7 +25,7 @@ def open_and_call(store_class, path, method, *args, **kwargs):
         return list(result) if method == "rows" else result
 
 
-def read_calls(path):
+def open_and_read_calls(path):
     return [
         partial(open_and_call, LeaseTable, path, "get", "r150"),
         partial(open_and_call, LeaseTable, path, "rows"),
@@ -34,7 +34,7 @@ def read_calls(path):
     ]
 
 
-def write_calls(path):
+def open_and_write_calls(path):
     return [
         partial(open_and_call, LeaseTable, path, "claim", "new", "B", now=0, ttl=1),
         partial(open_and_call, LeaseTable, path, "claim", "r150", "B", now=99, ttl=1),
@@ -44,17 +44,19 @@ def write_calls(path):
 
 
 def all_calls(path):
-    return read_calls(path) + write_calls(path)
+    return open_and_read_calls(path) + open_and_write_calls(path)
 
 
 def remount(folder, option):
-    subprocess.run(["mount", "-o", f"remount,{option}", folder], check=True, timeout=FOREVER)
+    subprocess.run(
+        ["mount", "-o", f"remount,{option}", folder], check=True, timeout=TIMEOUT_SECONDS
+    )
 
 
 class BadDatabaseTest(DatabaseTest):
     def fill(self):
         """Create a database of several pages, and return the contents of its file."""
-        with LeaseTable(self.path), FencedSink(self.path), closing(self.plain()) as plain:
+        with LeaseTable(self.path), FencedSink(self.path), closing(self.connect()) as plain:
             names = [(f"r{number:03}",) for number in range(ROW_COUNT)]
             plain.execute("BEGIN")
             plain.executemany("INSERT INTO lease VALUES (?, 'A', 1, 10, NULL)", names)
@@ -75,13 +77,13 @@ class BadDatabaseTest(DatabaseTest):
         """Assert that the database has exactly the rows that `fill` inserted."""
         expected = [(f"r{number:03}", "A", 1, 10, None) for number in range(ROW_COUNT)]
         self.assertEqual(self.stored(), expected)
-        self.assertEqual(self.sunk(), [(row[0], 1, 1, 0, "v") for row in expected])
+        self.assertEqual(self.stored_sink_rows(), [(row[0], 1, 1, 0, "v") for row in expected])
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
     def test_exclusive_lock_of_another_client_raises_database_is_locked(self):
         self.fill()
         for journal in ("WAL", "DELETE"):
-            with closing(self.plain()) as other:
+            with closing(self.connect()) as other:
                 other.execute(f"PRAGMA journal_mode = {journal}")
                 other.execute("PRAGMA locking_mode = EXCLUSIVE")
                 other.execute("BEGIN EXCLUSIVE")
@@ -135,7 +137,7 @@ class BadDatabaseTest(DatabaseTest):
 
     def test_decoding_and_device_errors_include_the_path(self):
         self.fill()
-        self.plain().execute("UPDATE lease SET owner = CAST(x'ff' AS TEXT)")  # invalid UTF-8
+        self.connect().execute("UPDATE lease SET owner = CAST(x'ff' AS TEXT)")  # invalid UTF-8
         table = self.table()
         for call in (partial(table.get, "r150"), partial(next, table.rows())):
             self.assert_fails(call, "decode")
@@ -164,7 +166,7 @@ class BadDatabaseTest(DatabaseTest):
                 else:
                     file.truncate(0 if damage == "emptied" else size // PAGE_SIZE // 2 * PAGE_SIZE)
             reads = [partial(next, store.rows()) for store in (table, sink)]
-            for call in (*writing(table, sink, lease), *reads):
+            for call in (*write_calls(table, sink, lease), *reads):
                 with self.subTest(damage):
                     self.assert_fails(call, "malformed|not a database|disk I/O")
             table.close()
@@ -189,7 +191,7 @@ class BadDatabaseTest(DatabaseTest):
             self.path.unlink(missing_ok=True)
             with closing(sqlite3.connect(self.path)) as plain:
                 plain.executescript(sql.format(lease_columns, sink_columns))
-            for call in write_calls(self.path):
+            for call in open_and_write_calls(self.path):
                 with self.subTest(cause):
                     self.assert_fails(call, cause)
 
@@ -197,7 +199,7 @@ class BadDatabaseTest(DatabaseTest):
         self.fill()
         table = self.table()
         sink = self.sink()
-        plain = self.plain()
+        plain = self.connect()
         for event, table_name in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
             plain.execute(
                 f"CREATE TRIGGER {event}_{table_name} BEFORE {event} ON {table_name} "
@@ -225,7 +227,7 @@ class BadDatabaseTest(DatabaseTest):
     def test_audit_triggers_do_not_affect_results(self):
         table = self.table()
         sink = self.sink()
-        plain = self.plain()
+        plain = self.connect()
         plain.execute("CREATE TABLE seen (resource)")
         for event, table_name in itertools.product(("INSERT", "UPDATE"), ("lease", "sink")):
             plain.execute(
@@ -242,7 +244,7 @@ class BadDatabaseTest(DatabaseTest):
     def test_journal_of_another_database_makes_every_call_fail(self):
         """SQLite applies a hot journal to any file with a matching name, so calls must fail."""
         self.fill()
-        with closing(self.plain()) as plain:
+        with closing(self.connect()) as plain:
             plain.execute("PRAGMA journal_mode = DELETE")
         other = self.folder / "other.db"
         with closing(sqlite3.connect(other)) as plain, plain:
@@ -265,7 +267,7 @@ class BadDatabaseTest(DatabaseTest):
         table = self.table()
         self.fill()
         table.claim("s", "A", now=0, ttl=1)  # as after a kill, the last commits are in the -wal
-        with mounted(self, self.folder / "disk", "size=1m") as folder:
+        with mounted_tmpfs(self, self.folder / "disk", "size=1m") as folder:
             for name in ("closed", "crashed"):
                 (folder / name).mkdir()
                 for end in ("", "-wal", "-shm"):
@@ -276,16 +278,17 @@ class BadDatabaseTest(DatabaseTest):
             for call in all_calls(self.path):
                 self.assert_fails(call, "readonly|unable to open")
             self.path = folder / "crashed" / self.path.name
-            for call in write_calls(self.path):  # reads may succeed, because the WAL exists
+            # Reads may succeed, because the WAL exists.
+            for call in open_and_write_calls(self.path):
                 self.assert_fails(call, "readonly|unable to open")
             remount(folder, "rw")
             for name in ("closed", "crashed"):
                 self.path = folder / name / self.path.name
                 names = [row[0] for row in self.stored()]
-                self.assertEqual(names, [*(row[0] for row in self.sunk()), "s"])
+                self.assertEqual(names, [*(row[0] for row in self.stored_sink_rows()), "s"])
 
     def test_full_disk_rejects_writes_and_keeps_the_data(self):
-        with mounted(self, self.folder / "disk", "size=512k") as folder:
+        with mounted_tmpfs(self, self.folder / "disk", "size=512k") as folder:
             self.path = folder / "leases.db"
             self.fill()
             table = LeaseTable(self.path)

@@ -6,14 +6,14 @@ from unittest import mock
 
 import leases
 from leases import FencedSink, LeaseRow, LeaseTable
-from tests.support.core import DatabaseTest, Time, two_threads, waiting, writing
+from tests.support.core import DatabaseTest, FakeTime, patch_time, two_threads, write_calls
 
 
 class BusyTimeoutTest(DatabaseTest):
     """Calls wait for a locked database until their timeout. The fake clock starts at 1000 s."""
 
     def begin_on_other_connection(self, begin_sql="BEGIN IMMEDIATE"):
-        other = self.plain()
+        other = self.connect()
         other.execute(begin_sql)
         return other
 
@@ -25,9 +25,9 @@ class BusyTimeoutTest(DatabaseTest):
         table = self.table()
         sink = self.sink()
         lease = table.claim("r", "A", now=0, ttl=10)
-        for call in writing(table, sink, lease):
+        for call in write_calls(table, sink, lease):
             other = self.begin_on_other_connection()
-            with waiting(Time(other.rollback)) as time:
+            with patch_time(FakeTime(other.rollback)) as time:
                 call()
             self.assertGreaterEqual(time.sleeps, 1)
 
@@ -37,19 +37,22 @@ class BusyTimeoutTest(DatabaseTest):
         lease = table.claim("r", "A", now=0, ttl=10)
         before = self.stored()
         other = self.begin_on_other_connection()
-        for call in writing(table, sink, lease):
-            with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError) as caught:
+        for call in write_calls(table, sink, lease):
+            with (
+                patch_time(FakeTime()) as time,
+                self.assertRaises(sqlite3.OperationalError) as caught,
+            ):
                 call()
             self.assertRegex(str(caught.exception), "database is locked.*leases.db")
             self.assertTrue(1000.5 <= time.now <= 1000.6, time.now)
         other.execute("ROLLBACK")
-        self.assertEqual(self.stored() + self.sunk(), before)
+        self.assertEqual(self.stored() + self.stored_sink_rows(), before)
         self.assert_usable(table, sink)
 
     def test_zero_timeout_fails_without_waiting(self):
         table = self.table(timeout=0)
         self.begin_on_other_connection()
-        with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
+        with patch_time(FakeTime()) as time, self.assertRaises(sqlite3.OperationalError):
             table.claim("r", "A", now=0, ttl=1)
         self.assertEqual(time.sleeps, 0)
 
@@ -57,22 +60,25 @@ class BusyTimeoutTest(DatabaseTest):
         for store_class in (LeaseTable, FencedSink):
             self.path = self.folder / store_class.__name__
             other = self.begin_on_other_connection()
-            with waiting(Time(other.rollback)) as time:
+            with patch_time(FakeTime(other.rollback)) as time:
                 store_class(self.path, timeout=3).close()
             self.assertGreaterEqual(time.sleeps, 1)
 
     def test_opening_accepts_a_table_created_while_it_waited(self):
-        self.plain().execute("PRAGMA journal_mode = WAL")  # so that opening waits only to create
+        self.connect().execute("PRAGMA journal_mode = WAL")  # so that opening waits only to create
         for store_class in (LeaseTable, FencedSink):
             other = self.begin_on_other_connection()
             other.execute(store_class._create_sql)
-            with waiting(Time(other.commit)) as time:
+            with patch_time(FakeTime(other.commit)) as time:
                 store_class(self.path, timeout=3).close()
             self.assertGreaterEqual(time.sleeps, 1)
 
     def test_opening_times_out(self):
         self.begin_on_other_connection()
-        with waiting(Time()) as time, self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
+        with (
+            patch_time(FakeTime()) as time,
+            self.assertRaisesRegex(sqlite3.OperationalError, "locked"),
+        ):
             LeaseTable(self.path, timeout=0.5)
         self.assertTrue(1000.5 <= time.now <= 1000.6, time.now)
 
@@ -82,7 +88,7 @@ class BusyTimeoutTest(DatabaseTest):
         table.claim("r", "A", now=0, ttl=10)
         for read in (lambda: table.get("r"), lambda: next(table.rows())):
             other = self.begin_on_other_connection("BEGIN EXCLUSIVE")
-            with waiting(Time(other.rollback)) as time:
+            with patch_time(FakeTime(other.rollback)) as time:
                 self.assertEqual(read(), LeaseRow("r", "A", 1, 10, None))
             self.assertGreaterEqual(time.sleeps, 1)
 
@@ -99,11 +105,11 @@ class BusyTimeoutTest(DatabaseTest):
         for call in (lambda: table.claim("s", "A", now=0, ttl=10), block):
             reader = self.begin_on_other_connection("BEGIN")
             reader.execute("SELECT * FROM lease").fetchall()
-            with waiting(Time(reader.rollback)) as time:
+            with patch_time(FakeTime(reader.rollback)) as time:
                 call()
             self.assertGreaterEqual(time.sleeps, 1)
         self.assertEqual([row[0] for row in self.stored()], ["r", "s"])
-        self.assertEqual(self.sunk(), [("r", 1, 0, 0, None)])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 0, 0, None)])
 
     def test_timeout_restarts_for_each_call(self):
         with self.rollback_journal():
@@ -122,7 +128,7 @@ class BusyTimeoutTest(DatabaseTest):
 
             time.during = unlock_when_due
 
-        with waiting(Time()) as time:
+        with patch_time(FakeTime()) as time:
             for name in "ab":
                 lock_briefly("BEGIN IMMEDIATE")
                 self.assertIsNotNone(table.claim(name, "A", now=0, ttl=1))
@@ -130,12 +136,12 @@ class BusyTimeoutTest(DatabaseTest):
             with sink.transaction("r", 1):
                 lock_briefly("BEGIN", query="SELECT * FROM lease")
         self.assertGreaterEqual(time.now, 1006)
-        self.assertEqual(self.sunk(), [("r", 1, 0, 0, None)])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 0, 0, None)])
 
     def test_default_timeout_is_five_seconds(self):
         for write in (self.table().advance, self.sink().seal):
             other = self.begin_on_other_connection()
-            with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
+            with patch_time(FakeTime()) as time, self.assertRaises(sqlite3.OperationalError):
                 write("r", 1)
             self.assertTrue(1005 <= time.now <= 1005.1, time.now)
             other.rollback()
@@ -146,7 +152,7 @@ class BusyTimeoutTest(DatabaseTest):
         table.claim("r", "A", now=0, ttl=10)
         reader = self.begin_on_other_connection("BEGIN")
         reader.execute("SELECT * FROM lease").fetchall()
-        with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
+        with patch_time(FakeTime()) as time, self.assertRaises(sqlite3.OperationalError):
             table.claim("s", "A", now=0, ttl=10)
         self.assertTrue(1001 <= time.now <= 1001.1, time.now)
         reader.execute("ROLLBACK")
@@ -157,7 +163,7 @@ class BusyTimeoutTest(DatabaseTest):
         """Return the sleeps of a call that times out while `os.urandom` returns a fixed byte."""
         table = self.table(timeout=1)
         other = self.begin_on_other_connection()
-        with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
+        with patch_time(FakeTime()) as time, self.assertRaises(sqlite3.OperationalError):
             with mock.patch("os.urandom", lambda count: bytes([random_byte]) * count):
                 table.claim("r", "A", now=0, ttl=1)
         other.close()
@@ -181,7 +187,7 @@ class BusyTimeoutTest(DatabaseTest):
         table = self.table(timeout=1)
         table.claim("r", "A", now=0, ttl=10)
         self.begin_on_other_connection()
-        with waiting(Time()) as time:
+        with patch_time(FakeTime()) as time:
             self.assertIsNone(table.claim("r", "B", now=0, ttl=10))
             self.assertEqual(time.sleeps, 0)
             with self.assertRaises(sqlite3.OperationalError):  # expired, so it needs the lock
@@ -199,15 +205,15 @@ class BusyTimeoutTest(DatabaseTest):
             self.assertIsNotNone(table.claim(name, "A", now=0, ttl=1))
             other = self.begin_on_other_connection()
             other.execute(f"UPDATE lease SET {change} WHERE resource = ?", (name,))
-            with waiting(Time(other.commit)):
+            with patch_time(FakeTime(other.commit)):
                 lease = table.claim(name, "C", now=5, ttl=1)
             self.assertEqual(lease is not None, name == "advanced", name)
             self.assertIn((name, epoch), self.stored("SELECT resource, epoch FROM lease"))
 
     def test_other_errors_are_not_retried(self):
         table = self.table()
-        self.plain().execute("DROP TABLE lease")
-        with waiting(Time()) as time, self.assertRaises(sqlite3.OperationalError):
+        self.connect().execute("DROP TABLE lease")
+        with patch_time(FakeTime()) as time, self.assertRaises(sqlite3.OperationalError):
             table.get("r")
         self.assertEqual(time.sleeps, 0)
 
@@ -221,15 +227,15 @@ class SelfDeadlockTest(DatabaseTest):
         other = self.sink()
         lease = table.claim("r", "A", now=0, ttl=10)
         before = self.stored()
-        with waiting(Time(partial(self.fail, "the call must not wait"))):
+        with patch_time(FakeTime(partial(self.fail, "the call must not wait"))):
             with sink.transaction("r", 1):
-                for call in writing(table, other, lease):
+                for call in write_calls(table, other, lease):
                     with self.assertRaisesRegex(RuntimeError, "leases.db: deadlock: this thread"):
                         call()
                 self.assertEqual((table.get("r"), [*other.rows()]), (LeaseRow(*before[0]), []))
             with table.guard(lease, now=0), self.assertRaisesRegex(RuntimeError, "deadlock"):
                 sink.seal("t", 1)
-        self.assertEqual((self.stored(), self.sunk()), (before, [("r", 1, 0, 0, None)]))
+        self.assertEqual((self.stored(), self.stored_sink_rows()), (before, [("r", 1, 0, 0, None)]))
         self.assert_usable(table, sink, other)
 
     def test_self_deadlock_is_detected_through_a_symlink(self):
@@ -258,7 +264,7 @@ class SelfDeadlockTest(DatabaseTest):
                 sink = in_owner_thread(partial(FencedSink, self.path))
                 block = sink.transaction("r", 1)
                 in_owner_thread(block.__enter__)
-                with waiting(Time()) as time:
+                with patch_time(FakeTime()) as time:
                     with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
                         in_other_thread(partial(seal, 0.5))
                 self.assertGreater(time.sleeps, 0)

@@ -11,7 +11,7 @@ from tests.core.helpers import (
     MultiprocessTestCase,
     requires_posix,
 )
-from tests.support.core import Time, waiting
+from tests.support.core import FakeTime, patch_time
 
 
 @requires_posix
@@ -50,7 +50,7 @@ class CheckpointTest(MultiprocessTestCase):
 
     def test_checkpoint_runs_under_the_write_lock(self):
         sink = self.sink()
-        writer = self.plain()
+        writer = self.connect()
 
         def assert_locked():
             with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
@@ -74,15 +74,15 @@ class CheckpointTest(MultiprocessTestCase):
 
     def test_long_reader_does_not_block_writes(self):
         sink = self.sink(timeout=0)
-        reader = self.plain()
+        reader = self.connect()
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM sink").fetchall()
         with (
-            waiting(Time(partial(self.fail, "the call must not wait"))),
+            patch_time(FakeTime(partial(self.fail, "the call must not wait"))),
             self.record_checkpoints() as checkpoints,
         ):
             self.fill(sink, 0)
             self.fill(sink, 12)
         self.assertEqual(checkpoints.call_count, 2)  # at 4 MB and at 8 MB
         reader.execute("COMMIT")
-        self.assertEqual(len(self.sunk()), 24)
+        self.assertEqual(len(self.stored_sink_rows()), 24)

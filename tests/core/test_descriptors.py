@@ -15,7 +15,7 @@ from tests.core.helpers import (
     copy_directory,
     requires_linux,
 )
-from tests.support.core import in_a_thread
+from tests.support.core import run_in_thread
 
 
 @requires_linux
@@ -51,7 +51,7 @@ class DescriptorTest(MultiprocessTestCase):
 
     def test_closing_after_a_busy_timeout_really_closes_the_connection(self):
         table = self.table(timeout=0)
-        other = self.plain()
+        other = self.connect()
         other.execute("BEGIN IMMEDIATE")
         self.assertRaises(sqlite3.OperationalError, table.claim, "r", "A", now=0, ttl=9)
         other.close()
@@ -109,7 +109,7 @@ print(os.path.exists(sys.argv[1] + "-wal"))""")
         for fd in unrelated:
             self.addCleanup(os.close, fd)
         with mock.patch.object(os, "stat", wraps=os.stat) as stat:
-            in_a_thread(lambda: LeaseTable(self.path).close())
+            run_in_thread(lambda: LeaseTable(self.path).close())
         self.assertEqual(unrelated & {call.args[0] for call in stat.call_args_list}, set())
 
     def test_without_ctypes_a_forked_child_refuses_all_inherited_databases(self):

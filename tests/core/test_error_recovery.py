@@ -7,15 +7,15 @@ import sys
 import threading
 import unittest
 
-from tests.support.core import DatabaseTest, writing
-from tests.support.spawned import FOREVER
+from tests.support.core import DatabaseTest, write_calls
+from tests.support.spawned import TIMEOUT_SECONDS
 
 
 class ErrorRecoveryTest(DatabaseTest):
     def test_aborting_trigger_leaves_no_open_transaction(self):
         table = self.table()
         sink = self.sink()
-        plain = self.plain()
+        plain = self.connect()
         with table.together():  # an earlier block must not affect the calls below
             lease = table.claim("r", "A", now=0, ttl=10)
         for action in ("ABORT", "FAIL", "ROLLBACK"):
@@ -24,9 +24,9 @@ class ErrorRecoveryTest(DatabaseTest):
                 when = "WHEN new.resource NOT LIKE 'usable%'"
                 then = f"BEGIN SELECT RAISE({action}, 'no'); END"
                 plain.execute(f"CREATE TRIGGER {name} BEFORE {event} {when} {then}")
-            for call in writing(table, sink, lease):
+            for call in write_calls(table, sink, lease):
                 self.assertRaisesRegex(sqlite3.IntegrityError, "no.*leases.db", call)
-                self.assertEqual(self.stored() + self.sunk(), [("r", "A", 1, 10, None)])
+                self.assertEqual(self.stored() + self.stored_sink_rows(), [("r", "A", 1, 10, None)])
                 self.assert_usable()
             for (trigger,) in self.stored("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
                 plain.execute(f"DROP TRIGGER {trigger}")
@@ -34,7 +34,7 @@ class ErrorRecoveryTest(DatabaseTest):
 
     def test_failed_write_changes_neither_fence_nor_value(self):
         sink = self.sink()
-        plain = self.plain()
+        plain = self.connect()
         sink.write("r", 1, "old")
         for column in ("value", "fence"):
             plain.execute(
@@ -43,13 +43,13 @@ class ErrorRecoveryTest(DatabaseTest):
             )
             with self.assertRaises(sqlite3.IntegrityError):
                 sink.write("r", 2, "new")
-            self.assertEqual(self.sunk(), [("r", 1, 1, 0, "old")])
+            self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "old")])
             plain.execute("DROP TRIGGER no")
         self.assertEqual(sink.write("r", 2, "new"), "written")
 
     def test_busy_database_or_invalid_name_leaves_no_open_transaction(self):
         table = self.table(timeout=0)
-        other = self.plain()
+        other = self.connect()
         other.execute("BEGIN IMMEDIATE")
         self.assertRaises(sqlite3.OperationalError, table.claim, "r", "A", now=0, ttl=1)
         other.execute("ROLLBACK")
@@ -67,7 +67,7 @@ class ErrorRecoveryTest(DatabaseTest):
             sink.transaction("r", 1) as connection,
         ):
             connection.execute("CREATE TABLE big AS SELECT zeroblob(100000)")
-        self.assertEqual(self.sunk(), [])
+        self.assertEqual(self.stored_sink_rows(), [])
         self.assert_usable(sink)
 
     def test_error_during_iteration_includes_the_path(self):
@@ -110,6 +110,6 @@ class ErrorRecoveryTest(DatabaseTest):
 
         thread = threading.Thread(target=use)
         thread.start()
-        thread.join(FOREVER)
+        thread.join(TIMEOUT_SECONDS)
         self.assertEqual(errors, [True, True, True])
         self.assert_usable(table)

@@ -18,7 +18,7 @@ from tests.core.helpers import (
     requires_linux,
 )
 from tests.support.core import two_threads
-from tests.support.spawned import FOREVER
+from tests.support.spawned import TIMEOUT_SECONDS
 
 
 @requires_linux
@@ -39,7 +39,9 @@ class FileCopyTest(MultiprocessTestCase):
                     self.assertTrue(store.complete(lease, "done", now=0))
                 self.assertEqual(sink.write("r", number + 1, "v"), "written")
         self.assertEqual({LeaseRow(*row).result for row in self.stored()}, {"done"})
-        self.assertEqual((len(self.resources()), self.sunk()), (10, [("r", 5, 5, 0, "v")]))
+        self.assertEqual(
+            (len(self.resources()), self.stored_sink_rows()), (10, [("r", 5, 5, 0, "v")])
+        )
 
     def test_closing_one_connection_keeps_the_others_protected(self):
         with self.table() as table:
@@ -168,7 +170,7 @@ with open(sys.argv[1] + "-shm", "r+b") as index:
 
         def copy_before_commit(sql):
             if sql.startswith("COMMIT"):
-                thread.submit(copy_directory, self.path).result(FOREVER)
+                thread.submit(copy_directory, self.path).result(TIMEOUT_SECONDS)
                 output.append(self.run_script(TRY_CLAIM_SCRIPT))
 
         with self.table() as table, ThreadPoolExecutor(1) as thread:
@@ -199,4 +201,4 @@ with open(sys.argv[1] + "-shm", "r+b") as index:
         with self.sink().transaction("r", 1) as connection:
             connection.execute("CREATE TABLE work (id)")
             copy_directory(self.path)
-        self.assertEqual(self.sunk(), [("r", 1, 0, 0, None)])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 0, 0, None)])

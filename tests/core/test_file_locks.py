@@ -25,7 +25,7 @@ from tests.core.helpers import (
     multithreaded,
     requires_linux,
 )
-from tests.support.core import Time, waiting
+from tests.support.core import FakeTime, patch_time
 
 # A plain SQLite client, which ignores the gate. If it gets the lock, it commits when stdin closes.
 PLAIN_WRITER_SCRIPT = """
@@ -91,7 +91,7 @@ def clock_that_rolls_back(connection, after_seconds):
         if time.now > due:
             connection.rollback()
 
-    time = Time(roll_back_when_due)
+    time = FakeTime(roll_back_when_due)
     due = time.now + after_seconds
     return time
 
@@ -166,7 +166,7 @@ class HandoverTest(MultiprocessTestCase):
                 copy_directory(self.path)
                 writers.append(stack.enter_context(self.background_script(PLAIN_WRITER_SCRIPT)))
 
-        with self.table(timeout=0.5) as table, ExitStack() as stack, waiting(Time()) as time:
+        with self.table(timeout=0.5) as table, ExitStack() as stack, patch_time(FakeTime()) as time:
             with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
                 with before_each_lock_call(compete), table.together():
                     self.fail("two writers hold the lock")
@@ -188,7 +188,7 @@ class HandoverTest(MultiprocessTestCase):
             self.stored("PRAGMA wal_checkpoint")
             with sink.together():
                 sink.write("r", 1, "v" * 5_000_000)
-        self.assertEqual(len(self.sunk()), 1)
+        self.assertEqual(len(self.stored_sink_rows()), 1)
 
     def test_a_large_block_leaves_the_file_readable_with_a_rollback_journal(self):
         self.create_database("DELETE")
@@ -299,7 +299,7 @@ os._exit(0)""")
 
     def test_a_queue_query_waits_longer_than_a_short_session_timeout(self):
         self.create_database("DELETE")
-        writer = self.plain()
+        writer = self.connect()
         time = clock_that_rolls_back(writer, after_seconds=0.5)
         read = SQLiteSession.read
 
@@ -312,7 +312,7 @@ os._exit(0)""")
         patch.start()
         self.addCleanup(patch.stop)
         # With `once`, hold queries the queue. Half of this ttl is the session's timeout.
-        with waiting(time), mock.patch.object(RenewalScheduler, "add"):
+        with patch_time(time), mock.patch.object(RenewalScheduler, "add"):
             with hold("job", once=True, ttl=0.2, db=self.path):
                 self.assertFalse(writer.in_transaction)
         self.assertTrue(time.slept)
@@ -329,20 +329,20 @@ with open(sys.argv[1], "r+b") as file:
         reader = self.table()
         with self.sink().together(), ExitStack() as stack:
             stack.enter_context(self.background_script(holds_gate))
-            with waiting(Time(stack.close)) as time:
+            with patch_time(FakeTime(stack.close)) as time:
                 self.assertEqual(reader.get("q").owner, "A")
         self.assertEqual(time.sleeps, 1)
 
     def test_begin_and_commit_share_one_timeout(self):
         self.create_database("DELETE")
         table = self.table(timeout=1)
-        reader = self.plain()
-        writer = self.plain()
+        reader = self.connect()
+        writer = self.connect()
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM lease").fetchall()
         writer.execute("BEGIN IMMEDIATE")
         time = clock_that_rolls_back(writer, after_seconds=0.8)
-        with waiting(time), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
+        with patch_time(time), self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
             table.claim("r", "A", now=0, ttl=9)
         self.assertTrue(1001 <= time.now < 1001.1, time.now)
 
@@ -368,7 +368,7 @@ class LastCloseTest(MultiprocessTestCase):
 
     def test_the_wal_is_kept_for_the_programs_own_unlocked_connection(self):
         with multithreaded(), self.table():
-            own = self.plain()
+            own = self.connect()
             own.execute("SELECT * FROM lease").fetchall()
             copy_directory(self.path)
         self.assertTrue(os.path.exists(f"{self.path}-wal"))
@@ -409,7 +409,7 @@ connection.close()"""
 
     def test_a_deleted_wal_that_the_programs_own_connection_still_uses_is_refused(self):
         self.create_database("WAL")
-        self.plain().execute("SELECT * FROM lease").fetchall()
+        self.connect().execute("SELECT * FROM lease").fetchall()
         copy_directory(self.path)
         self.open_and_close_in_subprocess()
         with self.background_script(KEEP_OPEN_SCRIPT):

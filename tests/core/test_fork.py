@@ -17,7 +17,7 @@ from tests.core.helpers import (
     requires_posix,
 )
 from tests.support.core import DatabaseTest
-from tests.support.spawned import FOREVER
+from tests.support.spawned import TIMEOUT_SECONDS
 
 
 def start_child(check):
@@ -50,13 +50,13 @@ class ForkTest(MultiprocessTestCase):
         """Claim in a pool worker and in a `Process`; return the pool worker's result."""
         context = multiprocessing.get_context("fork")
         with ProcessPoolExecutor(1, context) as pool:
-            result = pool.submit(open_and_claim, self.path, "pool").result(FOREVER)
+            result = pool.submit(open_and_claim, self.path, "pool").result(TIMEOUT_SECONDS)
         receiver, sender = context.Pipe(duplex=False)
         process = context.Process(target=lambda: sender.send(open_and_claim(self.path, "process")))
         process.start()
-        self.assertTrue(receiver.poll(FOREVER))
+        self.assertTrue(receiver.poll(TIMEOUT_SECONDS))
         self.assertEqual(type(receiver.recv()), type(result))
-        process.join(FOREVER)
+        process.join(TIMEOUT_SECONDS)
         return result
 
     def test_child_cannot_open_a_database_that_was_open_at_the_fork(self):
@@ -76,7 +76,7 @@ class ForkTest(MultiprocessTestCase):
         self.table()
         for method in ("spawn", "forkserver"):
             with ProcessPoolExecutor(1, multiprocessing.get_context(method)) as pool:
-                result = pool.submit(open_and_claim, self.path, method).result(FOREVER)
+                result = pool.submit(open_and_claim, self.path, method).result(TIMEOUT_SECONDS)
             self.assertEqual(result, Lease(method, "worker", 1, 10))
         self.assertEqual(self.resources(), ["forkserver", "spawn"])
 
@@ -169,7 +169,7 @@ print(flush=True)
 os.read(0, 1)
 """
         with self.background_script(program) as parent:
-            self.assertEqual(parent.wait(FOREVER), 0)
+            self.assertEqual(parent.wait(TIMEOUT_SECONDS), 0)
             with self.table(timeout=0) as table:
                 self.assertIsNotNone(table.claim("r", "A", now=0, ttl=10))
         self.assertEqual(self.resources(), ["r"])
@@ -225,9 +225,9 @@ class InheritedObjectTest(DatabaseTest):
         block = sink.transaction("r", 2)
         block.__enter__()
         self.assertEqual(run_in_child(leave_block), 0)
-        self.assertEqual(self.sunk(), [("r", 1, 1, 0, "v")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "v")])
         block.__exit__(None, None, None)
-        self.assertEqual(self.sunk(), [("r", 2, 1, 0, "v")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 1, 0, "v")])
 
     def test_child_cannot_complete_a_lease_in_the_parents_block(self):
         table = self.table()

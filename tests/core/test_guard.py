@@ -4,14 +4,14 @@ import sqlite3
 
 import leases
 from leases import Lease, LeaseRow, LeaseTable
-from tests.support.core import DatabaseTest, in_a_thread
+from tests.support.core import DatabaseTest, run_in_thread
 
 
 class SQLiteGuardTest(DatabaseTest):
     def setUp(self):
         super().setUp()
         self.leases = self.table()
-        self.plain().execute("CREATE TABLE work (id INTEGER PRIMARY KEY, text TEXT NOT NULL)")
+        self.connect().execute("CREATE TABLE work (id INTEGER PRIMARY KEY, text TEXT NOT NULL)")
         self.lease = self.leases.claim("r", "A", now=0, ttl=10)
 
     def work_rows(self):
@@ -25,8 +25,8 @@ class SQLiteGuardTest(DatabaseTest):
         with self.leases.guard(self.lease, now=9) as connection:
             connection.execute("INSERT INTO work VALUES (1, 'done')")
             with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
-                in_a_thread(claim)
-        self.assertEqual(in_a_thread(claim), Lease("r", "B", 2, 20))
+                run_in_thread(claim)
+        self.assertEqual(run_in_thread(claim), Lease("r", "B", 2, 20))
 
     def test_complete_inside_the_block_checks_its_own_lease(self):
         other = self.leases.claim("s", "A", now=0, ttl=10)

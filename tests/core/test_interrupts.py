@@ -53,7 +53,7 @@ class InterruptTest(DatabaseTest):
         """Raise at each opcode, line and call of the library and of contextlib, in turn."""
         table = self.table()
         sink = self.sink()
-        observer = self.plain()
+        observer = self.connect()
         lease = table.claim("r", "A", now=0, ttl=10)
         observer.execute("CREATE TABLE work (id NOT NULL)")
         observer.execute(  # RAISE(FAIL) leaves the transaction open
@@ -159,20 +159,20 @@ class InterruptTest(DatabaseTest):
         self.assertEqual(self.stored("SELECT * FROM sqlite_master WHERE name LIKE 'ne%'"), [])
         with sink.transaction("s", 1):  # must not raise the earlier interrupt again
             pass
-        self.assertEqual(self.sunk(), [("s", 1, 0, 0, None)])
+        self.assertEqual(self.stored_sink_rows(), [("s", 1, 0, 0, None)])
 
     def test_unrelated_authorization_error_is_not_treated_as_an_interrupt(self):
         with self.assertRaisesRegex(sqlite3.OperationalError, "not authorized"):
             with self.sink().transaction("r", 1) as connection:
                 connection.execute("SELECT load_extension('x')")
-        other = self.plain()
+        other = self.connect()
         other.set_authorizer(lambda *_: sqlite3.SQLITE_DENY)
         with self.assertRaisesRegex(sqlite3.DatabaseError, "not authorized"):
             with self.sink().transaction("r", 1):
                 other.execute("SELECT 1")
 
     def test_denial_in_an_inner_block_is_not_treated_as_an_interrupt(self):
-        self.plain().execute("CREATE TABLE work (id NOT NULL)")
+        self.connect().execute("CREATE TABLE work (id NOT NULL)")
         with FencedSink(self.folder / "outer.db") as outer, self.sink() as inner:
             for sql in ("COMMIT", "DELETE FROM sink", "UPDATE work SET id = 1"):
                 with self.assertRaisesRegex(sqlite3.DatabaseError, "not authorized"):

@@ -6,7 +6,7 @@ import signal
 
 from leases import LeaseRow, SinkRow
 from tests.support.core import DatabaseTest
-from tests.support.spawned import FOREVER, QUICK, work_until_killed
+from tests.support.spawned import FAST_CONTEXT, TIMEOUT_SECONDS, work_until_killed
 
 
 class KilledWriterTest(DatabaseTest):
@@ -15,12 +15,12 @@ class KilledWriterTest(DatabaseTest):
         epochs = {"hot": 0}
         self.table()
         self.sink()
-        self.plain().execute("CREATE TABLE work (id TEXT, value TEXT)")
+        self.connect().execute("CREATE TABLE work (id TEXT, value TEXT)")
         next_worker = self.start_worker(0)
         for seed in range(50):
             process, pipe = next_worker
             next_worker = self.start_worker(seed + 1)
-            self.plain().execute("UPDATE lease SET deadline = 0 WHERE resource = 'hot'")
+            self.connect().execute("UPDATE lease SET deadline = 0 WHERE resource = 'hot'")
             pipe.send("go")
             reports = [self.receive(pipe) for _ in range(rng.randint(1, 40))]
             self.kill_worker(process)
@@ -32,9 +32,11 @@ class KilledWriterTest(DatabaseTest):
         self.kill_worker(unused_process)
 
     def start_worker(self, seed):
-        pipe, worker_pipe = QUICK.Pipe()
+        pipe, worker_pipe = FAST_CONTEXT.Pipe()
         self.addCleanup(pipe.close)
-        process = QUICK.Process(target=work_until_killed, args=(worker_pipe, str(self.path), seed))
+        process = FAST_CONTEXT.Process(
+            target=work_until_killed, args=(worker_pipe, str(self.path), seed)
+        )
         process.start()
         worker_pipe.close()
         return process, pipe
@@ -42,14 +44,14 @@ class KilledWriterTest(DatabaseTest):
     def receive(self, pipe):
         """Return the worker's next report, or None if the worker has exited."""
         try:
-            self.assertTrue(pipe.poll(FOREVER), "timed out waiting for the worker")
+            self.assertTrue(pipe.poll(TIMEOUT_SECONDS), "timed out waiting for the worker")
             return pipe.recv()
         except (EOFError, BrokenPipeError):  # on Windows, poll() raises the latter
             return None
 
     def kill_worker(self, process):
         process.kill()
-        process.join(FOREVER)
+        process.join(TIMEOUT_SECONDS)
         self.assertEqual(
             process.exitcode, -signal.SIGKILL if os.name == "posix" else -signal.SIGTERM
         )
@@ -58,7 +60,7 @@ class KilledWriterTest(DatabaseTest):
         """Assert that every reported change is stored, and that no epoch has decreased."""
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
         lease_rows = {row.resource: row for row in map(LeaseRow._make, self.stored())}
-        sink_rows = {row.resource: row for row in map(SinkRow._make, self.sunk())}
+        sink_rows = {row.resource: row for row in map(SinkRow._make, self.stored_sink_rows())}
         for name, epoch in epochs.items():
             self.assertGreaterEqual(lease_rows[name].epoch if name in lease_rows else 0, epoch)
         # The worker inserts into `work` in the transaction that records the result.

@@ -10,12 +10,12 @@ from tests.core.helpers import (
     MultiprocessTestCase,
 )
 from tests.project.documentation import code_blocks
-from tests.support.core import HERE
+from tests.support.core import PROJECT_ROOT
 
 
 class OnlineBackupTest(MultiprocessTestCase):
     def run_backup_example_from_manual(self):
-        manual = HERE / "docs" / "operations" / "backup-and-restore.md"
+        manual = PROJECT_ROOT / "docs" / "operations" / "backup-and-restore.md"
         (self.folder / "jobs.db").symlink_to(self.path)
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
@@ -33,7 +33,7 @@ class OnlineBackupTest(MultiprocessTestCase):
         api_backup = self.folder / "copied.db"
         self.run_backup_example_from_manual()
         with closing(sqlite3.connect(api_backup)) as destination:
-            self.plain().backup(destination)
+            self.connect().backup(destination)
         for backup in (manual_backup, api_backup):
             self.path = backup
             self.assertEqual(reconcile(self.table(), self.sink()), [])

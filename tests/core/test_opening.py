@@ -12,13 +12,13 @@ from unittest import mock
 
 import leases
 from leases import FencedSink, LeaseRow, LeaseTable
-from tests.support.core import HERE, DatabaseTest, writing
+from tests.support.core import PROJECT_ROOT, DatabaseTest, write_calls
 
 
 class OpeningTest(DatabaseTest):
     def test_running_the_module_points_to_the_command(self):
         process = subprocess.run(
-            [sys.executable, HERE / "leases.py"], capture_output=True, text=True
+            [sys.executable, PROJECT_ROOT / "leases.py"], capture_output=True, text=True
         )
         self.assertEqual((process.returncode, process.stdout), (2, ""))
         self.assertRegex(process.stderr, r"^leases\.py is a library; .*python3 -m leasekit.*\n$")
@@ -31,7 +31,7 @@ class OpeningTest(DatabaseTest):
             with self.subTest(name), LeaseTable(path) as table:
                 table.claim("r", "A", now=0, ttl=1)
                 self.assertTrue(path.is_file())
-                rows = self.plain(path).execute("SELECT resource FROM lease").fetchall()
+                rows = self.connect(path).execute("SELECT resource FROM lease").fetchall()
                 self.assertEqual(rows, [("r",)])
 
     def test_relative_path_is_resolved_when_opening(self):
@@ -45,7 +45,7 @@ class OpeningTest(DatabaseTest):
             self.assertIn(str(self.path.resolve()), str(self.provoke_error(table)))
 
     def provoke_error(self, table):
-        self.plain().execute("DROP TABLE lease")
+        self.connect().execute("DROP TABLE lease")
         with self.assertRaises(sqlite3.OperationalError) as caught:
             table.get("r")
         return caught.exception
@@ -80,7 +80,7 @@ class OpeningTest(DatabaseTest):
         (self.folder / "text").write_text(
             "this is not a database, but it is long enough to be one" * 20
         )
-        self.plain(self.folder / "other").executescript(
+        self.connect(self.folder / "other").executescript(
             "CREATE TABLE lease (x); CREATE TABLE sink (x)"
         )
         (self.folder / "sub").mkdir()
@@ -98,7 +98,7 @@ class OpeningTest(DatabaseTest):
         columns = ["resource", "owner", "epoch", "deadline", "result"]
         for wrong in (columns[:-1], [*columns, "more"], ["RESOURCE", *columns[1:]]):
             path = self.folder / f"{len(wrong)}{wrong[0]}"
-            self.plain(path).execute(f"CREATE TABLE lease ({', '.join(wrong)})")
+            self.connect(path).execute(f"CREATE TABLE lease ({', '.join(wrong)})")
             with self.subTest(wrong), self.assertRaisesRegex(sqlite3.OperationalError, "columns"):
                 LeaseTable(path)
 
@@ -108,10 +108,10 @@ class OpeningTest(DatabaseTest):
         lease = table.claim("r", "A", now=0, ttl=10)
         for store in (table, sink):
             store._db.query("PRAGMA query_only = ON")  # unlike chmod, this also affects root
-        for call in writing(table, sink, lease):
+        for call in write_calls(table, sink, lease):
             self.assertRaisesRegex(sqlite3.OperationalError, "readonly.*leases.db", call)
         self.assertEqual(table.get("r"), LeaseRow("r", "A", 1, 10, None))
-        self.assertEqual(self.stored() + self.sunk(), [("r", "A", 1, 10, None)])
+        self.assertEqual(self.stored() + self.stored_sink_rows(), [("r", "A", 1, 10, None)])
         self.assert_usable()
 
     def test_failed_open_closes_the_file(self):

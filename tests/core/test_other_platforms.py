@@ -24,7 +24,7 @@ from tests.core.helpers import (
     open_and_claim,
     requires_posix,
 )
-from tests.support.core import DatabaseTest, Time, in_a_thread, waiting
+from tests.support.core import DatabaseTest, FakeTime, patch_time, run_in_thread
 
 
 class WindowsModelTest(DatabaseTest):
@@ -39,7 +39,7 @@ class WindowsModelTest(DatabaseTest):
             with self.table() as table:
                 with table.together():
                     self.assertIsNotNone(table.claim("in a block", "A", now=0, ttl=9))
-                in_a_thread(lambda: LeaseTable(self.path).claim("r", "A", now=0, ttl=9))
+                run_in_thread(lambda: LeaseTable(self.path).claim("r", "A", now=0, ttl=9))
                 with self.assertRaises(LookupError), table.together():
                     table.claim("undone", "A", now=0, ttl=9)
                     raise LookupError
@@ -125,7 +125,7 @@ with sqlite3.connect(sys.argv[1]) as other:
     print(flush=True)
     sys.stdin.read()"""
         with self.table() as table, ExitStack() as rival:
-            with waiting(Time(rival.close)) as time:
+            with patch_time(FakeTime(rival.close)) as time:
                 with self.assertRaisesRegex(sqlite3.OperationalError, "lost its lock"):
                     with table.together():
                         copy_directory(self.path)

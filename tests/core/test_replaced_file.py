@@ -8,7 +8,7 @@ from contextlib import closing
 from functools import partial
 
 from leases import Lease, LeaseTable
-from tests.support.core import DatabaseTest, Time, waiting, writing
+from tests.support.core import DatabaseTest, FakeTime, patch_time, write_calls
 
 
 class ReplacedFileTest(DatabaseTest):
@@ -16,7 +16,7 @@ class ReplacedFileTest(DatabaseTest):
         aside = self.folder / "aside.db"
         if how == "replaced":
             with closing(sqlite3.connect(aside)) as copied:
-                self.plain().backup(copied)
+                self.connect().backup(copied)
             aside.replace(self.path)
         elif how == "moved":
             self.path.replace(aside)
@@ -32,12 +32,12 @@ class ReplacedFileTest(DatabaseTest):
                 table = self.table()
                 sink = self.sink()
                 granted = table.claim("r", "A", now=0, ttl=10)
-                old = self.plain()
+                old = self.connect()
                 before = [
                     old.execute(f"SELECT * FROM {name}").fetchall() for name in ("lease", "sink")
                 ]
                 self.replace(how)
-                call = writing(table, sink, granted)[number]
+                call = write_calls(table, sink, granted)[number]
                 with self.assertRaisesRegex(sqlite3.OperationalError, "replaced.*leases.db"):
                     call()
                 after = [
@@ -45,12 +45,12 @@ class ReplacedFileTest(DatabaseTest):
                 ]
                 self.assertEqual(after, before)
                 if how == "replaced":
-                    self.assertEqual([self.stored(), self.sunk()], before)
+                    self.assertEqual([self.stored(), self.stored_sink_rows()], before)
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
     def test_move_during_a_wait_for_the_lock_is_detected(self):
         table = self.table()
-        other = self.plain()
+        other = self.connect()
         other.execute("BEGIN IMMEDIATE")
 
         def move_and_unlock():
@@ -59,7 +59,7 @@ class ReplacedFileTest(DatabaseTest):
                 other.execute("ROLLBACK")
 
         with (
-            waiting(Time(move_and_unlock)),
+            patch_time(FakeTime(move_and_unlock)),
             self.assertRaisesRegex(sqlite3.OperationalError, "moved"),
         ):
             table.claim("r", "A", now=0, ttl=10)
@@ -69,7 +69,7 @@ class ReplacedFileTest(DatabaseTest):
     def test_move_during_a_block_rolls_it_back(self):
         table = self.table()
         sink = self.sink()
-        old = self.plain()
+        old = self.connect()
         granted = table.claim("r", "A", now=0, ttl=10)
         for block in (partial(sink.transaction, "r", 1), partial(table.guard, granted, now=0)):
             with self.assertRaisesRegex(sqlite3.OperationalError, "moved"):

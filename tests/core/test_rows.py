@@ -10,7 +10,7 @@ from tests.support.core import DatabaseTest
 class RowReadingTest(DatabaseTest):
     def test_no_lock_is_held_during_iteration(self):
         table = self.table()
-        other = self.plain()
+        other = self.connect()
         for name in "abc":
             table.claim(name, "A", now=0, ttl=1)
         seen = []
@@ -36,7 +36,7 @@ class RowReadingTest(DatabaseTest):
     def test_utf16_database_is_read_in_byte_order(self):
         names = [f"\u0100{number:03}" for number in range(120)]  # before ASCII in UTF-16le
         names += [f"r{number:03}" for number in range(120)]
-        with closing(self.plain()) as plain:
+        with closing(self.connect()) as plain:
             plain.execute("PRAGMA encoding = 'UTF-16le'")
             plain.execute("CREATE TABLE mine (n)")
         with self.table() as table:
@@ -49,7 +49,7 @@ class RowReadingTest(DatabaseTest):
         sink = self.sink()
         row_count = 20_000
         for name, row in (("lease", "'A', 1, 10, NULL"), ("sink", "1, 1, 0, 'v'")):
-            self.plain().execute(
+            self.connect().execute(
                 f"WITH RECURSIVE c (n) AS (SELECT 1 UNION SELECT n + 1 FROM c LIMIT {row_count}) "
                 f"INSERT INTO {name} SELECT printf('r%06d', n), {row} FROM c"
             )
@@ -74,5 +74,5 @@ class RowReadingTest(DatabaseTest):
         self.assertEqual(sink.write(name, 1, f"{value[1:]}w"), "conflict")
         self.assertTrue(table.complete(lease, value, now=9))
         self.assertEqual([row.resource for row in table.rows()], [name[1:], name])
-        self.assertTrue(self.sunk() == [(name, 1, 1, 0, value)])
+        self.assertTrue(self.stored_sink_rows() == [(name, 1, 1, 0, value)])
         self.assertTrue(self.stored()[1] == (name, "A", 1, 10, value))

@@ -65,7 +65,7 @@ class TableSchemaTest(DatabaseTest):
     def test_constraints_reject_invalid_rows(self):
         self.table()
         self.sink()
-        plain = self.plain()
+        plain = self.connect()
         sql = dict(self.stored("SELECT name, sql FROM sqlite_master WHERE type = 'table'"))
         self.assertIn("WITHOUT ROWID", sql["lease"])
         self.assertNotIn("WITHOUT ROWID", sql["sink"])
@@ -83,7 +83,7 @@ class TableSchemaTest(DatabaseTest):
             plain.execute(insert, valid_row)
             with self.assertRaisesRegex(sqlite3.IntegrityError, f"{table}.resource"):
                 plain.execute(insert, valid_row)
-        self.assertEqual(self.stored() + self.sunk(), list(VALID_ROWS.values()))
+        self.assertEqual(self.stored() + self.stored_sink_rows(), list(VALID_ROWS.values()))
         # The extreme values are accepted.
         plain.execute("INSERT INTO lease VALUES ('', '', ?, ?, '')", (LARGEST, LARGEST))
         plain.execute("INSERT INTO sink VALUES ('', 1, 0, 0, NULL)")

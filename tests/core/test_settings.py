@@ -15,7 +15,7 @@ class ConnectionSettingsTest(MultiprocessTestCase):
         return str(self.stored("PRAGMA journal_mode")[0][0])
 
     def test_wal_is_enabled_in_a_database_with_unrelated_tables(self):
-        self.plain().execute("CREATE TABLE theirs (id INTEGER PRIMARY KEY)")
+        self.connect().execute("CREATE TABLE theirs (id INTEGER PRIMARY KEY)")
         self.table().close()
         self.assertEqual(self.journal_mode(), "wal")
 
@@ -30,7 +30,7 @@ class ConnectionSettingsTest(MultiprocessTestCase):
             self.stored("PRAGMA journal_mode = WAL")  # switch back while the file is open
             self.assertEqual(table.release(Lease("r", "A", 1, 10), now=0), True)
             self.assertEqual(sink.write("r", 2, "w"), "written")
-        self.assertEqual(self.sunk(), [("r", 2, 2, 0, "w")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 2, 0, "w")])
 
     def test_creating_the_second_table_keeps_the_journal_mode(self):
         for first, second in ((self.table, self.sink), (self.sink, self.table)):
@@ -41,7 +41,7 @@ class ConnectionSettingsTest(MultiprocessTestCase):
             self.path.unlink()
 
     def test_foreign_keys_are_enforced_only_on_request(self):
-        with closing(self.plain()) as plain:
+        with closing(self.connect()) as plain:
             plain.execute("CREATE TABLE parent (id PRIMARY KEY)")
             plain.execute("CREATE TABLE child (parent REFERENCES parent)")
         table = self.table(foreign_keys=True)

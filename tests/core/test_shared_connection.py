@@ -4,7 +4,7 @@ import sqlite3
 
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, take_over
 from tests.core.helpers import SYNCHRONOUS_EXTRA, SYNCHRONOUS_NORMAL
-from tests.support.core import DatabaseTest, Time, waiting
+from tests.support.core import DatabaseTest, FakeTime, patch_time
 
 
 class SharedConnectionTest(DatabaseTest):
@@ -49,13 +49,13 @@ class SharedConnectionTest(DatabaseTest):
         refused = self.statements(lambda: self.assertIsNone(self.take("B", 9)))
         self.assertEqual({*refused}, {"SELECT"})  # takes no write lock
         self.assertEqual(self.take("B", 10), Lease("r", "B", 2, 20))
-        self.assertEqual(self.sunk(), [("r", 2, 0, 0, None)])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 0, 0, None)])
 
     def test_takeover_rolls_back_with_the_enclosing_block(self):
         with self.assertRaises(LookupError), self.leases.together():
             self.assertEqual(self.take("A", 0), Lease("r", "A", 1, 10))
             raise LookupError
-        self.assertEqual(self.stored() + self.sunk(), [])
+        self.assertEqual(self.stored() + self.stored_sink_rows(), [])
 
     def test_takeover_inside_a_block_requires_a_shared_connection(self):
         """A rollback would undo the claim but not the seal, or the reverse."""
@@ -68,7 +68,7 @@ class SharedConnectionTest(DatabaseTest):
 
     def test_write_through_a_second_connection_raises_immediately(self):
         with self.leases.together(), LeaseTable(self.path) as other:
-            with waiting(Time(self.fail)), self.assertRaisesRegex(RuntimeError, "together"):
+            with patch_time(FakeTime(self.fail)), self.assertRaisesRegex(RuntimeError, "together"):
                 other.advance("r", 1)
         self.assertIsNone(self.leases.get("r"))
 

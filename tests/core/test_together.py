@@ -13,7 +13,7 @@ class TogetherTest(DatabaseTest):
         super().setUp()
         self.leases = self.table()
         self.shared_sink = FencedSink(self.leases)
-        self.plain().execute("CREATE TABLE work (id PRIMARY KEY)")
+        self.connect().execute("CREATE TABLE work (id PRIMARY KEY)")
         self.lease = take_over(self.leases, self.shared_sink, "r", "A", now=0, ttl=10)
 
     def work_rows(self):
@@ -30,7 +30,7 @@ class TogetherTest(DatabaseTest):
             self.assertEqual(self.shared_sink.get("r"), SinkRow("r", 1, 1, 0, "v"))
             self.assertEqual([row.resource for row in self.leases.rows()], ["r", "s"])
             self.assertEqual((self.work_rows(), self.stored()), ([], [("r", "A", 1, 10, None)]))
-        self.assertEqual((self.work_rows(), self.sunk()), ([1], [("r", 1, 1, 0, "v")]))
+        self.assertEqual((self.work_rows(), self.stored_sink_rows()), ([1], [("r", 1, 1, 0, "v")]))
         self.assertEqual(self.stored(), [("r", "A", 1, 21, "v"), ("s", "A", 1, 6, None)])
 
     def test_exception_rolls_back_all_calls(self):
@@ -39,7 +39,7 @@ class TogetherTest(DatabaseTest):
             self.leases.release(self.lease, now=0)
             connection.execute("INSERT INTO work VALUES (1)")
             raise LookupError
-        self.assertEqual((self.work_rows(), self.sunk()), ([], [SEALED]))
+        self.assertEqual((self.work_rows(), self.stored_sink_rows()), ([], [SEALED]))
         self.assertEqual(self.stored(), [("r", "A", 1, 10, None)])
 
     def test_sql_stays_restricted_after_a_library_call(self):
@@ -48,7 +48,7 @@ class TogetherTest(DatabaseTest):
                 with self.leases.together() as connection:
                     self.shared_sink.write("r", 1, "v")
                     self.assertRaises(sqlite3.DatabaseError, connection.execute, sql)
-            self.assertEqual(self.sunk(), [SEALED])
+            self.assertEqual(self.stored_sink_rows(), [SEALED])
 
     def test_blocks_can_be_nested(self):
         with self.leases.together():
@@ -58,7 +58,9 @@ class TogetherTest(DatabaseTest):
                 connection.execute("INSERT INTO work VALUES (2)")
             self.assertRaises(Fenced, self.shared_sink.transaction("r", 1).__enter__)
             self.assertRaises(LeaseLost, self.leases.guard(self.lease, now=10).__enter__)
-        self.assertEqual((self.work_rows(), self.sunk()), ([1, 2], [("r", 2, 0, 0, None)]))
+        self.assertEqual(
+            (self.work_rows(), self.stored_sink_rows()), ([1, 2], [("r", 2, 0, 0, None)])
+        )
 
     def test_exception_from_a_nested_block_rolls_back_the_outer_block(self):
         with self.assertRaisesRegex(sqlite3.ProgrammingError, "block was rolled back"):
@@ -78,7 +80,7 @@ class TogetherTest(DatabaseTest):
                     connection.text_factory = bytes
 
     def test_block_can_continue_after_a_failed_call(self):
-        self.plain().execute(
+        self.connect().execute(
             "CREATE TRIGGER no BEFORE INSERT ON lease WHEN new.resource = 'no' "
             "BEGIN SELECT RAISE(ABORT, 'no'); END"
         )
@@ -86,4 +88,4 @@ class TogetherTest(DatabaseTest):
             self.shared_sink.write("r", 1, "v")
             with self.assertRaises(sqlite3.IntegrityError):
                 self.leases.claim("no", "A", now=0, ttl=1)
-        self.assertEqual(self.sunk(), [("r", 1, 1, 0, "v")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "v")])

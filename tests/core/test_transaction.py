@@ -66,7 +66,7 @@ class SinkTransactionTest(DatabaseTest):
     def setUp(self):
         super().setUp()
         self.fenced_sink = self.sink()
-        self.plain().execute("CREATE TABLE work (id INTEGER PRIMARY KEY, text TEXT NOT NULL)")
+        self.connect().execute("CREATE TABLE work (id INTEGER PRIMARY KEY, text TEXT NOT NULL)")
 
     def work_rows(self):
         return self.stored("SELECT id, text FROM work ORDER BY id")
@@ -92,7 +92,7 @@ class SinkTransactionTest(DatabaseTest):
                     self.insert(connection)
                     raise error
             self.assertEqual(self.work_rows(), [])
-            self.assertEqual(self.sunk()[0], ("r", 1, 1, 0, "v"))
+            self.assertEqual(self.stored_sink_rows()[0], ("r", 1, 1, 0, "v"))
             self.assert_usable()
         self.assert_usable(self.fenced_sink)
 
@@ -103,7 +103,7 @@ class SinkTransactionTest(DatabaseTest):
         ):
             self.insert(connection)
             connection.execute("INSERT INTO work VALUES (2, NULL)")
-        self.assertEqual(self.work_rows() + self.sunk(), [])
+        self.assertEqual(self.work_rows() + self.stored_sink_rows(), [])
         self.assert_usable(self.fenced_sink)
 
     def test_block_can_continue_after_a_caught_statement_error(self):
@@ -122,12 +122,12 @@ class SinkTransactionTest(DatabaseTest):
 
     def test_deferred_constraint_failure_rolls_back_the_block(self):
         deferred = "INTEGER REFERENCES work DEFERRABLE INITIALLY DEFERRED"
-        self.plain().execute(f"CREATE TABLE part (work {deferred})")
+        self.connect().execute(f"CREATE TABLE part (work {deferred})")
         self.fenced_sink._db.query("PRAGMA foreign_keys = ON")
         with self.assertRaisesRegex(sqlite3.IntegrityError, "FOREIGN KEY.*leases.db"):
             with self.fenced_sink.transaction("r", 2) as connection:
                 connection.execute("INSERT INTO part VALUES (7)")
-        self.assertEqual(self.sunk() + self.stored("SELECT * FROM part"), [])
+        self.assertEqual(self.stored_sink_rows() + self.stored("SELECT * FROM part"), [])
         self.assert_usable(self.fenced_sink)
 
     def test_block_cannot_end_its_own_transaction(self):
@@ -146,7 +146,7 @@ class SinkTransactionTest(DatabaseTest):
                     with contextlib.suppress(sqlite3.Error):
                         self.insert(connection, 2)
                 self.assertEqual(self.work_rows(), [])
-                self.assertEqual(self.sunk(), [])
+                self.assertEqual(self.stored_sink_rows(), [])
                 self.assert_usable()
         with self.fenced_sink.transaction("r", 2) as connection:
             self.insert(connection)
@@ -154,7 +154,7 @@ class SinkTransactionTest(DatabaseTest):
         self.assert_usable(self.fenced_sink)
 
     def test_statements_are_denied_after_sqlite_rolls_back(self):
-        self.plain().executescript(
+        self.connect().executescript(
             "CREATE TRIGGER stop BEFORE INSERT ON work WHEN new.id = 9 "
             "BEGIN SELECT RAISE(ROLLBACK, 'no'); END;"
         )
@@ -184,21 +184,21 @@ class SinkTransactionTest(DatabaseTest):
                             connection.execute(sql)
                     with self.assertRaisesRegex(sqlite3.Error, "block was rolled back"):
                         self.fenced_sink.write("s", 1, "v")
-            self.assertEqual(self.work_rows() + self.sunk(), [])
+            self.assertEqual(self.work_rows() + self.stored_sink_rows(), [])
         self.assert_usable(self.fenced_sink)
 
     def test_block_cannot_modify_library_tables_or_connection_settings(self):
         table = self.table()
         lease = table.claim("r", "A", now=0, ttl=10)
         self.fenced_sink.write("r", 1, "v")
-        self.plain().executescript(
+        self.connect().executescript(
             "CREATE INDEX by_owner ON lease (owner); CREATE TABLE tampering (x);"
             "CREATE TRIGGER tamper AFTER INSERT ON tampering BEGIN DELETE FROM sink; END"
         )
         before = (
             self.stored("SELECT * FROM sqlite_master ORDER BY name"),
             self.stored(),
-            self.sunk(),
+            self.stored_sink_rows(),
         )
         for sql, is_caught, block in itertools.product(
             FORBIDDEN_STATEMENTS,
@@ -213,13 +213,13 @@ class SinkTransactionTest(DatabaseTest):
                         connection.execute(sql)
                         self.fail("the statement should have been denied")
                 schema = self.stored("SELECT * FROM sqlite_master ORDER BY name")
-                self.assertEqual((schema, self.stored(), self.sunk()), before)
+                self.assertEqual((schema, self.stored(), self.stored_sink_rows()), before)
                 self.assertEqual(self.work_rows(), [])
         self.assert_usable(self.fenced_sink, table)
 
     def test_block_can_read_library_tables_and_change_its_own_schema(self):
         self.table().claim("r", "A", now=0, ttl=10)
-        self.plain().execute("CREATE TABLE flat (lease TEXT, sink TEXT)")
+        self.connect().execute("CREATE TABLE flat (lease TEXT, sink TEXT)")
         with self.fenced_sink.transaction("r", 1) as connection:
             connection.execute("INSERT INTO flat SELECT owner, fence FROM lease, sink")
             connection.execute("UPDATE flat SET lease = lease || '!', sink = 'x'")
@@ -243,7 +243,7 @@ class SinkTransactionTest(DatabaseTest):
         ):
             self.insert(connection)
             connection.close()
-        self.assertEqual(self.work_rows() + self.sunk(), [])
+        self.assertEqual(self.work_rows() + self.stored_sink_rows(), [])
 
     def test_connection_cannot_be_used_after_the_block(self):
         """After the block, even a statement that it has already run is denied."""
@@ -263,7 +263,7 @@ class SinkTransactionTest(DatabaseTest):
         block = self.fenced_sink.transaction("r", 1)
         self.insert(block.__enter__())
         del block
-        self.assertEqual(self.work_rows() + self.sunk(), [])
+        self.assertEqual(self.work_rows() + self.stored_sink_rows(), [])
         self.assert_usable(self.fenced_sink)
 
     def test_trace_and_progress_callbacks_are_removed_after_the_block(self):

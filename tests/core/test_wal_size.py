@@ -26,7 +26,7 @@ class AutomaticCheckpointWalTest(DatabaseTest):
 
     def test_wal_shrinks_after_a_long_reader_finishes(self):
         sink = self.sink()
-        reader = self.plain()
+        reader = self.connect()
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM sink").fetchall()
         sizes = [self.write(sink, 400_000) for _ in range(50)]
@@ -44,7 +44,7 @@ class AutomaticCheckpointWalTest(DatabaseTest):
         self.assertEqual(sizes, sorted(sizes))
 
     def test_limit_grows_with_the_page_size(self):
-        self.plain().executescript("PRAGMA page_size = 65536; CREATE TABLE own (id)")
+        self.connect().executescript("PRAGMA page_size = 65536; CREATE TABLE own (id)")
         with self.sink().together() as connection:
             limit = connection.execute("PRAGMA journal_size_limit").fetchall()
         self.assertEqual(limit, [(16 * LIMIT_BYTES,)])

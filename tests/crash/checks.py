@@ -10,7 +10,7 @@ from unittest import mock
 
 import leases
 from leases import FencedSink, LeaseRow, LeaseTable
-from run_experiment import save
+from run_experiment import write_atomically
 from tests.crash.crash_worker import (
     DEFAULT,
     NEW_RESULTS,
@@ -91,7 +91,7 @@ def check_results_file(path: Path, acknowledged: int, interrupted: bool) -> None
     content = path.read_bytes().decode(errors="replace")
     if content not in allowed:
         raise CheckFailed(f"results.json has unexpected content ({len(content)} characters)")
-    save(OLD_RESULTS, path)
+    write_atomically(OLD_RESULTS, path)
 
 
 def check_takeover(table: LeaseTable, sink: FencedSink, rows: Rows) -> None:

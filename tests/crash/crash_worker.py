@@ -22,7 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 import leases
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, SinkRow
-from run_experiment import ExperimentError, save
+from run_experiment import ExperimentError, write_atomically
 
 DEFAULT: Final = "default"  # keep the library's own setting
 SET_JOURNAL_MODE: Final = "PRAGMA journal_mode = "
@@ -92,7 +92,7 @@ class CrashWorker:
             return self.table.complete(lease, "done", now=1)
 
     def save_results(self) -> None:
-        save(NEW_RESULTS, self.results)
+        write_atomically(NEW_RESULTS, self.results)
 
 
 class WorkloadStep(NamedTuple):

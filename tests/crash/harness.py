@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from experiment.adapters.stores import memory
+from experiment.adapters.stores import ram_disk
 
 TIMEOUT_SECONDS: Final = 60.0
 MAX_FAILURES_SHOWN: Final = 20
@@ -23,7 +23,7 @@ MODIFYING_SYSCALLS: Final = (
 )
 DIRECTORY_LABEL: Final = "the folder"  # FaultPoint.file for a call on the directory itself
 # A real disk would only add delay: the kernel keeps running, so its cache survives every fault.
-RAM_DISK: Final = memory()
+RAM_DISK: Final = ram_disk()
 
 
 class FaultPoint(NamedTuple):

@@ -22,7 +22,7 @@ from unittest import mock
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from leases import FencedSink, LeaseTable
-from run_experiment import save
+from run_experiment import write_atomically
 from tests.crash import crashes, power, tracing
 from tests.crash.checks import check_contents, check_recovery, check_takeover
 from tests.crash.crash_worker import (
@@ -321,14 +321,14 @@ class RecoveryChecksTest(WorkloadTestCase):
         plan = SAVE_PLAN
         path = self.directory / "results.json"
         for document, acknowledged in ((OLD_RESULTS, 0), (NEW_RESULTS, 1)):
-            save(document, path)
+            write_atomically(document, path)
             check_contents(plan, self.directory, acknowledged)
             with self.assertRaises(CheckFailed):
                 check_contents(plan, self.directory, 1 - acknowledged)
             check_recovery(plan, self.directory, acknowledged)
-            save(document, path)
+            write_atomically(document, path)
             for invalid in (path.read_bytes()[:-1], b"", path.read_bytes() + b"\n"):
-                save(document, path)
+                write_atomically(document, path)
                 with self.assertRaises(CheckFailed):
                     check_recovery(plan, self.directory, 1 - acknowledged)
                 path.write_bytes(invalid)

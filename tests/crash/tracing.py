@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from run_experiment import save
+from run_experiment import write_atomically
 from tests.crash import power
 from tests.crash.crash_worker import (
     DEFAULT,
@@ -159,7 +159,7 @@ def workload_directory(plan: CrashPlan) -> Iterator[Path]:
         directory = parent / "files"
         directory.mkdir()
         if plan.workload == "save":
-            save(OLD_RESULTS, directory / "results.json")
+            write_atomically(OLD_RESULTS, directory / "results.json")
         yield directory
 
 

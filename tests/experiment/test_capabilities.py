@@ -9,9 +9,9 @@ import unittest
 import run_experiment
 from experiment.adapters import process, sink_only
 from experiment.checker.capabilities import skipped_results
-from tests.support.core import ANSWERING, HERE, behind
+from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 class PartialStoreTest(unittest.TestCase):
@@ -20,11 +20,11 @@ class PartialStoreTest(unittest.TestCase):
     def run_cli(self, variant: str, *arguments: str) -> tuple[int, str]:
         """Run the experiment on a variant of jsonl_store.py, and return (status, output)."""
         output = io.StringIO()
-        command = f"{ANSWERING} {variant}"
+        command = f"{JSONL_STORE_COMMAND} {variant}"
         with (
             contextlib.redirect_stdout(output),
             contextlib.redirect_stderr(output),
-            behind(command),
+            use_store_command(command),
         ):
             return run_experiment.main(["--process", command, *arguments]), output.getvalue()
 
@@ -67,17 +67,17 @@ class PartialStoreTest(unittest.TestCase):
         self.assertEqual(status, 0)
         self.assertRegex(output, r"\A\*\*tiny\*\* passed: (.|\n)*\| unfenced ")
         self.assertRegex(output, r"\nChecked .* started 2 times and received \d+ requests\.\n")
-        status, output = self.run_cli(f"FirstWins {unsupported}", "--report")
+        status, output = self.run_cli(f"AcceptsStaleEpoch {unsupported}", "--report")
         self.assertEqual(status, 1)
         self.assertRegex(
-            output, r"\A\*\*.* FirstWins .*\*\* failed for these strategies: fenced\.\n"
+            output, r"\A\*\*.* AcceptsStaleEpoch .*\*\* failed for these strategies: fenced\.\n"
         )
 
     def test_sink_only_store_uses_the_builtin_lease_table(self) -> None:
         arguments = ("--explain", "fenced", "overwrite")
         self.assertRegex(self.run_cli("none leases", *arguments)[1], "fenced, overwrite: holds")
         self.assertRegex(
-            self.run_cli("FirstWins leases", *arguments)[1], "fenced, overwrite: broken"
+            self.run_cli("AcceptsStaleEpoch leases", *arguments)[1], "fenced, overwrite: broken"
         )
         status, output = self.run_cli("none leases", "--explain", "fenced", "twice")
         self.assertEqual(
@@ -120,7 +120,10 @@ class PartialStoreTest(unittest.TestCase):
             ),
             ("above", process.__name__, "guarantees.sealed scenarios.sealed", "guarantees.fenced"),
         ):
-            with self.subTest(unsupported), behind(f"{ANSWERING} none {unsupported}"):
+            with (
+                self.subTest(unsupported),
+                use_store_command(f"{JSONL_STORE_COMMAND} none {unsupported}"),
+            ):
                 actual = skipped_results(store)
                 self.assertLessEqual({*skipped.split()}, {*actual})
                 self.assertFalse({*kept.split()} & {*actual})

@@ -31,12 +31,12 @@ from experiment.report.terminal import (
     show_scenario,
     show_tables,
 )
-from run_experiment import DESCRIPTIONS, ExperimentError, save
+from run_experiment import DESCRIPTIONS, ExperimentError, write_atomically
 from tests.experiment.test_printed_output import printed
-from tests.support.core import HERE, mounted
-from tests.support.spawned import FOREVER
+from tests.support.core import PROJECT_ROOT, mounted_tmpfs
+from tests.support.spawned import TIMEOUT_SECONDS
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 class ExperimentCommandTest(unittest.TestCase):
@@ -47,9 +47,9 @@ class ExperimentCommandTest(unittest.TestCase):
 
     def run_script(self, *arguments: object, python: Any = (), **options: Any) -> Any:
         """Run the script in a subprocess, with a timeout."""
-        script = options.pop("script", HERE / "run_experiment.py")
+        script = options.pop("script", PROJECT_ROOT / "run_experiment.py")
         command = [sys.executable, *python, *([script] if script else []), *map(str, arguments)]
-        options = {"capture_output": True, "text": True, "timeout": FOREVER, **options}
+        options = {"capture_output": True, "text": True, "timeout": TIMEOUT_SECONDS, **options}
         return subprocess.run(command, **options)
 
     def call_main(self, *arguments: object) -> Any:
@@ -73,8 +73,8 @@ class ExperimentCommandTest(unittest.TestCase):
     def test_results_are_reproduced_byte_for_byte(self) -> None:
         output = self.directory / "reproduced.json"
         options = {
-            "cwd": HERE,
-            "timeout": 5 * FOREVER,
+            "cwd": PROJECT_ROOT,
+            "timeout": 5 * TIMEOUT_SECONDS,
         }  # a full run is slow, especially in parallel with other tests
         completed = self.run_script("--check", "results.json", "--output", output, **options)
         self.assertEqual((completed.returncode, completed.stderr), (0, ""), completed.stdout)
@@ -84,7 +84,7 @@ class ExperimentCommandTest(unittest.TestCase):
             left_out = {"scenarios.replaced": "Windows replaces no open file"}
             recorded = {"left_out": left_out, **json.loads(expected)}
             del recorded["scenarios"]["replaced"]
-            expected = f"{run_experiment.text(recorded)}\n".encode()
+            expected = f"{run_experiment.format_json(recorded)}\n".encode()
         self.assertEqual(output.read_bytes(), expected)
         self.assertIn("recorded result = new, document = old", completed.stdout)
         self.assertNotIn("\x1b", completed.stdout)
@@ -209,7 +209,7 @@ class ExperimentCommandTest(unittest.TestCase):
         target, link = self.directory / "sub" / "target.json", self.directory / "link.json"
         link.symlink_to(target)
         for _ in range(2):
-            save("new", link)
+            write_atomically("new", link)
             self.assertTrue(link.is_symlink())
             self.assertEqual(target.read_text(), "new")
         self.assertEqual([path.name for path in target.parent.iterdir()], [target.name])
@@ -221,18 +221,18 @@ class ExperimentCommandTest(unittest.TestCase):
             full = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             with mock.patch.object(owner, call, side_effect=full):
                 with self.assertRaisesRegex(ExperimentError, "No space left"):
-                    save("new", output)
+                    write_atomically("new", output)
             self.assertEqual(output.read_text(), "older")
             self.assertEqual([*self.directory.iterdir()], [output])
 
     def test_full_or_read_only_file_system_is_reported(self) -> None:
-        with mounted(self, self.directory / "small", "size=32k") as small:
+        with mounted_tmpfs(self, self.directory / "small", "size=32k") as small:
             (small / "out.json").write_text("older")
             with self.assertRaisesRegex(ExperimentError, "No space left"):
-                save("x" * 100_000, small / "out.json")
+                write_atomically("x" * 100_000, small / "out.json")
             self.assertEqual([path.name for path in small.iterdir()], ["out.json"])
             self.assertEqual((small / "out.json").read_text(), "older")
-        with mounted(self, self.directory / "fixed", "ro") as read_only:
+        with mounted_tmpfs(self, self.directory / "fixed", "ro") as read_only:
             completed = self.call_main("--output", read_only / "out.json")
             self.assert_refused(completed, "can't write", "Read-only")
 
@@ -268,8 +268,8 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertEqual(list(self.directory.iterdir()), [])
 
     def test_running_from_stdin_is_rejected(self) -> None:
-        source = (HERE / "run_experiment.py").read_text(encoding="utf-8")
-        completed = self.run_script("-", script=None, input=source, cwd=HERE)
+        source = (PROJECT_ROOT / "run_experiment.py").read_text(encoding="utf-8")
+        completed = self.run_script("-", script=None, input=source, cwd=PROJECT_ROOT)
         self.assert_refused(completed, "must be run from a file")
         self.assertEqual(completed.stdout, "")
 
@@ -277,8 +277,10 @@ class ExperimentCommandTest(unittest.TestCase):
         unusual_path = self.directory / "a b#c \u00e9"
         unusual_path.mkdir()
         for name in ("leases.py", "run_experiment.py"):
-            shutil.copy(HERE / name, unusual_path)
-        shutil.copytree(HERE / "experiment", unusual_path / "experiment", copy_function=shutil.copy)
+            shutil.copy(PROJECT_ROOT / name, unusual_path)
+        shutil.copytree(
+            PROJECT_ROOT / "experiment", unusual_path / "experiment", copy_function=shutil.copy
+        )
         common = ("fenced", "--check", RESULTS, "--quiet")
         copied = {"script": unusual_path / "run_experiment.py"}
         for options in (
@@ -328,7 +330,7 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertEqual(named, f"{printed(show_introduction)}{expected}Checked 1 scenario{ending}")
 
     def test_progress_is_shown_unless_quiet(self) -> None:
-        with self.replay_recorded_results(), mock.patch.object(cli, "progress") as progress:
+        with self.replay_recorded_results(), mock.patch.object(cli, "show_progress") as progress:
             self.call_main("window", "fenced", "--quiet")
             self.assertEqual(progress.mock_calls, [])
             self.call_main("window", "fenced")
@@ -454,7 +456,7 @@ sys.exit(run_experiment.main(["unfenced", *sys.argv[1:]]))
 
     def start_hanging_run(self, *arguments: str) -> Any:
         """Start the experiment with a scenario that does not end."""
-        environment = {**os.environ, "PYTHONPATH": str(HERE), "TMPDIR": str(self.directory)}
+        environment = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT), "TMPDIR": str(self.directory)}
         streams: Any = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
         command = [sys.executable, "-c", self.HANGING_PROGRAM, *arguments]
         return subprocess.Popen(command, env=environment, text=True, **streams)
@@ -474,7 +476,7 @@ sys.exit(run_experiment.main(["unfenced", *sys.argv[1:]]))
                 )
                 parent.send_signal(ending)
                 # The children inherit these pipes, so EOF means that all of them have exited.
-                _, errors = parent.communicate(timeout=FOREVER)
+                _, errors = parent.communicate(timeout=TIMEOUT_SECONDS)
                 if ending == signal.SIGINT:
                     expected = (130, "run_experiment.py: interrupted\n", False)
                 else:

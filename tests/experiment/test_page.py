@@ -19,25 +19,31 @@ from unittest import mock
 import experiment.cli
 import run_experiment
 from experiment.checker.properties import PROPERTY_NAMES
-from experiment.checker.world import RESTORE_CASES, Row
+from experiment.checker.world import RESTORE_CASES, ModelConfig
 from experiment.web import build
-from experiment.web.build import RECORD, bundle_sources, packed, rows, unpacked
+from experiment.web.build import (
+    RECORD,
+    bundle_sources,
+    configs_by_name,
+    pack_recording,
+    unpack_recording,
+)
 from experiment.web.diagram import draw_diagram
 from experiment.web.recording import record, record_entry
 from experiment.web.story import WALKTHROUGH_STRATEGIES, record_walkthrough, run_schedule
 from run_experiment import STRATEGIES, ExperimentError
-from tests.support.core import HERE
+from tests.support.core import PROJECT_ROOT
 
-RESULTS = json.loads((HERE / "results.json").read_text(encoding="utf-8"))
-PAGE = HERE / "docs" / "schedules.html"
-DIAGRAM = HERE / "docs" / "stale-write.svg"
+RESULTS = json.loads((PROJECT_ROOT / "results.json").read_text(encoding="utf-8"))
+PAGE = PROJECT_ROOT / "docs" / "schedules.html"
+DIAGRAM = PROJECT_ROOT / "docs" / "stale-write.svg"
 MAX_PAGE_BYTES = 200_000
 
 
 @cache
 def embedded_data() -> Any:
     """Return the recording that is embedded in the committed page."""
-    match = RECORD.search(unpacked(PAGE.read_text(encoding="utf-8")))
+    match = RECORD.search(unpack_recording(PAGE.read_text(encoding="utf-8")))
     return json.loads(match[2]) if match else None
 
 
@@ -74,11 +80,11 @@ class PageTest(unittest.TestCase):
                 for guarantee, cell in table.items()
             }
             self.assertEqual(cells, expected, name)
-        self.assertEqual(embedded_data()["cells"].keys(), rows().keys())
+        self.assertEqual(embedded_data()["cells"].keys(), configs_by_name().keys())
 
     def test_lookup_tables_match_the_model_checker(self) -> None:
         for name in ("unfenced", "guarded", "fenced.lease", "fenced.lease_reconciled"):
-            *_, entries = record(rows()[name])
+            *_, entries = record(configs_by_name()[name])
             self.assertEqual(embedded_data()["games"][name], json.loads(json.dumps(entries)), name)
 
     def test_walkthrough_matches_the_library(self) -> None:
@@ -143,7 +149,9 @@ class DiagramTest(unittest.TestCase):
 class PageBuildTest(unittest.TestCase):
     def test_build_fails_if_verdicts_differ_from_results(self) -> None:
         with (
-            mock.patch.object(build, "rows", lambda: {"unfenced": Row("unfenced")}),
+            mock.patch.object(
+                build, "configs_by_name", lambda: {"unfenced": ModelConfig("unfenced")}
+            ),
             self.assertRaisesRegex(
                 ExperimentError, "verdicts for unfenced differ from results.json"
             ),
@@ -165,8 +173,9 @@ class PageBuildTest(unittest.TestCase):
             record_entry(table, "claim", 2)
 
     def test_recording_round_trips(self) -> None:
-        page = f'<script type="application/octet-stream" id="record">{packed({"a": [1]})}</script>'
-        self.assertIn('"record">{"a":[1]}</script>', unpacked(page))
+        recording = pack_recording({"a": [1]})
+        page = f'<script type="application/octet-stream" id="record">{recording}</script>'
+        self.assertIn('"record">{"a":[1]}</script>', unpack_recording(page))
 
 
 class PageCommandTest(unittest.TestCase):
@@ -177,7 +186,7 @@ class PageCommandTest(unittest.TestCase):
 
     def test_progress_is_shown_unless_quiet(self) -> None:
         for quiet, expected in (("--quiet",), []), ((), [mock.call("")]):
-            with mock.patch.object(experiment.cli, "progress") as progress:
+            with mock.patch.object(experiment.cli, "show_progress") as progress:
                 self.assertEqual(
                     run_cli("--page", self.directory / "stale-write.svg", *quiet)[0], 0
                 )
@@ -193,10 +202,12 @@ class PageCommandTest(unittest.TestCase):
 
     def test_page_embeds_the_recording(self) -> None:
         path = self.directory / "page.html"
-        with mock.patch.object(build, "rows", lambda: {"unfenced": Row("unfenced")}):
+        with mock.patch.object(
+            build, "configs_by_name", lambda: {"unfenced": ModelConfig("unfenced")}
+        ):
             status, output = run_cli("--page", path)
         self.assertEqual(status, 0, output)
-        match = RECORD.search(unpacked(path.read_text(encoding="utf-8")))
+        match = RECORD.search(unpack_recording(path.read_text(encoding="utf-8")))
         entries = json.loads(match[2] if match else "")
         self.assertEqual(entries["games"].keys(), {"unfenced"})
         self.assertEqual(entries["cells"]["unfenced"]["window"]["verdict"], "broken")

@@ -17,7 +17,7 @@ import run_experiment
 from experiment import cli
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
 from experiment.checker.search import SearchResult
-from experiment.checker.world import Row
+from experiment.checker.world import ModelConfig
 from experiment.report import explain
 from experiment.report.explain import describe_violation
 from experiment.report.outcomes import final_state_line, outcome
@@ -27,18 +27,18 @@ from experiment.report.terminal import (
     STRATEGY_DESCRIPTIONS,
     highlight_verdicts,
     overview,
-    progress,
     restore_table,
     show_counterexamples,
     show_overview,
+    show_progress,
     show_scenario,
     show_tables,
 )
-from experiment.report.traces import WIDTH, aligned, trace_table
+from experiment.report.traces import WIDTH, format_table, trace_table
 from run_experiment import DESCRIPTIONS, STRATEGIES, variants_of
-from tests.support.core import HERE
+from tests.support.core import PROJECT_ROOT
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 TWO_FILES = """\
@@ -184,11 +184,11 @@ class TerminalOutputTest(unittest.TestCase):
         self.assertRegex(printed(show_counterexamples, self.recorded), r"[^\n]\n\n\Z")
 
     def test_progress_is_shown_only_on_a_terminal(self) -> None:
-        self.assertEqual(printed(progress, "3 of 12"), "")
+        self.assertEqual(printed(show_progress, "3 of 12"), "")
         with contextlib.redirect_stdout(io.StringIO()) as output:
             with mock.patch.multiple(output, isatty=lambda: True, flush=mock.DEFAULT) as patched:
-                progress("3 of 12")
-                progress("")
+                show_progress("3 of 12")
+                show_progress("")
         self.assertEqual(
             len(patched["flush"].mock_calls), 2
         )  # there is no newline to trigger a flush
@@ -239,7 +239,7 @@ class TraceTableTest(unittest.TestCase):
     def test_traces_wrap_without_losing_words(self) -> None:
         for events in self.schedules():
             table = trace_table(events)
-            output = list(aligned(table))
+            output = list(format_table(table))
             self.assertLessEqual(max(map(len, output)), WIDTH)
             words = sorted(word for row in table for cell in row for word in cell.split())
             self.assertEqual(sorted(word for line in output for word in line.split()), words)
@@ -259,7 +259,7 @@ class TraceTableTest(unittest.TestCase):
     def test_release_shows_its_epoch(self) -> None:
         arguments = {"lease": {"resource": "r", "owner": "A", "epoch": 3, "deadline": 9}}
         event = {"tick": 1, "actor": "A", "call": "release", "arguments": arguments, "answer": True}
-        self.assertIn("released, epoch 3", " ".join(aligned(trace_table([event]))))
+        self.assertIn("released, epoch 3", " ".join(format_table(trace_table([event]))))
         self.assertEqual(explain.epoch_of(event), 3)
         self.assertEqual(explain.epoch_of({"arguments": {}, "answer": None}), 0)
 
@@ -307,7 +307,7 @@ class ExplainTest(unittest.TestCase):
             seen.add(name)
         self.assertEqual(seen, {*PROPERTY_NAMES})
 
-    def run_explain(self, cells: Any, row: Row, *arguments: str) -> str:
+    def run_explain(self, cells: Any, row: ModelConfig, *arguments: str) -> str:
         """Return the output of --explain when the model checker returns `cells`."""
         with mock.patch.object(
             explain, "explore", return_value=SearchResult(cells, 0, 0)
@@ -320,14 +320,14 @@ class ExplainTest(unittest.TestCase):
         cell = recorded()["guarantees"]["fenced"]["window"]
         output = printed(run_experiment.main, ["--explain", "fenced", "window"])
         self.assertIn(f"in {cell['broken']:,} of {cell['schedules']:,} interleavings", output)
-        for line in aligned(trace_table(cell["shortest"])):
+        for line in format_table(trace_table(cell["shortest"])):
             self.assertIn(line, output)
         description = "A's write with epoch 1 was accepted after B had acquired epoch 2."
         self.assertEqual(output.splitlines()[-1], description)
 
     def test_unbroken_property_prints_how_much_was_checked(self) -> None:
         cells = recorded()["guarantees"]["guarded"]
-        row = Row("guarded")
+        row = ModelConfig("guarded")
         output = self.run_explain(cells, row, "guarded", "window")
         self.assertIn("guarded, window: holds", output)
         self.assertIn(f"none of the {cells['window']['schedules']:,} interleavings", output)
@@ -340,7 +340,7 @@ class ExplainTest(unittest.TestCase):
 
     def test_restore_is_explained_with_and_without_reconcile(self) -> None:
         cases = recorded()["restores"]["fenced"]
-        row = Row("fenced", "lease")
+        row = ModelConfig("fenced", "lease")
         output = self.run_explain(cases["lease"], row, "fenced", "twice", "--restored", "lease")
         self.assertIn("put_back lease", output)
         self.assertIn("released, epoch 1", output)

@@ -18,18 +18,18 @@ from experiment import cli
 from experiment.adapters import process
 from experiment.adapters.jsonl import (
     RECENT_EXCHANGES,
+    ProtocolClient,
     ProtocolError,
     Skipped,
-    Speaker,
     TransientFailure,
 )
 from experiment.adapters.process import FencedSink, LeaseTable, fresh
 from leases import Lease, OutcomeUnknown
 from run_experiment import ExperimentError
-from tests.support.core import ANSWERING, HERE, behind
-from tests.support.spawned import FOREVER
+from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
+from tests.support.spawned import TIMEOUT_SECONDS
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 class ProtocolTest(unittest.TestCase):
@@ -38,12 +38,19 @@ class ProtocolTest(unittest.TestCase):
     CLAIMED: ClassVar[Any] = {"resource": "r", "owner": "A", "epoch": 1, "deadline": 10}
 
     def claim(
-        self, line: str = "", then_run: str = "cat > /dev/null", timeout_seconds: float = FOREVER
+        self,
+        line: str = "",
+        then_run: str = "cat > /dev/null",
+        timeout_seconds: float = TIMEOUT_SECONDS,
     ) -> Any:
         """Call `claim` on a shell script that responds with `line` and then runs `then_run`."""
         echo = f"echo {shlex.quote(line)}; " if line else ""
         command = shlex.join(["sh", "-c", f"read request; {echo}{then_run}"])
-        with behind(command, timeout_seconds), fresh() as (leases, _), LeaseTable(leases) as table:
+        with (
+            use_store_command(command, timeout_seconds),
+            fresh() as (leases, _),
+            LeaseTable(leases) as table,
+        ):
             return table.claim("r", "A", now=0, ttl=10)
 
     def test_valid_response_is_decoded(self) -> None:
@@ -94,7 +101,7 @@ class ProtocolTest(unittest.TestCase):
 
     def test_response_type_is_checked_for_each_call(self) -> None:
         with (
-            behind(
+            use_store_command(
                 shlex.join(
                     [
                         "sh",
@@ -119,8 +126,8 @@ class ProtocolTest(unittest.TestCase):
 
     def test_missing_response_is_diagnosed(self) -> None:
         for then_run, message, timeout_seconds in (
-            ("exit 3", "got nothing: the program exited with status 3", FOREVER),
-            ("printf half", "got half: the program exited with status 0", FOREVER),
+            ("exit 3", "got nothing: the program exited with status 3", TIMEOUT_SECONDS),
+            ("printf half", "got half: the program exited with status 0", TIMEOUT_SECONDS),
             ("exec sleep 60", "got nothing: no response within 0.1 s", 0.1),
             (
                 "exec >&-; exec sleep 60",
@@ -130,15 +137,19 @@ class ProtocolTest(unittest.TestCase):
         ):
             with self.subTest(then_run), self.assertRaisesRegex(ProtocolError, message):
                 self.claim(then_run=then_run, timeout_seconds=timeout_seconds)
-        with behind("sh -c 'printf half; exec sleep 60'", 0.1), fresh() as (leases, _):
+        with use_store_command("sh -c 'printf half; exec sleep 60'", 0.1), fresh() as (leases, _):
             with LeaseTable(leases) as table:
-                select.select([table.speaker.process.stdout], [], [], FOREVER)
+                select.select([table.client.process.stdout], [], [], TIMEOUT_SECONDS)
                 with self.assertRaisesRegex(ProtocolError, "got half: no newline within 0.1 s"):
                     table.rows()
 
     def test_exit_before_a_request_is_reported(self) -> None:
-        with behind("sh -c 'exit 3'"), fresh() as (leases, _), LeaseTable(leases) as table:
-            table.speaker.process.wait()
+        with (
+            use_store_command("sh -c 'exit 3'"),
+            fresh() as (leases, _),
+            LeaseTable(leases) as table,
+        ):
+            table.client.process.wait()
             self.assertRaisesRegex(ProtocolError, "the program exited with status 3$", table.rows)
 
     def test_response_length_is_limited(self) -> None:
@@ -147,7 +158,7 @@ class ProtocolTest(unittest.TestCase):
                 self.claim("x" * 20)
 
     def test_invalid_arguments_are_not_sent(self) -> None:
-        with behind(), fresh() as (leases, sink), LeaseTable(leases) as table:
+        with use_store_command(), fresh() as (leases, sink), LeaseTable(leases) as table:
             invalid: Any
             for invalid in (
                 {"now": -1},
@@ -159,11 +170,11 @@ class ProtocolTest(unittest.TestCase):
                 with self.assertRaisesRegex((TypeError, ValueError), next(iter(invalid))):
                     table.claim(**{"resource": "r", "owner": "A", "now": 0, "ttl": 1, **invalid})
             with fresh() as (_, elsewhere), FencedSink(elsewhere) as other:
-                self.assertIsNot(other.speaker, table.speaker)
+                self.assertIsNot(other.client, table.client)
             with FencedSink(sink) as fenced:
-                self.assertIs(fenced.speaker, table.speaker)  # they share one process
+                self.assertIs(fenced.client, table.client)  # they share one process
                 self.assertRaisesRegex(TypeError, "value", fenced.write, "r", 1, None)
-            self.assertEqual(table.speaker.last_request, {"id": 0})
+            self.assertEqual(table.client.last_request, {"id": 0})
 
     def test_errors_are_raised_and_transient_failures_retried(self) -> None:
         template = '{"id": 1, "error": "%s", "message": "busy"}'
@@ -177,13 +188,15 @@ class ProtocolTest(unittest.TestCase):
         command = shlex.join(
             ["sh", "-c", f"read request; echo {shlex.quote(failed)}; {grant_retry}"]
         )
-        with behind(command), fresh() as (leases, _), LeaseTable(leases) as table:
-            table.speaker.tell("leases", "claim", {"resource": "r"})  # as concurrency tests do
-            self.assertEqual(table.speaker.hear(), Lease("r", "A", 1, 10))
+        with use_store_command(command), fresh() as (leases, _), LeaseTable(leases) as table:
+            table.client.send("leases", "claim", {"resource": "r"})  # as concurrency tests do
+            self.assertEqual(table.client.receive(), Lease("r", "A", 1, 10))
         always = json.dumps(failed.replace("1", "$n"))  # double-quoted, so $n expands
         fails = f"n=1; while read request; do n=$((n + 1)); echo {always}; done"
         with self.assertRaisesRegex(TransientFailure, "^claim of 'r': busy$"):
-            with mock.patch.object(Speaker, "kill_on_timeout"):  # limit the retries, not each reply
+            with mock.patch.object(
+                ProtocolClient, "kill_on_timeout"
+            ):  # limit the retries, not each reply
                 self.claim(failed, then_run=fails, timeout_seconds=0.1)
         with self.assertRaisesRegex(Skipped, "^leases.claim: not here$"):
             self.claim('{"id": 1, "skipped": "not here"}')
@@ -192,24 +205,24 @@ class ProtocolTest(unittest.TestCase):
         skips = """n=0; while read request; do
             n=$((n + 1)); echo "{\\"id\\": $n, \\"skipped\\": \\"no\\"}"
         done; """
-        timed_out = Speaker.timed_out
+        timed_out = ProtocolClient.timed_out
 
-        def exit_timed_out(speaker: Speaker) -> bool:  # earlier replies can take any time
-            return speaker.process.stdin.closed and timed_out(speaker)
+        def exit_timed_out(client: ProtocolClient) -> bool:  # earlier replies can take any time
+            return client.process.stdin.closed and timed_out(client)
 
         for then_run, message, timeout_seconds in (
-            ("echo bye", "unexpected output after the last response: bye", FOREVER),
+            ("echo bye", "unexpected output after the last response: bye", TIMEOUT_SECONDS),
             ("exec sleep 60", "did not exit within 0.5 s of end of input", 0.5),
         ):
-            with behind(shlex.join(["sh", "-c", skips + then_run]), timeout_seconds):
-                with mock.patch.object(Speaker, "timed_out", exit_timed_out):
+            with use_store_command(shlex.join(["sh", "-c", skips + then_run]), timeout_seconds):
+                with mock.patch.object(ProtocolClient, "timed_out", exit_timed_out):
                     self.assertRaisesRegex(ProtocolError, message, process.lacking)
 
     def test_failing_test_prints_recent_exchanges(self) -> None:
-        argv = [sys.executable, str(HERE / "test_leases.py"), "SinkTest", "--process"]
-        command = f"{ANSWERING} FirstWins leases sink.rows"
+        argv = [sys.executable, str(PROJECT_ROOT / "test_leases.py"), "SinkTest", "--process"]
+        command = f"{JSONL_STORE_COMMAND} AcceptsStaleEpoch leases sink.rows"
         completed = subprocess.run(
-            [*argv, command], capture_output=True, text=True, timeout=FOREVER
+            [*argv, command], capture_output=True, text=True, timeout=TIMEOUT_SECONDS
         )
         self.assertEqual(completed.returncode, 1)
         written = (
@@ -231,7 +244,7 @@ class ProtocolTest(unittest.TestCase):
             (BrokenPipeError(), ""),  # standard output was closed; the store is not at fault
         ):
             output = io.StringIO()
-            with contextlib.redirect_stderr(output), behind("cat"):
+            with contextlib.redirect_stderr(output), use_store_command("cat"):
                 with mock.patch.object(cli, "run_mode", side_effect=error):
                     with mock.patch.object(cli, "process_store", return_value=process.__name__):
                         with mock.patch("os.dup2"):
@@ -240,8 +253,15 @@ class ProtocolTest(unittest.TestCase):
 
     def test_both_scripts_report_a_protocol_error_in_one_line(self) -> None:
         for script in ("test_leases.py", "run_experiment.py"):
-            argv = [sys.executable, str(HERE / script), "--process", "sh -c 'echo ready; cat'"]
-            completed = subprocess.run(argv, capture_output=True, text=True, timeout=FOREVER)
+            argv = [
+                sys.executable,
+                str(PROJECT_ROOT / script),
+                "--process",
+                "sh -c 'echo ready; cat'",
+            ]
+            completed = subprocess.run(
+                argv, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
+            )
             self.assertEqual(
                 (completed.returncode, len(completed.stderr.splitlines())), (2, 1), completed.stderr
             )

@@ -8,11 +8,11 @@ from typing import Any
 
 from experiment.adapters import process
 from experiment.checker.search import explore
-from experiment.checker.world import Row
+from experiment.checker.world import ModelConfig
 from experiment.report.summary import BROKEN_AS_EXPECTED, compare_counterexample, report_lines
-from tests.support.core import ANSWERING, HERE, behind
+from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 class ReportTest(unittest.TestCase):
@@ -35,8 +35,10 @@ class ReportTest(unittest.TestCase):
         self.assertIn(["fenced", "late", "broken, as with `leases.py`", late], reference_rows)
         self.assertEqual(len([row for row in reference_rows if "restore" in row[0]]), 1)
         self.assertNotIn("unfenced", [row[0] for row in reference_rows])  # not the store's sink
-        with behind(f"{ANSWERING} FirstWins"):
-            tables["guarantees"]["fenced"], *_ = explore(Row("fenced", store=process.__name__))
+        with use_store_command(f"{JSONL_STORE_COMMAND} AcceptsStaleEpoch"):
+            tables["guarantees"]["fenced"], *_ = explore(
+                ModelConfig("fenced", store=process.__name__)
+            )
         self.assertIn("**a\\|b** passed: the model checker found no violations", self.verdict)
         differing_rows = [row for row in self.rows(tables, {}) if row not in reference_rows]
         wrong = '**2 A write "a" epoch 1: written** (`leases.py`: stale)'
@@ -51,7 +53,7 @@ class ReportTest(unittest.TestCase):
         late: Any = {"tick": 2, "actor": "A", "call": "write", "answer": "written"}
         late["arguments"] = {"resource": "report", "epoch": 1, "value": "a"}
         newer = {**late, "actor": "B", "arguments": {**late["arguments"], "epoch": 2}}
-        output = compare_counterexample(Row("fenced"), [newer, late, late])[1]
+        output = compare_counterexample(ModelConfig("fenced"), [newer, late, late])[1]
         self.assertEqual(output.count("`leases.py`: stale"), 1)
 
     def test_restore_and_reconcile_are_replayed(self) -> None:
@@ -67,7 +69,8 @@ class ReportTest(unittest.TestCase):
         ]
         events = [{"tick": 0, "actor": "A", **event} for event in events]
         self.assertEqual(
-            compare_counterexample(Row("fenced", "lease", True), events)[0], BROKEN_AS_EXPECTED
+            compare_counterexample(ModelConfig("fenced", "lease", True), events)[0],
+            BROKEN_AS_EXPECTED,
         )
 
     def test_skip_reasons_are_escaped(self) -> None:

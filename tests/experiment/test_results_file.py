@@ -14,10 +14,17 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from run_experiment import ExperimentError, check_results, flatten, load_results, save, text
-from tests.support.core import HERE
+from run_experiment import (
+    ExperimentError,
+    check_results,
+    flatten,
+    format_json,
+    load_results,
+    write_atomically,
+)
+from tests.support.core import PROJECT_ROOT
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 def children(node: Any) -> Iterator[tuple[Any, Any]]:
@@ -125,7 +132,7 @@ class CheckResultsTest(unittest.TestCase):
         verbose: bool = False,
     ) -> tuple[int, list[str]]:
         """Check the results against a file's text or JSON value. Return (status, lines)."""
-        written = recorded if isinstance(recorded, str) else text(recorded) + "\n"
+        written = recorded if isinstance(recorded, str) else format_json(recorded) + "\n"
         self.path.write_text(written, encoding="utf-8", newline="\n")
         file = load_results(self.path)
         with contextlib.redirect_stdout(io.StringIO()) as output:
@@ -181,7 +188,7 @@ class CheckResultsTest(unittest.TestCase):
     def test_different_formatting_passes_with_a_note(self) -> None:
         self.assertEqual(self.check(self.actual), (0, ["REPRODUCED: archive (all results)"]))
         reordered = {**self.actual, "scenarios": dict(reversed(self.actual["scenarios"].items()))}
-        for written in (json.dumps(self.actual), f" {text(self.actual)}\n", reordered):
+        for written in (json.dumps(self.actual), f" {format_json(self.actual)}\n", reordered):
             status, output = self.check(written)
             self.assertEqual((status, len(output)), (0, 2))
             self.assertIn("different formatting or encoding", output[0])
@@ -222,14 +229,16 @@ class CheckResultsTest(unittest.TestCase):
 class FormatJsonTest(unittest.TestCase):
     def test_results_file_round_trips(self) -> None:
         written = RESULTS.read_text(encoding="utf-8")
-        self.assertEqual(text(json.loads(written)) + "\n", written)
+        self.assertEqual(format_json(json.loads(written)) + "\n", written)
 
     def test_value_within_200_columns_stays_on_one_line(self) -> None:
         for length, lines in ((191, 1), (192, 3)):
-            self.assertEqual(len(text({"a": "x" * length}).splitlines()), lines)
-            inner = text([{"a": "x" * (length - 1)}, 1]).splitlines()  # indented by one column
+            self.assertEqual(len(format_json({"a": "x" * length}).splitlines()), lines)
+            inner = format_json(
+                [{"a": "x" * (length - 1)}, 1]
+            ).splitlines()  # indented by one column
             self.assertEqual(len(inner), lines + 3)
-        self.assertEqual(json.loads(text(["x" * 300])), ["x" * 300])
+        self.assertEqual(json.loads(format_json(["x" * 300])), ["x" * 300])
 
 
 class ResultsFileTest(unittest.TestCase):
@@ -259,11 +268,11 @@ class ResultsFileTest(unittest.TestCase):
 
     def test_leftover_temporary_file_does_not_block_saving(self) -> None:
         self.temporary.write_text("half", encoding="utf-8")
-        save("new", self.path)
+        write_atomically("new", self.path)
         self.assertEqual((self.saved(), self.temporary.exists()), ("new", False))
 
     def test_empty_content_leaves_the_file_unchanged(self) -> None:
-        save("", self.path)
+        write_atomically("", self.path)
         self.assertEqual((self.saved(), self.temporary.exists()), ("old", False))
 
     def test_content_is_synced_before_the_rename(self) -> None:
@@ -273,7 +282,7 @@ class ResultsFileTest(unittest.TestCase):
             steps.append((self.temporary.read_text(encoding="utf-8"), self.saved()))
 
         with mock.patch.object(os, "fsync", sync):
-            save("new", self.path)
+            write_atomically("new", self.path)
         self.assertEqual((steps, self.saved()), ([("new", "old")], "new"))
 
     def test_cleanup_failure_does_not_fail_the_save(self) -> None:
@@ -287,15 +296,17 @@ class ResultsFileTest(unittest.TestCase):
             real_unlink(path, missing_ok)
 
         with mock.patch.object(Path, "unlink", unlink):
-            save("new", self.path)
+            write_atomically("new", self.path)
         self.assertEqual((self.saved(), calls), ("new", [self.temporary] * 2))
 
     def test_failed_save_keeps_the_old_file_and_names_the_path(self) -> None:
         for step in ("unlink", "open", "replace"):
             with mock.patch.object(Path, step, side_effect=OSError(28, "No space left on device")):
                 with self.assertRaisesRegex(ExperimentError, "results.json.*No space"):
-                    save("new", self.path)
+                    write_atomically("new", self.path)
             self.assertEqual(self.saved(), "old")
         with mock.patch.object(os, "fsync", side_effect=OSError(5, "Input/output error")):
-            self.assertRaisesRegex(ExperimentError, "results.json", save, "new", self.path)
+            self.assertRaisesRegex(
+                ExperimentError, "results.json", write_atomically, "new", self.path
+            )
         self.assertEqual((self.saved(), self.temporary.exists()), ("old", False))

@@ -15,17 +15,17 @@ import run_experiment
 from experiment.checker import transitions
 from experiment.checker.properties import PROPERTY_NAMES, update_history
 from experiment.checker.search import Search, explore
-from experiment.checker.world import Row, World
+from experiment.checker.world import ModelConfig, World
 from experiment.report.explain import describe_violation
 from experiment.report.terminal import guarantee_table, restore_table, show_table, verdict_row
 from experiment.report.traces import trace_table
 from leases import LeaseTable
 from run_experiment import ExperimentError
 from tests.conformance import broken_stores
-from tests.conformance.broken_stores import replaced
-from tests.support.core import HERE
+from tests.conformance.broken_stores import patch_target
+from tests.support.core import PROJECT_ROOT
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 
 
 class SearchTest(unittest.TestCase):
@@ -84,7 +84,7 @@ class SearchTest(unittest.TestCase):
 
     def letters(self, *row: Any) -> tuple[str, Any]:
         self.clear_caches()
-        cells = explore(Row(*row)).properties
+        cells = explore(ModelConfig(*row)).properties
         return "".join(map(self.LETTERS.__getitem__, verdict_row(cells))), cells
 
     def assert_violation_found(self, broken: str, *row: Any) -> str:
@@ -109,20 +109,20 @@ class SearchTest(unittest.TestCase):
     MUTANTS: ClassVar[tuple[tuple[Any, ...], ...]] = (  # (mutant, property, config, trace text)
         (broken_stores.SealWrites, "stuck", ("sealed",), "conflict"),
         (broken_stores.StrictlyHigher, "stuck", ("sealed",), "stale"),
-        (broken_stores.FirstWins, "overwrite", ("fenced",), "written"),
+        (broken_stores.AcceptsStaleEpoch, "overwrite", ("fenced",), "written"),
         (broken_stores.GuardsAnyEpoch, "window", ("guarded",), "committed"),
         (broken_stores.never_seals, "window", ("sealed",), "written"),
         (broken_stores.only_claims, "window", ("sealed",), "written"),
         (broken_stores.forgets_above, "stuck", ("sealed", "lease", False), "seal epoch"),
-        (broken_stores.takes_a_replay, "twice", ("sealed", "lease", False), "replay"),
+        (broken_stores.accepts_replayed_seal, "twice", ("sealed", "lease", False), "replay"),
         (broken_stores.with_a_margin_of_one, "stuck", ("fenced", "lease", True), "put_back"),
-        (broken_stores.leaves_the_lease, "stuck", ("fenced", "lease", True), "put_back"),
-        (broken_stores.leaves_the_fence, "overwrite", ("fenced", "sink", True), "put_back"),
+        (broken_stores.skips_advance, "stuck", ("fenced", "lease", True), "put_back"),
+        (broken_stores.skips_seal, "overwrite", ("fenced", "sink", True), "put_back"),
     )
 
     def test_each_mutant_violates_its_property(self) -> None:
         for bug, property_name, row, expected_text in self.MUTANTS:
-            name = replaced(bug)
+            name = patch_target(bug)
             module = {"take_over": run_experiment, "reconcile": transitions}.get(name, leases)
             with self.subTest(bug.__name__), mock.patch.object(module, name, bug):
                 self.assertIn(expected_text, self.assert_violation_found(property_name, *row))
@@ -146,23 +146,23 @@ class SearchTest(unittest.TestCase):
             mock.patch.dict(run_experiment.STRATEGIES, fenced=("idle",)),
             self.assertRaisesRegex(ExperimentError, "a step of worker A makes no store call"),
         ):
-            explore(Row("fenced"))
+            explore(ModelConfig("fenced"))
 
     def test_interleavings_are_counted_exactly(self) -> None:
         """Compare the counts with a brute-force enumeration of a small model."""
-        row = Row("fenced")
+        row = ModelConfig("fenced")
         with mock.patch.object(transitions, "LAST_TICK", 1):
             cells, states, _ = explore(row)
             with closing(World(row, ":memory:", ":memory:")) as world:
                 search = Search(row, world)
-                counts = [self.count_paths(search, state) for state in search.beginnings()]
+                counts = [self.count_paths(search, state) for state in search.initial_states()]
         self.assertEqual(cells["window"]["schedules"], sum(total for total, _ in counts))
         self.assertEqual(cells["window"]["broken"], sum(broken for _, broken in counts))
         self.assertGreater(cells["window"]["schedules"], states)
 
     def test_symmetry_reduction_does_not_change_the_results(self) -> None:
         """Compare with a search that uses only the identity permutation."""
-        for row in Row("sealed", "both", True), Row("fenced", "both", workers=3):
+        for row in ModelConfig("sealed", "both", True), ModelConfig("fenced", "both", workers=3):
             with mock.patch.object(transitions, "LAST_TICK", 0):
                 actual = explore(row)
                 with closing(World(row, ":memory:", ":memory:")) as world:
@@ -176,7 +176,7 @@ class SearchTest(unittest.TestCase):
 
     def test_new_worker_has_a_distinct_name_with_three_workers(self) -> None:
         with mock.patch.object(transitions, "LAST_TICK", 0):
-            stuck = explore(Row("fenced", "both", workers=3)).properties["stuck"]
+            stuck = explore(ModelConfig("fenced", "both", workers=3)).properties["stuck"]
         output = describe_violation("stuck", stuck["shortest"], True)
         self.assertRegex(output, '^New worker D cannot finish .*: write "d" .*: conflict.$')
 
@@ -187,10 +187,10 @@ class SearchTest(unittest.TestCase):
 
         with mock.patch.object(leases, "LeaseTable", BiasedLeaseTable):
             with self.assertRaisesRegex(ExperimentError, "result of complete must not depend on"):
-                explore(Row("fenced"))
+                explore(ModelConfig("fenced"))
 
     def count_paths(self, search: Any, state: Any) -> tuple[int, int]:
         counts = [self.count_paths(search, after) for _, _, after in search.moves(state)]
         if not counts:
-            return 1, int("window" in search.parts[state.scene].history.broken)
+            return 1, int("window" in search.parts[state.shared_id].history.broken)
         return sum(total for total, _ in counts), sum(broken for _, broken in counts)

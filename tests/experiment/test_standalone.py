@@ -28,8 +28,8 @@ from run_experiment import (
     summary_line,
     trace_lines,
 )
-from tests.support.core import HERE
-from tests.support.spawned import FOREVER
+from tests.support.core import PROJECT_ROOT
+from tests.support.spawned import TIMEOUT_SECONDS
 
 STANDALONE_FILES = ("leases.py", "run_experiment.py", "test_leases.py", "results.json", "README.md")
 
@@ -65,7 +65,7 @@ class StandaloneOutputTest(unittest.TestCase):
     """Test the output of run_experiment.py when experiment/ is absent."""
 
     def setUp(self) -> None:
-        self.scenarios = json.loads((HERE / "results.json").read_text(encoding="utf-8"))[
+        self.scenarios = json.loads((PROJECT_ROOT / "results.json").read_text(encoding="utf-8"))[
             "scenarios"
         ]
 
@@ -144,12 +144,12 @@ class StandaloneScriptsTest(unittest.TestCase):
         self.addCleanup(directory.cleanup)
         self.directory = Path(directory.name)
         for name in STANDALONE_FILES:
-            shutil.copy(HERE / name, self.directory)
+            shutil.copy(PROJECT_ROOT / name, self.directory)
 
     def run_script(self, script: str, *arguments: str) -> Any:
         """Run a script without site-packages, which could supply the missing packages."""
         command = [sys.executable, "-S", script, *arguments]
-        options: Any = {"capture_output": True, "text": True, "timeout": FOREVER}
+        options: Any = {"capture_output": True, "text": True, "timeout": TIMEOUT_SECONDS}
         return subprocess.run(command, cwd=self.directory, **options)
 
     def edit_source(self, script: str, old: str, new: str) -> None:
@@ -209,7 +209,7 @@ class StandaloneScriptsTest(unittest.TestCase):
         )
         self.assertIn("refusing to overwrite results.json with partial results", completed.stderr)
         same = (self.directory / "results.json").read_bytes() == (
-            HERE / "results.json"
+            PROJECT_ROOT / "results.json"
         ).read_bytes()
         self.assertTrue(same)
 
@@ -246,8 +246,10 @@ class StandaloneScriptsTest(unittest.TestCase):
     def test_infinite_loop_is_reported_with_its_location(self) -> None:
         self.edit_source("leases.py", "or now >= self._deadline:", "or now < 0:")
         # Shorten the timeout only for the test that hangs.
-        timeout = 'getattr(test, "patience", FOREVER)'
-        self.edit_source("test_leases.py", timeout, '0.5 if "busy_file" in test.id() else FOREVER')
+        timeout = 'getattr(test, "patience", TIMEOUT_SECONDS)'
+        self.edit_source(
+            "test_leases.py", timeout, '0.5 if "busy_file" in test.id() else TIMEOUT_SECONDS'
+        )
         completed = self.run_script("test_leases.py", "FileTest")
         self.assertEqual(completed.returncode, 1)
         for location in ("leases.py", "test_busy_file_raises_after_the_timeout"):

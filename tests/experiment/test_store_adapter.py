@@ -13,9 +13,9 @@ from unittest import mock
 import run_experiment
 from experiment.adapters.stores import fresh, load_store
 from experiment.checker.capabilities import skipped_results
-from tests.support.core import HERE
+from tests.support.core import PROJECT_ROOT
 
-RESULTS = HERE / "results.json"
+RESULTS = PROJECT_ROOT / "results.json"
 # One store that provides its own locations, and one without transactions.
 STORES = {
     "custom_locations": """
@@ -58,7 +58,7 @@ class StoreAdapterTest(unittest.TestCase):
     def store(self, name: str) -> str:
         """Write a store to a file that any process can import."""
         path = self.directory / f"{name}.py"
-        path.write_text(f"import sys\nsys.path.insert(0, {str(HERE)!r})\n{STORES[name]}")
+        path.write_text(f"import sys\nsys.path.insert(0, {str(PROJECT_ROOT)!r})\n{STORES[name]}")
         return str(path)
 
     def run_check(self, *arguments: str) -> tuple[int, list[str]]:

@@ -16,7 +16,7 @@ from unittest import mock
 
 import run_experiment
 from experiment.checker import tables
-from experiment.checker.world import Row
+from experiment.checker.world import ModelConfig
 from leases import FencedSink, LeaseTable
 from run_experiment import (
     RESOURCE,
@@ -238,11 +238,11 @@ class ParallelSearchTest(unittest.TestCase):
 
     def test_failure_in_a_checker_process_is_reported(self) -> None:
         with self.assertRaisesRegex(ExperimentError, "to check .*no such.* failed: KeyError"):
-            tables.explore_in_parallel([Row("no such strategy")], lambda _: None)
+            tables.explore_in_parallel([ModelConfig("no such strategy")], lambda _: None)
 
     def test_progress_counts_rows_and_states(self) -> None:
         messages = list[str]()
-        configs = [Row("unfenced"), Row("fenced"), Row("check_then_write")]
+        configs = [ModelConfig("unfenced"), ModelConfig("fenced"), ModelConfig("check_then_write")]
         self.assertEqual({*tables.explore_in_parallel(configs, messages.append)}, {*configs})
         # The third search starts only after another has finished.
         self.assertRegex(messages[-1], r"\Achecking: [12] of 3 rows, [\d,]+ states\Z")

@@ -8,14 +8,14 @@ from contextlib import contextmanager
 from typing import Final
 from unittest import mock
 
-from tests.support.holds import HoldTest
+from tests.support.holds import HoldTestCase
 
 IS_ROOT: Final = hasattr(os, "geteuid") and os.geteuid() == 0
 USER = 1234
 OTHER_USER = 2345
 
 
-class UnprivilegedTestCase(HoldTest):
+class UnprivilegedTestCase(HoldTestCase):
     """Base class for tests that need file permissions to be enforced, even under root."""
 
     @contextmanager

@@ -22,7 +22,7 @@ from leasekit import Changed, coroutines, edit
 from leasekit.files import swap
 from leases import LeasesError
 from tests.files.fixtures import IS_ROOT, USER, EditTestCase
-from tests.support.holds import enter, write
+from tests.support.holds import run_empty_block, write_output
 
 INVALID_RENAME_FLAGS = 99  # renameat2 fails with EINVAL, as on a file system without exchange
 
@@ -31,7 +31,7 @@ class EditTest(EditTestCase):
     def assert_refused(self, reason: str, during: Callable[[], object] | None = None) -> Changed:
         """Call `during` in an edit, which must raise Changed and keep its input and output."""
         with self.assertRaisesRegex(Changed, reason) as caught, edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
             if during:
                 during()
         changed = caught.exception
@@ -44,10 +44,10 @@ class EditTest(EditTestCase):
         with edit(self.file) as held:
             self.assertEqual(held.name, str(self.file))
             self.assertEqual(held.input.name, "report.md")  # tools rely on the extension
-            write(held, held.input.read_text() + " and new")
+            write_output(held, held.input.read_text() + " and new")
         self.assertEqual(self.file.read_text(), "old and new")
         self.assertEqual(stat.S_IMODE(self.file.stat().st_mode), 0o640)
-        self.assert_given_back(f"file://{self.file}", str(self.file))
+        self.assert_released(f"file://{self.file}", str(self.file))
 
     def test_concurrent_change_is_kept(self) -> None:
         def change_with_same_mtime() -> None:
@@ -89,11 +89,11 @@ class EditTest(EditTestCase):
     def test_only_a_difference_in_content_counts_as_a_change(self) -> None:
         before = self.file.stat()
         with edit(self.file) as held:
-            write(held, "old")
+            write_output(held, "old")
         after = self.file.stat()
         self.assertEqual((after.st_ino, after.st_mtime_ns), (before.st_ino, before.st_mtime_ns))
         with edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
             self.save("new")
             self.save("old")
         self.assertEqual(self.file.read_text(), "ours")
@@ -103,16 +103,16 @@ class EditTest(EditTestCase):
 
     def test_missing_file_is_created_unless_another_process_creates_it(self) -> None:
         self.file.unlink()
-        enter(edit(self.file))
+        run_empty_block(edit(self.file))
         self.assertFalse(self.file.exists())
         with edit(self.file) as held:
             self.assertEqual((held.input.read_text(), held.output.read_text()), ("", ""))
-            write(held, "ours")
+            write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
         self.assertEqual(self.file.stat().st_mode, self.db.stat().st_mode)
         self.file.unlink()
         with self.assertRaises(Changed), edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
             self.save("new")
         self.assertEqual(self.file.read_text(), "new")
 
@@ -123,7 +123,7 @@ class EditTest(EditTestCase):
     def test_empty_file_can_be_edited(self) -> None:
         self.file.write_text("")
         with edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_input_and_output_match_if_the_file_changes_during_copying(self) -> None:
@@ -133,7 +133,7 @@ class EditTest(EditTestCase):
 
         real_copyfile = shutil.copyfile
         with mock.patch("shutil.copyfile", copy_then_save):
-            enter(edit(self.file))
+            run_empty_block(edit(self.file))
             self.assertEqual(self.warnings, [])
         self.file.write_text("old")
         with mock.patch("shutil.copyfile", copy_then_save), edit(self.file) as held:
@@ -142,7 +142,7 @@ class EditTest(EditTestCase):
     def test_empty_missing_or_non_regular_output_is_rejected(self) -> None:
         with self.assertRaisesRegex(ValueError, "with an empty file; read .*{input}"):
             with edit(self.file) as held:
-                write(held, "")
+                write_output(held, "")
         with self.assertRaisesRegex(FileNotFoundError, "nothing was written"):
             with edit(self.file) as held:
                 shutil.rmtree(held.output.parent)
@@ -196,15 +196,15 @@ class EditTest(EditTestCase):
         del os.environ["LEASES_DB"]
         self.file.chmod(0o640)
         with mock.patch("os.fsync", sync), edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
         self.assertEqual(steps, [("-rw-r-----", "old"), ("drwx------", "ours")])
 
     def test_rename_is_used_if_exchange_is_unavailable(self) -> None:
         without_exchange = mock.patch("ctypes.CDLL", return_value=mock.Mock(spec=[]))
         with without_exchange, edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
-        self.assert_given_back(str(self.file))
+        self.assert_released(str(self.file))
         self.file.write_text("old")
         with without_exchange:
             self.assert_refused("another process changed it", during=partial(self.save, "new"))
@@ -220,9 +220,9 @@ class ConflictTest(EditTestCase):
 
     def conflict(self, ours: str, theirs: str) -> Changed:
         with self.assertRaises(Changed) as caught, edit(self.file) as held:
-            write(held, ours)
+            write_output(held, ours)
             with edit(self.file) as other:
-                write(other, theirs)
+                write_output(other, theirs)
         return caught.exception
 
     def test_identical_change_is_refused_and_a_retry_leaves_nothing(self) -> None:
@@ -230,7 +230,7 @@ class ConflictTest(EditTestCase):
         self.assertTrue(changed.identical)
         self.assertEqual((changed.input.read_text(), changed.output.read_text()), ("old", "1"))
         with edit(self.file) as held:
-            write(held, "2")
+            write_output(held, "2")
         self.assertEqual((self.warnings, os.listdir(self.folder)), ([], ["report.md"]))
 
     def test_identical_creation_is_refused(self) -> None:
@@ -240,24 +240,24 @@ class ConflictTest(EditTestCase):
     def test_identical_async_change_is_refused(self) -> None:
         async def main() -> None:
             async with coroutines.edit(self.file) as one, coroutines.edit(self.file) as other:
-                write(one, "1")
-                write(other, "1")
+                write_output(one, "1")
+                write_output(other, "1")
 
         self.assertRaisesRegex(Changed, "repeat the edit", asyncio.run, main())
 
     def test_named_copy_exists_when_a_newer_leftover_equals_it(self) -> None:
         with mock.patch("leasekit.files.publish.new_token", side_effect="abc"):
             with self.assertRaises(Changed) as caught, edit(self.file) as held:
-                write(held, "ours")
+                write_output(held, "ours")
                 self.conflict("ours", "theirs")
         self.assertEqual(caught.exception.output.read_text(), "ours")
 
     def test_reused_context_manager_removes_its_redundant_copy(self) -> None:
         editing = edit(self.file)
         with self.assertRaises(Changed), editing as held:
-            write(held, "1")
+            write_output(held, "1")
             self.save("1")
-        enter(editing)
+        run_empty_block(editing)
         self.assertEqual(os.listdir(self.folder), ["report.md"])
 
     def test_changed_is_a_picklable_leases_error(self) -> None:
@@ -270,7 +270,7 @@ class ConflictTest(EditTestCase):
         self.conflict("ours", "theirs")
         before = len(os.listdir("/dev/fd"))
         for _ in range(5):
-            enter(edit(self.file))
+            run_empty_block(edit(self.file))
         self.assertLessEqual(len(os.listdir("/dev/fd")), before)
 
 
@@ -292,10 +292,10 @@ class LinuxVariantTest(EditTestCase):
                 suppress(Changed),
                 edit(self.file) as held,
             ):
-                write(held, "ours")
+                write_output(held, "ours")
             expected = "ours" if file_system in ("nfs4", "cifs") else "old"
             self.assertEqual(self.file.read_text(), expected, file_system)
-        self.assert_given_back(str(self.file))
+        self.assert_released(str(self.file))
 
     def test_racing_write_survives_without_a_renameat2_wrapper(self) -> None:
         libc = mock.Mock(spec=["syscall"], syscall=ctypes.CDLL(None, use_errno=True).syscall)
@@ -307,7 +307,7 @@ class LinuxVariantTest(EditTestCase):
 
         with mock.patch("ctypes.CDLL", write_before_exchange):
             with self.assertRaises(Changed), edit(self.file) as held:
-                write(held, "ours")
+                write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "theirs")
 
     def test_unknown_architecture_makes_no_raw_system_call(self) -> None:
@@ -317,13 +317,13 @@ class LinuxVariantTest(EditTestCase):
             mock.patch("os.uname", return_value=mock.Mock(machine="unknown", nodename="host")),
             edit(self.file) as held,
         ):
-            write(held, "ours")
+            write_output(held, "ours")
         libc.syscall.assert_not_called()
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_plain_rename_warns(self) -> None:
         with mock.patch.object(swap, "SWAP", INVALID_RENAME_FLAGS), edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
         (warning,) = self.warnings
         self.assertIn("atomic exchange is unavailable", warning)

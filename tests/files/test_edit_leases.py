@@ -14,68 +14,74 @@ from leasekit.errors import Cancelled, Closed
 from leasekit.files.edit import Editing
 from leases import LeaseLost
 from tests.files.fixtures import EditTestCase
-from tests.support.core import Time
-from tests.support.holds import LIMIT, SHORT, enter, later, write
+from tests.support.core import FakeTime
+from tests.support.holds import (
+    SHORT_TTL_SECONDS,
+    TIMEOUT_SECONDS,
+    clock_ahead,
+    run_empty_block,
+    write_output,
+)
 
 
 class EditLeaseTest(EditTestCase):
     def test_edit_excludes_other_edits_and_holds(self) -> None:
         with edit(self.file) as held:
-            self.assertRaises(Taken, enter, edit(self.file, wait=0))
-            self.assertRaises(Taken, enter, hold("job", output=self.file))
-            write(held, "ours")
+            self.assertRaises(Taken, run_empty_block, edit(self.file, wait=0))
+            self.assertRaises(Taken, run_empty_block, hold("job", output=self.file))
+            write_output(held, "ours")
         with hold("job", output=self.file) as held:
-            self.assertRaises(Taken, enter, edit(self.file, wait=0))
-            write(held, "new")
+            self.assertRaises(Taken, run_empty_block, edit(self.file, wait=0))
+            write_output(held, "new")
 
     def test_first_edit_to_finish_wins_without_a_database(self) -> None:
         del os.environ["LEASES_DB"]
         with self.assertRaises(Changed), edit(self.file) as held:
-            write(held, "late")
+            write_output(held, "late")
             with edit(self.file) as other:
-                write(other, "ours")
+                write_output(other, "ours")
         self.assertEqual(self.file.read_text(), "ours")
         self.assertFalse(self.db.exists())
-        enter(edit(self.file, db=self.db))
+        run_empty_block(edit(self.file, db=self.db))
         self.assertTrue(self.db.exists())
 
     def test_edit_without_a_database_does_not_fence_off_a_hold(self) -> None:
         with hold("job", output=self.file) as held:
             with mock.patch.dict(os.environ, LEASES_DB=""):
-                enter(edit(self.file))
-            write(held, "new")
+                run_empty_block(edit(self.file))
+            write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")
 
     def test_edit_fences_off_an_expired_hold(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", output=self.file) as stale:
-            write(stale, "late")
-            with later(hours=1), edit(self.file) as held:
-                write(held, "ours")
+            write_output(stale, "late")
+            with clock_ahead(hours=1), edit(self.file) as held:
+                write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_superseded_edit_publishes_if_the_file_is_unchanged(self) -> None:
         before = set(threading.enumerate())
-        with edit(self.file, ttl=SHORT) as held:
-            with later(hours=1):
-                enter(edit(self.file))
+        with edit(self.file, ttl=SHORT_TTL_SECONDS) as held:
+            with clock_ahead(hours=1):
+                run_empty_block(edit(self.file))
             self.wait_until(lambda: set(threading.enumerate()) <= before)  # the loss was noticed
             self.assertFalse(held.lost.is_set())
-            write(held, "ours")
+            write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_edit_is_listed_and_cancelled_by_its_path(self) -> None:
-        with self.assertRaises(Cancelled), edit(self.file, ttl=SHORT) as held:
-            write(held, "ours")
+        with self.assertRaises(Cancelled), edit(self.file, ttl=SHORT_TTL_SECONDS) as held:
+            write_output(held, "ours")
             self.assertEqual([job.name for job in status().jobs], [str(self.file)])
             self.addCleanup(os.chdir, os.getcwd())
             os.chdir(self.folder)
             cancel("./report.md")
-            self.assertTrue(held.lost.wait(LIMIT))
+            self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
         self.assertEqual((self.file.read_text(), held.output.read_text()), ("old", "ours"))
 
     def test_cancellation_just_before_publishing_is_detected(self) -> None:
         with self.assertRaises(Cancelled), edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
             cancel(str(self.file))
         self.assertEqual(self.file.read_text(), "old")
 
@@ -89,14 +95,14 @@ class EditLeaseTest(EditTestCase):
         for db in (None, self.db):
             with mock.patch.dict(os.environ, LEASES_DB=""), self.assertRaises(TimeoutError):
                 with edit(self.file, limit=0.01, db=db) as held:
-                    write(held, "ours")
-                    self.assertTrue(held.lost.wait(LIMIT))
+                    write_output(held, "ours")
+                    self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
         self.assertEqual(self.file.read_text(), "old")
 
     def test_async_edit_publishes(self) -> None:
         async def main() -> None:
             async with coroutines.edit(self.file) as held:
-                write(held, held.input.read_text() + " and new")
+                write_output(held, held.input.read_text() + " and new")
 
         asyncio.run(main())
         self.assertEqual(self.file.read_text(), "old and new")
@@ -107,7 +113,7 @@ class EditLeaseTest(EditTestCase):
                 self.fail("the block must not run")
 
         def assert_times_out(error: type[Exception]) -> None:
-            clock = Time()  # advances only during sleeps, however long an attempt takes
+            clock = FakeTime()  # advances only during sleeps, however long an attempt takes
             with (
                 mock.patch("leasekit.coroutines.time", clock),
                 mock.patch("leasekit.backends.retry.time", clock),

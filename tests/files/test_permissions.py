@@ -15,7 +15,7 @@ from unittest import mock
 from leasekit import hold
 from leasekit.files.permissions import ACL_ATTRIBUTE
 from tests.files.fixtures import IS_ROOT, UnprivilegedTestCase
-from tests.support.holds import write
+from tests.support.holds import write_output
 
 # ACL entry tags, from <linux/posix_acl.h>.
 OWNER = 0x01
@@ -83,7 +83,7 @@ class PermissionsTest(UnprivilegedTestCase):
     def publish(self) -> None:
         """Publish new content from a world-writable staged file."""
         with hold("job", output=self.file) as held:
-            write(held, "new")
+            write_output(held, "new")
             held.output.chmod(0o666)
         self.assertEqual(self.file.read_text(), "new")
 
@@ -98,7 +98,7 @@ class PermissionsTest(UnprivilegedTestCase):
         self.set_attribute(ACL_ATTRIBUTE, ONE_READER_ACL)
         with hold("job", output=self.file) as held:
             self.assertEqual(stat.S_IMODE(held.output.parent.stat().st_mode), 0o700)
-            write(held, "new")
+            write_output(held, "new")
 
     def test_publishing_works_without_xattr_or_chown_support(self) -> None:
         for name in "listxattr", "chown":
@@ -142,7 +142,7 @@ class PermissionsTest(UnprivilegedTestCase):
         self.file.chmod(0o600)
         for _ in range(2):  # first without an ACL, then with one
             with ExitStack() as patches, hold("job", output=self.file) as held:
-                write(held, "new")
+                write_output(held, "new")
                 for name in ("chmod", "chown", "setxattr", "removexattr"):
                     call = recording(getattr(os, name))
                     patches.enter_context(mock.patch(f"leasekit.files.permissions.os.{name}", call))
@@ -158,7 +158,7 @@ class PermissionsTest(UnprivilegedTestCase):
     def test_attribute_set_by_the_writer_takes_precedence(self) -> None:
         self.set_attribute("user.origin", b"here")
         with hold("job", output=self.file) as held:
-            write(held, "new")
+            write_output(held, "new")
             os.setxattr(held.output, "user.origin", b"there")
         self.assertEqual(self.attributes(), {"user.origin": b"there"})
 
@@ -173,7 +173,7 @@ class PermissionsTest(UnprivilegedTestCase):
             self.set_attribute(label, b"a_label\0")
         before = self.attributes()
         with hold("job", output=self.file) as held:
-            write(held, "new")
+            write_output(held, "new")
             self.set_attribute("security.selinux", b"as its folder has\0", held.output)
         self.assertEqual(self.attributes(), before)
         with mock.patch("os.setxattr", side_effect=PermissionError(errno.EPERM, "no")):

@@ -16,7 +16,7 @@ from leasekit.files.paths import MAX_FILE_NAME_BYTES
 from leasekit.files.publish import StagedFile, new_token, staging_path
 from tests.files.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCase
 from tests.support.core import run_with_mounts
-from tests.support.holds import HoldTest, enter, write
+from tests.support.holds import HoldTestCase, run_empty_block, write_output
 
 MOUNT_SMALL_DISK: Final = 'mount -t tmpfs -o size=64k none "$0" && echo old > "$0/report.md"'
 PUBLISH_LARGE_FILE: Final = """
@@ -32,7 +32,7 @@ except (OSError, ValueError) as error:
 """
 
 
-class OutputPathTest(HoldTest):
+class OutputPathTest(HoldTestCase):
     """All paths to a file refer to the same resource."""
 
     def test_symlink_is_followed_and_preserved(self) -> None:
@@ -41,9 +41,9 @@ class OutputPathTest(HoldTest):
         link.symlink_to("../report.md")  # dangling at first
         for text in ("old", "new"):
             with hold("job", output=link) as held:
-                self.assertRaises(Taken, enter, hold("other", output=self.file))
+                self.assertRaises(Taken, run_empty_block, hold("other", output=self.file))
                 self.assertEqual(held.output.name, "latest.txt")
-                write(held, text)
+                write_output(held, text)
             self.assertEqual((os.readlink(link), self.file.read_text()), ("../report.md", text))
 
     def test_all_paths_to_a_file_share_one_lease(self) -> None:
@@ -53,10 +53,10 @@ class OutputPathTest(HoldTest):
         os.chdir(self.folder)
         with hold("first", output="report.md") as held:
             for path in ("report.md", "./report.md", "sub/../report.md", "link/report.md"):
-                self.assertRaises(Taken, enter, hold("second", output=path))
+                self.assertRaises(Taken, run_empty_block, hold("second", output=path))
             os.chdir("sub")
-            self.assertRaises(Taken, enter, hold("second", output="../report.md"))
-            write(held, "new")
+            self.assertRaises(Taken, run_empty_block, hold("second", output="../report.md"))
+            write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")
 
     def test_resource_includes_the_host_on_a_shared_database(self) -> None:
@@ -72,8 +72,10 @@ class OutputPathTest(HoldTest):
             with self.subTest(name):
                 Path(staging_path(str(self.folder / name), new_token())).mkdir()
                 with hold(name, output=self.folder / name) as held:
-                    self.assertRaises(Taken, enter, hold("other", output=self.folder / name))
-                    write(held, name)
+                    self.assertRaises(
+                        Taken, run_empty_block, hold("other", output=self.folder / name)
+                    )
+                    write_output(held, name)
                 self.assertEqual((self.folder / name).read_text(encoding="utf-8"), name)
         released = self.rows("SELECT * FROM lease WHERE deadline = 0")
         self.assertEqual(len(released), 2 * len(names) + 1)  # each name, its file, and "other"
@@ -88,7 +90,7 @@ class OutputPathTest(HoldTest):
         for name in directories:
             (self.folder / name).mkdir()
         with hold("job", output=self.file) as held:
-            write(held, "new")
+            write_output(held, "new")
         self.assertEqual({path.name for path in self.folder.glob(".*")}, {file, link, *directories})
 
 
@@ -97,7 +99,7 @@ class ReplacementTest(UnprivilegedTestCase):
         self.file.write_text("old")
         self.file.chmod(0o640)
         with hold("job", output=self.file) as held:
-            write(held, "new")
+            write_output(held, "new")
         self.assertEqual(stat.S_IMODE(self.file.stat().st_mode), 0o640)
 
     @unittest.skipUnless(IS_ROOT, "changing ownership requires root")
@@ -106,7 +108,7 @@ class ReplacementTest(UnprivilegedTestCase):
         os.chown(self.file, USER, OTHER_USER)
         self.file.chmod(0o4750)
         with hold("job", output=self.file) as held:
-            write(held, "new")
+            write_output(held, "new")
         metadata = self.file.stat()
         self.assertEqual((metadata.st_uid, metadata.st_gid), (USER, OTHER_USER))
         self.assertEqual(stat.S_IMODE(metadata.st_mode), 0o4750)
@@ -116,7 +118,7 @@ class ReplacementTest(UnprivilegedTestCase):
             self.file.write_text("old")
             self.file.chmod(0o200)
             with hold("job", output=self.file) as held:
-                write(held, "new")
+                write_output(held, "new")
         self.assertEqual(stat.S_IMODE(self.file.stat().st_mode), 0o200)
         self.file.chmod(0o600)
         self.assertEqual(self.file.read_text(), "new")
@@ -124,10 +126,10 @@ class ReplacementTest(UnprivilegedTestCase):
     def test_readers_see_the_old_file_until_the_block_ends(self) -> None:
         self.file.write_text("old")
         with hold("job", output=self.file) as held, self.file.open():
-            write(held, "new")
+            write_output(held, "new")
             self.assertEqual(self.file.read_text(), "old")
         with hold("job", output=self.file) as held:
-            write(held, "newer")
+            write_output(held, "newer")
         self.assertEqual(self.file.read_text(), "newer")
 
 
@@ -141,26 +143,26 @@ class UnusableOutputTest(UnprivilegedTestCase):
         with self.as_user(), self.assertRaisesRegex(PermissionError, "owner and group.*report.md"):
             with hold("job", output=self.file):
                 self.fail("the block must not run")
-        self.assert_given_back("job", self.file_resource)
+        self.assert_released("job", self.file_resource)
 
     @unittest.skipUnless(IS_ROOT, "switching users requires root")
     def test_unwritable_database_is_rejected_without_creating_files(self) -> None:
-        enter(hold("job"))
+        run_empty_block(hold("job"))
         with self.as_user(), self.assertRaisesRegex(PermissionError, "database is not writable"):
-            enter(hold("job"))
+            run_empty_block(hold("job"))
         self.assertEqual([path.name for path in self.folder.iterdir()], ["jobs.db"])
 
     @unittest.skipUnless(IS_ROOT, "switching users requires root")
     def test_inaccessible_database_directory_is_reported(self) -> None:
         folder = self.folder / "closed"
         folder.mkdir(mode=0o755)
-        enter(hold("job", db=folder / "jobs.db"))
+        run_empty_block(hold("job", db=folder / "jobs.db"))
         (folder / "jobs.db").chmod(0o666)
         with (
             self.as_user(),
             self.assertRaisesRegex(PermissionError, "directory is not writable.*closed'"),
         ):
-            enter(hold("job", db=folder / "jobs.db"))
+            run_empty_block(hold("job", db=folder / "jobs.db"))
         folder.chmod(0o700)
         with self.as_user(), self.assertRaisesRegex(PermissionError, "Permission denied"):
             status(db=folder / "jobs.db")
@@ -174,11 +176,11 @@ class UnusableOutputTest(UnprivilegedTestCase):
         with self.as_user():
             for text in ("new", "newer"):
                 with hold("job", output=self.file) as held:
-                    write(held, text)
+                    write_output(held, text)
                 self.assertEqual(list(self.folder.glob(".*")), [Path(f"{staging_dir}-")])
         self.assertEqual(self.file.read_text(), "newer")
         with hold("job", output=self.file) as held:  # root is allowed to remove it
-            write(held, "newest")
+            write_output(held, "newest")
         self.assertEqual(list(self.folder.glob(".*")), [])
 
     def test_unwritable_directory_is_rejected_before_the_block(self) -> None:
@@ -187,16 +189,16 @@ class UnusableOutputTest(UnprivilegedTestCase):
         with self.as_user(), self.assertRaisesRegex(PermissionError, "closed"):
             with hold("job", output=folder / "report.md"):
                 self.fail("the block must not run")
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_moved_directory_is_not_reported_as_a_lost_lease(self) -> None:
         folder = self.folder / "sub"
         folder.mkdir()
         with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wsub'"):
             with hold("job", output=folder / "report.md") as held:
-                write(held, "new")
+                write_output(held, "new")
                 folder.rename(self.folder / "moved")
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_non_regular_target_is_rejected(self) -> None:
         outputs = ["", str(self.folder), f"{self.folder}/", os.devnull]
@@ -229,7 +231,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
                 with hold("job", output=self.file) as held:
                     make(held.output)
             self.assertEqual(self.file.read_text(), "old")
-            self.assert_given_back("job", self.file_resource)
+            self.assert_released("job", self.file_resource)
 
     def test_read_only_file_system_is_rejected_before_the_block(self) -> None:
         stdout = self.publish_with_mounts(f'{MOUNT_SMALL_DISK} && mount -o remount,ro "$0"')
@@ -249,7 +251,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
     def test_publishing_works_without_proc(self) -> None:
         with mock.patch("leases.open", create=True, side_effect=FileNotFoundError):
             with hold("job", output=self.file) as held:
-                write(held, "new")
+                write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")
 
     def publish_with_mounts(self, mounts: str) -> str:

@@ -17,8 +17,8 @@ from leasekit import add, cancel, coroutines, edit, hold
 from leasekit.files import durability, publish
 from leases import LeaseLost
 from tests.support.commands import CommandTest
-from tests.support.holds import later, write
-from tests.support.queues import QueueTest
+from tests.support.holds import clock_ahead, write_output
+from tests.support.queues import QueueTestCase
 
 F_FULLFSYNC = 51  # its value on macOS
 posix_only = unittest.skipUnless(os.name == "posix", "it requires POSIX")
@@ -28,7 +28,7 @@ def failing(target: str, code: int = errno.EIO) -> AbstractContextManager[object
     return mock.patch(target, side_effect=OSError(code, os.strerror(code)))
 
 
-class PublishTestCase(QueueTest):
+class PublishTestCase(QueueTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.file.write_text("old")
@@ -36,7 +36,7 @@ class PublishTestCase(QueueTest):
     def publish(self, *faults: AbstractContextManager[object], text: str = "new") -> None:
         """Write the output, then publish it with the faults active."""
         with ExitStack() as stack, hold("job", output=self.file) as held:
-            write(held, text)
+            write_output(held, text)
             for fault in faults:
                 stack.enter_context(fault)
 
@@ -63,7 +63,7 @@ class KeptOutputTest(PublishTestCase):
             self.publish(*map(failing, ["os.replace", "os.link", "shutil.copyfile"]))
         self.assert_kept(caught.exception)
         self.publish()
-        self.assert_given_back("job", self.file_resource)
+        self.assert_released("job", self.file_resource)
 
     def test_takeover_while_keeping_the_output_is_a_lost_lease(self) -> None:
         def take_over(source: str, _: str) -> None:
@@ -72,25 +72,27 @@ class KeptOutputTest(PublishTestCase):
 
         with self.assertRaises(LeaseLost):
             self.publish(failing("os.replace"), mock.patch("os.link", take_over))
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     @posix_only
     def test_failed_directory_sync_names_no_copy(self) -> None:
         with self.assertRaisesRegex(OSError, r"\] broken$"):
             self.publish(mock.patch("os.fsync", side_effect=[None, OSError(errno.EIO, "broken")]))
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_attempts_count_and_the_truncated_reason_names_the_output(self) -> None:
         add("a")
         with mock.patch("os.replace", side_effect=OSError(errno.EIO, "long " * 200)):
-            self.work(lambda held: write(held, "new"), output=self.folder / "{name}", attempts=2)
+            self.work(
+                lambda held: write_output(held, "new"), output=self.folder / "{name}", attempts=2
+            )
         self.assertEqual(self.jobs(), [("a", "given up", 2)])
         self.assert_kept(self.jobs("reason")[0][0])
 
     def test_async_hold_keeps_the_output(self) -> None:
         async def main() -> None:
             async with coroutines.hold("job", output=self.file) as held:
-                write(held, "new")
+                write_output(held, "new")
 
         with failing("os.replace"), self.assertRaises(OSError) as caught:
             asyncio.run(main())
@@ -100,7 +102,7 @@ class KeptOutputTest(PublishTestCase):
     def test_edit_keeps_and_logs_its_copy(self) -> None:
         with self.assertLogs("leasekit") as logs, failing("leasekit.files.edit.copy_permissions"):
             with self.assertRaises(OSError), edit(self.file) as held:
-                write(held, "new")
+                write_output(held, "new")
         self.assert_kept(logs.output[0])
 
 
@@ -108,7 +110,9 @@ class KeptOutputTest(PublishTestCase):
 class KeptOutputCommandTest(CommandTest):
     def test_run_exits_125_and_names_the_output(self) -> None:
         script = 'echo new > "$LEASE_OUTPUT"; mkdir out'
-        status, _, stderr = self.here("run", "job", "--output", "out", "--", "sh", "-c", script)
+        status, _, stderr = self.run_in_process(
+            "run", "job", "--output", "out", "--", "sh", "-c", script
+        )
         (kept,) = self.folder.glob(".*/out")
         self.assertEqual((status, kept.read_text()), (125, "new\n"))
         self.assertIn(f"leases: output kept at {str(kept)!r}", stderr)
@@ -131,7 +135,7 @@ class RetryTest(PublishTestCase):
         with self.reader(lambda: None, renames=3):
             self.publish()
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_retries_are_bounded(self) -> None:
         with self.reader(lambda: None, renames=4), self.assertRaises(PermissionError) as caught:
@@ -140,13 +144,13 @@ class RetryTest(PublishTestCase):
 
     def test_superseded_worker_does_not_overwrite_its_successor(self) -> None:
         def take_over() -> None:
-            with later(hours=1):
+            with clock_ahead(hours=1):
                 self.publish(text="newer")
 
         with self.reader(take_over), self.assertRaises(LeaseLost):
             self.publish()
         self.assertEqual(self.file.read_text(), "newer")
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_losing_the_file_lease_stops_the_retries(self) -> None:
         def take_over() -> None:  # the successor has not yet removed our staging directory
@@ -170,13 +174,13 @@ class RetryTest(PublishTestCase):
         with mock.patch("threading.Timer") as timer, self.reader(exceed_limit):
             with self.assertRaises(PermissionError) as caught:
                 with hold("job", output=self.file, limit=1) as held:
-                    write(held, "new")
+                    write_output(held, "new")
         self.assert_kept(caught.exception)
 
     def test_cancelled_job_does_not_publish(self) -> None:
         add("report.md")
         with self.reader(lambda: cancel("report.md")):
-            self.work(lambda held: write(held, "new"), output=self.folder / "{name}")
+            self.work(lambda held: write_output(held, "new"), output=self.folder / "{name}")
         self.assertEqual((self.file.read_text(), self.jobs("state")), ("old", [("cancelled",)]))
 
     def test_database_error_stops_the_retries_and_keeps_the_output(self) -> None:

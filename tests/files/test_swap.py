@@ -11,10 +11,10 @@ from unittest import mock
 
 from leasekit.files import swap
 from leasekit.files.swap import OPEN_FOR_WRITING, file_digest
-from tests.support.holds import HoldTest
+from tests.support.holds import HoldTestCase
 
 
-class SystemCallTest(HoldTest):
+class SystemCallTest(HoldTestCase):
     """The real system calls behave as the model in test_swap_interleavings.py assumes."""
 
     def setUp(self) -> None:

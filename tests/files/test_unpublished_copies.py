@@ -14,7 +14,7 @@ from leasekit import edit, hold
 from leasekit.files import copies
 from leasekit.files.publish import staging_path
 from tests.files.fixtures import EditTestCase
-from tests.support.holds import enter, write
+from tests.support.holds import run_empty_block, write_output
 
 if os.name == "posix":
     from fcntl import LOCK_NB, LOCK_SH, flock
@@ -24,23 +24,23 @@ class UnpublishedCopyTest(EditTestCase):
     def abandon_edit(self, text: str) -> Path:
         """Write `text` in an edit that fails, and return the path of its copy."""
         with suppress(KeyError), edit(self.file) as held:
-            write(held, text)
+            write_output(held, text)
             raise KeyError
         return held.output
 
     def test_copy_is_reported_until_the_file_has_its_content(self) -> None:
         kept = self.abandon_edit("ours")
-        enter(edit(self.file))
+        run_empty_block(edit(self.file))
         self.assertEqual(self.warnings, [f"unpublished changes are kept in {str(kept)!r}"] * 2)
         self.assertEqual((kept.parent / ".gitignore").read_text(), "*\n")
         with edit(self.file) as held:
-            write(held, "ours")
-        self.assert_given_back(str(self.file))
+            write_output(held, "ours")
+        self.assert_released(str(self.file))
 
     def test_lease_is_released_before_the_warning(self) -> None:
         def warn(_: str) -> None:
             with hold("job", output=self.file) as held:
-                write(held, "new")
+                write_output(held, "new")
 
         with mock.patch("leasekit.files.edit.StagedEdit.warn", mock.Mock(side_effect=warn)):
             self.abandon_edit("ours")
@@ -49,7 +49,7 @@ class UnpublishedCopyTest(EditTestCase):
     def test_unmodified_copy_is_removed(self) -> None:
         self.abandon_edit("old")
         self.assertEqual(self.warnings, [])
-        self.assert_given_back(str(self.file))
+        self.assert_released(str(self.file))
 
     def test_only_the_newest_of_identical_copies_is_kept(self) -> None:
         first, other, newest = map(self.abandon_edit, ("ours", "other", "ours"))
@@ -61,25 +61,25 @@ class UnpublishedCopyTest(EditTestCase):
         self.assertEqual(self.warnings[-1].count(", "), 9)  # a warning lists at most ten
         for path in kept:
             os.utime(path.parent, (0, 0))
-        enter(edit(self.file))
+        run_empty_block(edit(self.file))
         self.assertEqual([path.exists() for path in kept], [False] * 2 + [True] * 10)
 
     def test_copy_of_an_active_edit_is_not_pruned(self) -> None:
         del os.environ["LEASES_DB"]
         with edit(self.file) as held:
-            enter(edit(self.file))
-            write(held, "ours")
+            run_empty_block(edit(self.file))
+            write_output(held, "ours")
         self.assertEqual((self.file.read_text(), self.warnings), ("ours", []))
 
     def test_copy_open_for_writing_is_not_pruned(self) -> None:
         other = self.abandon_edit("other")
         kept = self.abandon_edit("ours")
         with kept.open("w"), other.open("w"):
-            enter(edit(self.file))
+            run_empty_block(edit(self.file))
             kept.write_text("ours, revised")
             other.write_text("other, revised")
         self.warnings.clear()
-        enter(edit(self.file))
+        run_empty_block(edit(self.file))
         self.assertEqual(
             self.warnings, [f"unpublished changes are kept in {str(kept)!r}, {str(other)!r}"]
         )
@@ -88,7 +88,7 @@ class UnpublishedCopyTest(EditTestCase):
         kept = self.abandon_edit("ours")
         with mock.patch("leasekit.files.copies.flock", side_effect=OSError(errno.ENOLCK, "none")):
             with edit(self.file) as held:
-                write(held, "ours")
+                write_output(held, "ours")
         self.assertEqual((self.file.read_text(), kept.read_text()), ("ours", "ours"))
 
     def test_child_process_does_not_keep_the_lock_after_the_block(self) -> None:
@@ -102,16 +102,16 @@ class UnpublishedCopyTest(EditTestCase):
         flock(lock_file, LOCK_SH | LOCK_NB)
 
     def test_copy_saved_after_the_block_is_reported(self) -> None:
-        held = enter(edit(self.file))
+        held = run_empty_block(edit(self.file))
         held.output.parent.mkdir()
-        write(held, "late")
-        enter(edit(self.file))
+        write_output(held, "late")
+        run_empty_block(edit(self.file))
         self.assertEqual(self.warnings, [f"unpublished changes are kept in {str(held.output)!r}"])
 
     def test_mergeable_copy_is_reported_instead_of_its_duplicate(self) -> None:
         kept = self.abandon_edit("ours")
         kept.with_name("report.md.new").write_text("ours")  # left by a crash while publishing
-        enter(edit(self.file))
+        run_empty_block(edit(self.file))
         first_warning, second_warning = self.warnings
         self.assertEqual(second_warning, first_warning)
 
@@ -122,13 +122,13 @@ class UnpublishedCopyTest(EditTestCase):
             flock(lock_file, operation)
 
         with mock.patch.object(copies, "flock", prune_then_lock), edit(self.file) as held:
-            write(held, "ours")
+            write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
     def test_staging_directory_without_a_copy_yet_is_not_pruned(self) -> None:
         staging_dir = Path(staging_path(str(self.file), "abc", "edit"))
         staging_dir.mkdir()
-        enter(edit(self.file))
+        run_empty_block(edit(self.file))
         (staging_dir / ".gitignore").touch()
-        enter(edit(self.file))
+        run_empty_block(edit(self.file))
         self.assertTrue(staging_dir.exists())

@@ -11,15 +11,15 @@ from unittest import mock
 from experiment.adapters.jsonl import split_command
 from leasekit import add, edit, hold
 from tests.support.commands import CommandTest, patched_leases
-from tests.support.holds import write
-from tests.support.queues import QueueTest
+from tests.support.holds import write_output
+from tests.support.queues import QueueTestCase
 
 windows_only = unittest.skipUnless(os.name == "nt", "it requires Windows")
 INVALID_NAMES = "12:30", "x:y", "why?", "a*/b", "a\nb", "report.", ".. /a", "nul", "COM1.txt"
 
 
 @windows_only
-class WindowsOutputTest(QueueTest):
+class WindowsOutputTest(QueueTestCase):
     def test_hold_rejects_an_invalid_file_name(self) -> None:
         for name in INVALID_NAMES:
             with self.subTest(name), self.assertRaisesRegex(ValueError, "file name on Windows"):
@@ -28,7 +28,9 @@ class WindowsOutputTest(QueueTest):
     def test_job_with_an_invalid_file_name_does_not_stop_the_worker(self) -> None:
         (self.folder / "out").mkdir()
         add(*INVALID_NAMES, "console", "report")
-        failed = self.work(lambda held: write(held, "new"), output=self.folder / "out/{name}")
+        failed = self.work(
+            lambda held: write_output(held, "new"), output=self.folder / "out/{name}"
+        )
         self.assertEqual(failed, list(INVALID_NAMES))
         self.assertCountEqual(os.listdir(self.folder / "out"), ["console", "report"])
 
@@ -42,14 +44,14 @@ class WindowsOutputTest(QueueTest):
         self.file.write_text("old")
         with self.file.open(), self.assertRaises(PermissionError) as caught:
             with hold("job", output=self.file, once=True) as held:
-                write(held, "new")
+                write_output(held, "new")
         self.assertEqual(self.file.read_text(), "old")
         (kept,) = self.folder.glob(".*/report.md")
         self.assertEqual(kept.read_text(), "new")
         self.assertIn(repr(str(kept)), str(caught.exception))
         self.assertIn(caught.exception.winerror, (5, 32))
         shutil.rmtree(kept.parent)
-        self.assert_given_back("job", self.file_resource)
+        self.assert_released("job", self.file_resource)
 
     def test_publishing_succeeds_once_the_reader_closes_the_file(self) -> None:
         self.file.write_text("old")
@@ -57,9 +59,9 @@ class WindowsOutputTest(QueueTest):
             clock = mock.Mock(wraps=time, sleep=lambda _: reader.close())
             with mock.patch("leasekit.files.publish.time", clock):
                 with hold("job", output=self.file) as held:
-                    write(held, "new")
+                    write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("job", self.file_resource)
+        self.assert_released("job", self.file_resource)
 
     def test_edit_is_unsupported(self) -> None:
         self.assertRaisesRegex(NotImplementedError, "POSIX", edit, self.file)
@@ -69,7 +71,7 @@ class WindowsOutputTest(QueueTest):
 class WindowsCommandTest(CommandTest):
     def test_subcommands_that_run_a_program_are_unsupported(self) -> None:
         for subcommand in "run", "work", "edit":
-            status, stdout, stderr = self.here(subcommand, "a", "program")
+            status, stdout, stderr = self.run_in_process(subcommand, "a", "program")
             self.assertEqual((status, stdout), (125, ""))
             self.assertRegex(stderr, rf"\Aleases: {subcommand} requires a POSIX system.*\n\Z")
         self.assertFalse(self.db.exists())
@@ -85,11 +87,11 @@ class WindowsCommandTest(CommandTest):
             ("cancel a", [("cancelled",)]),
             ("forget a", []),
         ):
-            status, _, stderr = self.here(*command.split())
+            status, _, stderr = self.run_in_process(*command.split())
             self.assertEqual(status, 0, stderr)
-            self.assertEqual(self.stored("SELECT state FROM leases_job"), jobs, command)
+            self.assertEqual(self.query("SELECT state FROM leases_job"), jobs, command)
         self.db = self.folder / "copy.db"
-        self.assertEqual(self.stored("SELECT name FROM leases_job"), [("a",)])
+        self.assertEqual(self.query("SELECT name FROM leases_job"), [("a",)])
 
     def test_interrupt_exits_with_status_130(self) -> None:
         interrupt = (

@@ -8,7 +8,7 @@ from contextlib import closing
 
 from leasekit.coroutines import HOLD_THREADS, Done, Taken, hold
 from leases import FencedSink, LeaseLost
-from tests.support.holds import LIMIT, HoldTest, write
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, write_output
 
 HOLD_UNTIL_INTERRUPTED = """
 import asyncio, signal
@@ -28,14 +28,14 @@ asyncio.run(main())
 """
 
 
-class AsyncHoldTest(HoldTest):
+class AsyncHoldTest(HoldTestCase):
     def test_once_publishes_the_output_and_refuses_a_second_run(self):
         async def main():
             async with hold("run", output=self.file, once=True) as held:
                 with self.assertRaises(Taken):
                     async with hold("run"):
                         self.fail("acquired a lease that is already held")
-                write(held, "new")
+                write_output(held, "new")
             self.assertEqual(self.file.read_text(), "new")
             with self.assertRaises(Done):
                 async with hold("run"):
@@ -48,23 +48,23 @@ class AsyncHoldTest(HoldTest):
 
     def test_holding_is_reusable_but_not_reentrant(self):
         async def main():
-            holding = hold("job", output=self.file, wait=LIMIT)
+            holding = hold("job", output=self.file, wait=TIMEOUT_SECONDS)
             for text in "new", "newer":
                 async with holding as held:
                     with self.assertRaisesRegex(RuntimeError, "already in use; create a new one"):
                         async with holding:
                             self.fail("it was entered twice")
-                    write(held, text)
+                    write_output(held, text)
                 self.assertEqual(self.file.read_text(), text)
 
         asyncio.run(main())
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_more_waiters_than_threads_do_not_deadlock(self):
         epochs = []
 
         async def work():
-            async with hold("job", wait=LIMIT) as held:
+            async with hold("job", wait=TIMEOUT_SECONDS) as held:
                 epochs.append(held.epoch)
                 await asyncio.sleep(0)
 
@@ -73,17 +73,17 @@ class AsyncHoldTest(HoldTest):
 
         asyncio.run(main())
         self.assertEqual(epochs, [*range(1, HOLD_THREADS + 3)])
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_exception_publishes_nothing(self):
         async def main():
             async with hold("job", output=self.file) as held:
-                write(held, "half")
+                write_output(held, "half")
                 raise ZeroDivisionError
 
         self.assertRaises(ZeroDivisionError, asyncio.run, main())
         self.assertFalse(self.file.exists())
-        self.assert_given_back("job", self.file_resource)
+        self.assert_released("job", self.file_resource)
 
     def test_lost_lease_raises_on_exit(self):
         async def main():
@@ -101,7 +101,7 @@ class AsyncHoldTest(HoldTest):
         self.assertRaises(ValueError, asyncio.run, main())
 
 
-class EventLoopTest(HoldTest):
+class EventLoopTest(HoldTestCase):
     """Blocking and task cancellation."""
 
     def test_locked_database_does_not_block_the_event_loop(self):
@@ -129,14 +129,14 @@ class EventLoopTest(HoldTest):
             async def work():
                 async with hold("job", output=self.file):
                     started.set()
-                    await asyncio.sleep(LIMIT)
+                    await asyncio.sleep(TIMEOUT_SECONDS)
 
             task = asyncio.create_task(work())
             await started.wait()
             task.cancel()
             with self.assertRaises(asyncio.CancelledError):
                 await task
-            self.assert_given_back("job", self.file_resource)
+            self.assert_released("job", self.file_resource)
 
         asyncio.run(main())
 
@@ -156,20 +156,20 @@ class EventLoopTest(HoldTest):
                 blocker.execute("COMMIT")
             with self.assertRaises(asyncio.CancelledError):
                 await task
-            self.assert_given_back("job")
+            self.assert_released("job")
 
         asyncio.run(main())
 
     def test_cancellation_stops_the_wait_for_a_held_lease(self):
         async def wait():
-            async with hold("job", wait=10 * LIMIT):
+            async with hold("job", wait=10 * TIMEOUT_SECONDS):
                 self.fail("acquired a lease that is already held")
 
         async def main():
             async with hold("job"):
                 with self.assertRaises(asyncio.TimeoutError):
                     await asyncio.wait_for(wait(), 0.3)
-            self.assert_given_back("job")
+            self.assert_released("job")
 
         asyncio.run(main())
 
@@ -178,4 +178,4 @@ class EventLoopTest(HoldTest):
         self.assertEqual(
             sorted(self.run_and_interrupt(HOLD_UNTIL_INTERRUPTED, after_lines=5)), [*"abcde"]
         )
-        self.assert_given_back(*"abcde")
+        self.assert_released(*"abcde")

@@ -14,8 +14,16 @@ from unittest import mock
 from leasekit import Taken, hold
 from leasekit.lease.keeper import worker_id
 from leases import FencedSink, LeaseLost, LeaseTable
-from tests.support.core import Time, waiting
-from tests.support.holds import LIMIT, ROOT, SHORT, HoldTest, enter, later, write
+from tests.support.core import FakeTime, patch_time
+from tests.support.holds import (
+    ROOT,
+    SHORT_TTL_SECONDS,
+    TIMEOUT_SECONDS,
+    HoldTestCase,
+    clock_ahead,
+    run_empty_block,
+    write_output,
+)
 
 EXAMPLE_PROGRAM = """
 from leasekit import Done, Taken, hold           # export LEASES_DB=$PWD/jobs.db
@@ -28,7 +36,7 @@ except (Taken, Done) as refused:
 """
 
 
-class AcquisitionTest(HoldTest):
+class AcquisitionTest(HoldTestCase):
     def test_example_program_runs_only_once(self):
         for expected in ("", "'report/2026-12-02' is already done\n"):
             process = subprocess.run(
@@ -37,7 +45,7 @@ class AcquisitionTest(HoldTest):
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
                 capture_output=True,
                 text=True,
-                timeout=LIMIT,
+                timeout=TIMEOUT_SECONDS,
             )
             self.assertEqual((process.stdout, process.stderr), (expected, ""))
             self.assertEqual(self.file.read_text(), "All is well.")
@@ -48,61 +56,63 @@ class AcquisitionTest(HoldTest):
                 self.fail("acquired a lease that is already held")
         taken = caught.exception
         remaining = taken.until - datetime.now(timezone.utc)
-        self.assertLess(abs(remaining - timedelta(seconds=60)), timedelta(seconds=LIMIT))
+        self.assertLess(abs(remaining - timedelta(seconds=60)), timedelta(seconds=TIMEOUT_SECONDS))
         self.assertEqual((taken.name, taken.owner), ("job", worker_id()))
         self.assertRegex(str(taken), r"^'job' is held by '.+:\d+' until 20\d\d-\d\d-\d\d [\d:]{8}$")
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_output_file_is_exclusive_across_names(self):
         with hold("monday", output=self.file) as held:
             with self.assertRaises(Taken) as caught, hold("tuesday", output=self.file):
                 self.fail("acquired an output file that is already held")
-            write(held, "monday")
+            write_output(held, "monday")
         self.assertEqual(caught.exception.name, self.file_resource)
         self.assertEqual(self.file.read_text(), "monday")
-        self.assert_given_back("monday", "tuesday", self.file_resource)
+        self.assert_released("monday", "tuesday", self.file_resource)
 
     def test_waiter_acquires_the_lease_after_its_release(self):
         with ThreadPoolExecutor() as pool, hold("job") as first:
-            waiter = pool.submit(enter, hold("job", wait=LIMIT))
+            waiter = pool.submit(run_empty_block, hold("job", wait=TIMEOUT_SECONDS))
             self.assertRaises(FutureTimeoutError, waiter.result, 0.1)
-        self.assertEqual((first.epoch, waiter.result(LIMIT).epoch), (1, 2))
+        self.assertEqual((first.epoch, waiter.result(TIMEOUT_SECONDS).epoch), (1, 2))
 
     def test_takeover_fences_off_the_previous_holder(self):
         with self.assertRaises(LeaseLost), hold("job") as stale:
-            with later(hours=1), hold("job") as held, FencedSink(self.db) as sink:
+            with clock_ahead(hours=1), hold("job") as held, FencedSink(self.db) as sink:
                 self.assertEqual(sink.write("job", stale.epoch, "old"), "stale")
                 self.assertEqual(sink.write("job", held.epoch, "new"), "written")
 
     def test_largest_deadline_is_reported_as_year_9999(self):
         with LeaseTable(self.db) as leases:
             leases.claim("job", "A", now=0, ttl=2**63 - 1)
-        self.assertRaisesRegex(Taken, "until 9999-12-31", enter, hold("job"))
+        self.assertRaisesRegex(Taken, "until 9999-12-31", run_empty_block, hold("job"))
 
     def test_wait_raises_taken_on_timeout(self):
         with hold("job"):
-            self.assertRaises(Taken, enter, hold("job", wait=0.1))
+            self.assertRaises(Taken, run_empty_block, hold("job", wait=0.1))
 
     def test_wait_for_a_locked_database_is_shorter_than_the_ttl(self):
-        enter(hold("job"))
+        run_empty_block(hold("job"))
         with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
             blocker.execute("BEGIN IMMEDIATE")
-            with waiting(Time()) as clock:
-                self.assertRaises(sqlite3.Error, enter, hold("job", ttl=SHORT))
-            self.assertTrue(0 < sum(clock.slept) < SHORT, clock.slept)
+            with patch_time(FakeTime()) as clock:
+                self.assertRaises(
+                    sqlite3.Error, run_empty_block, hold("job", ttl=SHORT_TTL_SECONDS)
+                )
+            self.assertTrue(0 < sum(clock.slept) < SHORT_TTL_SECONDS, clock.slept)
 
     def test_holding_is_reusable_but_not_reentrant(self):
         holding = hold("job", output=self.file)
         with self.assertRaises(Taken), hold("job"):
-            enter(holding)
+            run_empty_block(holding)
         for epoch in (2, 3):
             with holding as held:
                 self.assertRaises(RuntimeError, holding.__enter__)
-                write(held, str(epoch))
+                write_output(held, str(epoch))
             self.assertEqual(self.file.read_text(), str(held.epoch))
 
 
-class ArgumentsTest(HoldTest):
+class ArgumentsTest(HoldTestCase):
     def test_invalid_arguments_create_no_database(self):
         durations = ["ttl", "wait", "limit"]
         database_files = [f"{self.db}{suffix}" for suffix in ("", "-wal", "-shm", "-journal")]
@@ -130,8 +140,10 @@ class ArgumentsTest(HoldTest):
             self.assertRaisesRegex(ValueError, "--db.*LEASES_DB", hold, "job")
             self.addCleanup(os.chdir, os.getcwd())
         os.chdir(self.folder)  # on Windows, no relative path leads to another drive
-        enter(hold("job", db=os.path.relpath(self.db)))  # only LEASES_DB has to be absolute
-        self.assert_given_back("job")
+        run_empty_block(
+            hold("job", db=os.path.relpath(self.db))
+        )  # only LEASES_DB has to be absolute
+        self.assert_released("job")
 
     def test_database_created_during_the_permission_check_is_accepted(self):
         access = os.access
@@ -142,9 +154,9 @@ class ArgumentsTest(HoldTest):
             return allowed
 
         with mock.patch.object(os, "access", check_then_create):
-            enter(hold("job"))
-        self.assert_given_back("job")
+            run_empty_block(hold("job"))
+        self.assert_released("job")
 
     def test_error_names_the_missing_database_directory(self):
         with self.assertRaisesRegex(FileNotFoundError, r"no such directory: '.*\Wnone'"):
-            enter(hold("job", db=self.folder / "none" / "jobs.db"))
+            run_empty_block(hold("job", db=self.folder / "none" / "jobs.db"))

@@ -15,8 +15,15 @@ from unittest import mock
 
 from leasekit import Done, Taken, coroutines, hold
 from leases import FencedSink, LeaseTable, reconcile
-from tests.support.holds import LIMIT, SHORT, HoldTest, enter, later, write
-from tests.support.queues import QueueTest
+from tests.support.holds import (
+    SHORT_TTL_SECONDS,
+    TIMEOUT_SECONDS,
+    HoldTestCase,
+    clock_ahead,
+    run_empty_block,
+    write_output,
+)
+from tests.support.queues import QueueTestCase
 
 
 def error_in_forked_child(call):
@@ -53,33 +60,33 @@ def failing_once(cls, method):
         yield failed
 
 
-class CompletionTest(HoldTest):
+class CompletionTest(HoldTestCase):
     """Publishing the output and recording the result."""
 
     def test_exception_publishes_nothing(self):
         self.file.write_text("old")
         with self.assertRaises(ZeroDivisionError), hold("job", output=self.file, once=True) as held:
-            write(held, "half")
+            write_output(held, "half")
             raise ZeroDivisionError
         self.assertEqual(self.file.read_text(), "old")
-        self.assert_given_back("job", self.file_resource)
+        self.assert_released("job", self.file_resource)
 
     def test_missing_output_raises_file_not_found(self):
         with self.assertRaisesRegex(FileNotFoundError, "nothing was written to.*report.md"):
-            enter(hold("job", output=self.file, once=True))
-        self.assert_given_back("job")
+            run_empty_block(hold("job", output=self.file, once=True))
+        self.assert_released("job")
 
     def test_completed_name_raises_done_with_or_without_once(self):
         with hold("run", output=self.file, once=True) as held:
-            write(held, "new")
+            write_output(held, "new")
         for once in (True, False):
             with self.assertRaises(Done) as caught:
-                enter(hold("run", once=once))
+                run_empty_block(hold("run", once=once))
             self.assertEqual(caught.exception.name, "run")
 
     def test_completed_run_needs_no_reconciliation(self):
         with hold("run", output=self.file, once=True) as held:
-            write(held, "new")
+            write_output(held, "new")
         with LeaseTable(self.db) as leases, FencedSink(self.db) as sink:
             self.assertEqual(reconcile(leases, sink), [])
 
@@ -92,7 +99,7 @@ class CompletionTest(HoldTest):
     def test_value_from_an_earlier_run_does_not_become_the_result(self):
         with hold("run") as held, FencedSink(self.db) as sink:
             sink.write("run", held.epoch, "half")
-        enter(hold("run", once=True))
+        run_empty_block(hold("run", once=True))
         self.assertEqual(self.rows("SELECT epoch, result FROM lease"), [(2, "done")])
         self.assertEqual(self.rows("SELECT epoch, value FROM sink"), [(2, "done")])
 
@@ -102,42 +109,42 @@ class CompletionTest(HoldTest):
 
             def slow_replace(old, new):
                 replace(old, new)
-                stack.enter_context(later(hours=1, for_all=True))
+                stack.enter_context(clock_ahead(hours=1, all_threads=True))
 
             with mock.patch("os.replace", slow_replace):
                 with hold("run", output=self.file, once=True) as held:
-                    write(held, "new")
+                    write_output(held, "new")
         self.assertEqual(self.rows("SELECT epoch, value FROM sink WHERE value > ''"), [(2, "done")])
-        self.assertRaises(Done, enter, hold("run"))
+        self.assertRaises(Done, run_empty_block, hold("run"))
 
     def test_failure_to_record_completion_leaves_the_run_repeatable(self):
         with mock.patch.object(FencedSink, "write", side_effect=sqlite3.OperationalError):
             with self.assertRaises(sqlite3.Error):
-                with hold("run", output=self.file, once=True, ttl=SHORT) as held:
-                    write(held, "new")
+                with hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS) as held:
+                    write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("run")
+        self.assert_released("run")
 
     def test_transient_database_error_on_exit_is_retried(self):
         for cls, method in ((LeaseTable, "get"), (FencedSink, "write"), (LeaseTable, "complete")):
             with self.subTest(method), ExitStack() as stack:
-                with hold(method, output=self.file, once=True, ttl=SHORT) as held:
-                    write(held, method)
+                with hold(method, output=self.file, once=True, ttl=SHORT_TTL_SECONDS) as held:
+                    write_output(held, method)
                     failed = stack.enter_context(failing_once(cls, method))
                 self.assertTrue(failed.is_set())
                 self.assertEqual(self.file.read_text(), method)
-                self.assertRaises(Done, enter, hold(method))
+                self.assertRaises(Done, run_empty_block, hold(method))
 
     def test_failed_rename_keeps_the_output_and_records_no_completion(self):
         with mock.patch("os.replace", side_effect=OSError(errno.EIO, "broken")):
             with self.assertRaises(OSError), hold("run", output=self.file, once=True) as held:
-                write(held, "new")
+                write_output(held, "new")
         self.assertFalse(self.file.exists())
         (kept,) = self.folder.glob(".report.md.kept-*/report.md")
         self.assertEqual(kept.read_text(), "new")
         kept.unlink()
         kept.parent.rmdir()
-        self.assert_given_back("run")
+        self.assert_released("run")
 
     def test_output_is_synced_before_completion_is_recorded(self):
         steps = []
@@ -158,48 +165,48 @@ class CompletionTest(HoldTest):
             mock.patch.object(FencedSink, "write", recording("done", FencedSink.write)),
             hold("run", output=self.file, once=True) as held,
         ):
-            write(held, "new")
+            write_output(held, "new")
         directory_sync = [] if os.name == "nt" else ["folder"]  # Windows cannot sync a directory
         self.assertEqual(steps, ["file", "replace", *directory_sync, "done"])
 
     def test_renewal_after_completion_reports_no_loss(self):
-        with (holding := hold("run", output=self.file, once=True, ttl=SHORT)) as held:
-            write(held, "new")
+        with (holding := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
+            write_output(held, "new")
             holding.finish()
             self.assertEqual([*self.folder.glob(".*")], [])  # a crash now would leave nothing
-            self.assertFalse(held.lost.wait(SHORT))
-        self.assertRaises(Done, enter, hold("run"))
+            self.assertFalse(held.lost.wait(SHORT_TTL_SECONDS))
+        self.assertRaises(Done, run_empty_block, hold("run"))
 
     def test_confirm_succeeds_after_publishing(self):
         with (holding := hold("job", output=self.file)) as held:
-            write(held, "new")
+            write_output(held, "new")
             holding.finish()
             holding.confirm()
 
     def test_exit_completes_the_run_after_finish_failed(self):
-        with (holding := hold("run", output=self.file, once=True, ttl=SHORT)) as held:
-            write(held, "new")
+        with (holding := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
+            write_output(held, "new")
             with mock.patch.object(FencedSink, "write", side_effect=sqlite3.OperationalError):
                 self.assertRaises(sqlite3.Error, holding.finish)
         self.assertEqual(self.file.read_text(), "new")
-        self.assertRaises(Done, enter, hold("run"))
+        self.assertRaises(Done, run_empty_block, hold("run"))
 
 
-class CleanupTest(HoldTest):
+class CleanupTest(HoldTestCase):
     def test_lease_expires_if_its_release_fails(self):
         with mock.patch.object(LeaseTable, "release", side_effect=sqlite3.OperationalError):
-            enter(hold("job", ttl=1800))
-        self.assertRaises(Taken, enter, hold("job"))
-        with later(hours=1):
-            enter(hold("job"))
+            run_empty_block(hold("job", ttl=1800))
+        self.assertRaises(Taken, run_empty_block, hold("job"))
+        with clock_ahead(hours=1):
+            run_empty_block(hold("job"))
 
     def test_exit_leaves_no_thread_or_connection(self):
         before = set(threading.enumerate())
-        enter(hold("job"))
+        run_empty_block(hold("job"))
         self.assertLessEqual(set(threading.enumerate()), before)
         with mock.patch("threading.excepthook") as excepthook:
             holding = hold("job", limit=1e300)  # kept alive, so garbage collection cannot clean up
-            enter(holding)
+            run_empty_block(holding)
             self.wait_until(lambda: set(threading.enumerate()) <= before)
         excepthook.assert_not_called()
         # The last connection to close removes the WAL files.
@@ -220,29 +227,29 @@ class CleanupTest(HoldTest):
                 self.subTest(module),
                 mock.patch(f"leasekit.{module}.start_with_signals_blocked", side_effect=effect),
             ):
-                holding = hold("job", output=self.file, limit=LIMIT)
-                self.assertRaises(KeyboardInterrupt, enter, holding)
-                self.assert_given_back("job")
+                holding = hold("job", output=self.file, limit=TIMEOUT_SECONDS)
+                self.assertRaises(KeyboardInterrupt, run_empty_block, holding)
+                self.assert_released("job")
                 self.wait_until(lambda: set(threading.enumerate()) <= before)
 
     @unittest.skipUnless(hasattr(os, "fork"), "it requires fork")
     def test_forked_child_neither_publishes_nor_releases(self):
         with (holding := hold("job", output=self.file)) as held:
-            write(held, "the parent's")
+            write_output(held, "the parent's")
             exit_normally = partial(holding.__exit__, None, None, None)
             exit_with_error = partial(holding.__exit__, OSError, OSError(), None)
             self.assertEqual(error_in_forked_child(exit_normally), "RuntimeError")
             self.assertEqual(error_in_forked_child(exit_with_error), "")
             self.assertTrue(held.output.exists())
-            self.assertRaises(Taken, enter, hold("job"))
+            self.assertRaises(Taken, run_empty_block, hold("job"))
         self.assertEqual(self.file.read_text(), "the parent's")
 
 
-class EarlyExitTest(QueueTest):
+class EarlyExitTest(QueueTestCase):
     def test_abandoned_generator_logs_the_discarded_output(self):
         def steps():
             with hold("a", output=self.file) as held:
-                write(held, "partial")
+                write_output(held, "partial")
                 yield
 
         running = steps()
@@ -253,7 +260,7 @@ class EarlyExitTest(QueueTest):
     def test_sys_exit_logs_the_discarded_output(self):
         with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
             with hold("a", output=self.file) as held:
-                write(held, "finished")
+                write_output(held, "finished")
                 sys.exit(0)
         self.assertIn("report.md", logs.output[0])
         self.assertFalse(self.file.exists())
@@ -265,7 +272,7 @@ class EarlyExitTest(QueueTest):
 
         with self.assertLogs("leasekit"):
             self.assertRaises(SystemExit, asyncio.run, main())
-        self.assert_given_back("a")
+        self.assert_released("a")
 
     def test_sys_exit_is_quiet_if_nothing_is_lost(self):
         with self.assertNoLogs("leasekit"), self.assertRaises(SystemExit), hold("a"):

@@ -9,15 +9,22 @@ from unittest import mock
 from leasekit import hold
 from leasekit.lease.cancellation import Cancellation
 from leases import FencedSink, Lease, LeaseLost, LeaseTable
-from tests.support.holds import LIMIT, SHORT, HoldTest, enter, later, write
+from tests.support.holds import (
+    SHORT_TTL_SECONDS,
+    TIMEOUT_SECONDS,
+    HoldTestCase,
+    clock_ahead,
+    run_empty_block,
+    write_output,
+)
 
 
-class LossTest(HoldTest):
+class LossTest(HoldTestCase):
     @mock.patch("leasekit.backends.base.time")
     def test_expired_lease_is_reacquired_if_no_rival_claimed_it(self, clock):
         clock.time_ns.return_value = 10**18  # frozen, so that the lease expires exactly once
-        with hold("run", output=self.file, once=True, ttl=SHORT) as held:
-            write(held, "new")
+        with hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS) as held:
+            write_output(held, "new")
             clock.time_ns.return_value += 3600 * 10**9
             self.wait_until(lambda: self.rows("SELECT min(epoch) FROM lease") == [(2,)])
             self.assertFalse(held.lost.is_set())
@@ -37,9 +44,9 @@ class LossTest(HoldTest):
 
         holding = hold("job")
         holding.__enter__()
-        with mock.patch.object(LeaseTable, "claim", claim_after_rival), later(hours=1):
+        with mock.patch.object(LeaseTable, "claim", claim_after_rival), clock_ahead(hours=1):
             self.assertRaises(LeaseLost, holding.__exit__, None, None, None)
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_cancellation_keeps_its_first_reason(self):
         first = LeaseLost("job", 1, 2)
@@ -49,7 +56,11 @@ class LossTest(HoldTest):
         self.assertIs(cancellation.reason, first)
 
     def test_concurrent_confirmations_reacquire_only_once(self):
-        with (holding := hold("job")), later(hours=1, for_all=True), ThreadPoolExecutor() as pool:
+        with (
+            (holding := hold("job")),
+            clock_ahead(hours=1, all_threads=True),
+            ThreadPoolExecutor() as pool,
+        ):
             claim = LeaseTable.claim
 
             def claim_during_confirm(table, name, owner, *, now, ttl):
@@ -68,17 +79,17 @@ class LossTest(HoldTest):
             with self.subTest(name), ExitStack() as stack:
                 stack.enter_context(holding := hold("job", output=self.file))
                 holding.confirm()
-                with later(hours=1), hold(name, output=file) as rival:
+                with clock_ahead(hours=1), hold(name, output=file) as rival:
                     if file:
-                        write(rival, "new")
+                        write_output(rival, "new")
                 self.assertRaises(LeaseLost, holding.confirm)
                 self.assertRaises(LeaseLost, stack.close)
 
     def test_stale_holder_does_not_reacquire_the_expired_lease_of_its_successor(self):
         stale = ExitStack()
         stale.enter_context(hold("job"))
-        with later(hours=1), hold("job"):  # the successor must exit without LeaseLost
-            with self.assertRaises(LeaseLost), later(hours=2):  # both leases have expired
+        with clock_ahead(hours=1), hold("job"):  # the successor must exit without LeaseLost
+            with self.assertRaises(LeaseLost), clock_ahead(hours=2):  # both leases have expired
                 stale.close()
 
     def test_renewal_during_reacquisition_keeps_the_lease(self):
@@ -88,7 +99,7 @@ class LossTest(HoldTest):
             table.renew(Lease(name, owner, 1, now), now=0, ttl=now + ttl)
             return claim(table, name, owner, now=now, ttl=ttl)
 
-        with (holding := hold("job")), later(hours=1):
+        with (holding := hold("job")), clock_ahead(hours=1):
             with mock.patch.object(LeaseTable, "claim", renew_first):
                 holding.confirm()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(1,)])
@@ -96,72 +107,72 @@ class LossTest(HoldTest):
     def test_raised_fence_causes_a_loss(self):
         with self.assertRaises(LeaseLost), hold("run", once=True), FencedSink(self.db) as sink:
             sink.seal("run", 9)
-        self.assert_given_back("run")
+        self.assert_released("run")
 
     def test_takeover_of_the_name_prevents_publishing(self):
         with self.assertRaises(LeaseLost) as caught, hold("job", output=self.file) as held:
-            write(held, "old")
-            with later(hours=1):
-                enter(hold("job"))
+            write_output(held, "old")
+            with clock_ahead(hours=1):
+                run_empty_block(hold("job"))
         self.assertEqual((caught.exception.epoch, caught.exception.current), (1, 2))
         self.assertFalse(self.file.exists())
 
     def test_takeover_of_the_file_prevents_publishing(self):
         with self.assertRaises(LeaseLost), hold("monday", output=self.file, once=True) as held:
-            write(held, "old")
-            with later(hours=1), hold("tuesday", output=self.file) as rival:
-                write(rival, "new")
+            write_output(held, "old")
+            with clock_ahead(hours=1), hold("tuesday", output=self.file) as rival:
+                write_output(rival, "new")
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("monday", "tuesday", self.file_resource)
+        self.assert_released("monday", "tuesday", self.file_resource)
 
     def test_write_error_after_a_takeover_becomes_lease_lost(self):
         with self.assertRaises(LeaseLost), hold("monday", output=self.file) as held:
-            with later(hours=1), hold("tuesday", output=self.file) as rival:
-                write(rival, "new")
-            write(held, "old")  # the rival removed this staging directory
+            with clock_ahead(hours=1), hold("tuesday", output=self.file) as rival:
+                write_output(rival, "new")
+            write_output(held, "old")  # the rival removed this staging directory
             self.fail("the stale holder could still write")
 
     def test_takeover_on_entry_raises_lease_lost(self):
         def mkdir_then_take_over(path, mode):
             patch.stop()
             os.mkdir(path, mode)
-            with later(hours=1), hold("tuesday", output=self.file) as rival:
-                write(rival, "new")
+            with clock_ahead(hours=1), hold("tuesday", output=self.file) as rival:
+                write_output(rival, "new")
 
         patch = mock.patch("os.mkdir", mkdir_then_take_over)
         patch.start()
-        self.assertRaises(LeaseLost, enter, hold("monday", output=self.file))
+        self.assertRaises(LeaseLost, run_empty_block, hold("monday", output=self.file))
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("monday", self.file_resource)
+        self.assert_released("monday", self.file_resource)
 
     def test_takeover_sets_the_lost_event(self):
-        with self.assertRaises(LeaseLost), hold("job", ttl=SHORT) as held:
+        with self.assertRaises(LeaseLost), hold("job", ttl=SHORT_TTL_SECONDS) as held:
             with LeaseTable(self.db) as leases:
                 leases.advance("job", 9)
-            self.assertTrue(held.lost.wait(LIMIT))
+            self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
 
     def test_exceeding_the_limit_frees_the_lease_and_publishes_nothing(self):
         with self.assertRaisesRegex(TimeoutError, "'job' has taken longer than 0.1 s"):
-            with hold("job", output=self.file, limit=0.1, ttl=SHORT) as held:
-                write(held, "late")
-                self.assertTrue(held.lost.wait(LIMIT))
-                with hold("job", output=self.file, wait=LIMIT) as successor:
-                    write(successor, "new")
+            with hold("job", output=self.file, limit=0.1, ttl=SHORT_TTL_SECONDS) as held:
+                write_output(held, "late")
+                self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
+                with hold("job", output=self.file, wait=TIMEOUT_SECONDS) as successor:
+                    write_output(successor, "new")
         self.assertEqual(self.file.read_text(), "new")
-        self.assert_given_back("job")
+        self.assert_released("job")
 
     def test_rival_with_another_database_still_fences_off_the_file(self):
         with self.assertRaises(LeaseLost), hold("job", output=self.file) as held:
-            write(held, "old")
+            write_output(held, "old")
             with hold("job", output=self.file, db=self.folder / "other.db") as rival:
-                write(rival, "new")
+                write_output(rival, "new")
         self.assertEqual(self.file.read_text(), "new")
 
     def test_file_stays_fenced_after_the_database_is_replaced(self):
         with self.assertRaises(LeaseLost), hold("monday", output=self.file) as held:
-            write(held, "old")
+            write_output(held, "old")
             for path in self.folder.glob("jobs.db*"):
                 path.rename(self.folder / f"moved-{path.name}")
             with hold("tuesday", output=self.file) as rival:
-                write(rival, "new")
+                write_output(rival, "new")
         self.assertEqual(self.file.read_text(), "new")

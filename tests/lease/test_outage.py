@@ -15,48 +15,52 @@ from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue.api import add, cancel
 from leases import LeaseTable
 from tests.support.commands import CommandTest
-from tests.support.holds import LIMIT, SHORT, HoldTest, enter
+from tests.support.holds import SHORT_TTL_SECONDS, TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 
 LOCKED = sqlite3.OperationalError("database is locked")
 
 
-class LockedDatabaseTest(HoldTest):
+class LockedDatabaseTest(HoldTestCase):
     """Another connection holds the write lock."""
 
     def setUp(self):
         super().setUp()
-        enter(hold("job"))  # creates the tables
+        run_empty_block(hold("job"))  # creates the tables
         self.blocker = sqlite3.connect(self.db, isolation_level=None)
         self.addCleanup(self.blocker.close)
         self.blocker.execute("BEGIN IMMEDIATE")
 
     def test_wait_also_covers_a_locked_database(self):
         with ThreadPoolExecutor() as pool:
-            waiter = pool.submit(enter, hold("job", ttl=SHORT, wait=LIMIT))
+            waiter = pool.submit(
+                run_empty_block, hold("job", ttl=SHORT_TTL_SECONDS, wait=TIMEOUT_SECONDS)
+            )
             try:
-                self.assertRaises(FutureTimeoutError, waiter.result, 3 * SHORT)
+                self.assertRaises(FutureTimeoutError, waiter.result, 3 * SHORT_TTL_SECONDS)
             finally:
                 self.blocker.execute("ROLLBACK")
-            self.assertEqual(waiter.result(LIMIT).epoch, 2)
+            self.assertEqual(waiter.result(TIMEOUT_SECONDS).epoch, 2)
 
     def test_timeout_raises_the_database_error_and_names_the_lock_holder(self):
         start = time.monotonic()
         with ThreadPoolExecutor() as pool:
-            waiter = pool.submit(enter, hold("job", ttl=SHORT, wait=2 * SHORT))
+            waiter = pool.submit(
+                run_empty_block, hold("job", ttl=SHORT_TTL_SECONDS, wait=2 * SHORT_TTL_SECONDS)
+            )
             try:
-                message = str(waiter.exception(LIMIT / 3))
+                message = str(waiter.exception(TIMEOUT_SECONDS / 3))
                 self.assertIn("is locked", message)
                 if os.path.exists("/proc/locks"):
                     self.assertRegex(message, f"is locked.*process {os.getpid()} ")
             finally:
                 self.blocker.execute("ROLLBACK")
-        self.assertGreaterEqual(time.monotonic() - start, 2 * SHORT)
+        self.assertGreaterEqual(time.monotonic() - start, 2 * SHORT_TTL_SECONDS)
 
     def test_release_is_skipped_after_completion_timed_out(self):
         self.blocker.execute("ROLLBACK")
         with self.assertRaisesRegex(sqlite3.OperationalError, "is locked"):
             with mock.patch.object(LeaseTable, "release") as release:
-                with hold("job", ttl=SHORT, once=True):
+                with hold("job", ttl=SHORT_TTL_SECONDS, once=True):
                     self.blocker.execute("BEGIN IMMEDIATE")
         release.assert_not_called()
 
@@ -71,40 +75,40 @@ class LockedDatabaseTest(HoldTest):
 
     def test_async_wait_also_covers_a_locked_database(self):
         async def wait():
-            async with coroutines.hold("job", ttl=SHORT, wait=LIMIT) as held:
+            async with coroutines.hold("job", ttl=SHORT_TTL_SECONDS, wait=TIMEOUT_SECONDS) as held:
                 return held.epoch
 
         async def main():
             waiter = asyncio.create_task(wait())
-            await asyncio.wait([waiter], timeout=3 * SHORT)
+            await asyncio.wait([waiter], timeout=3 * SHORT_TTL_SECONDS)
             self.blocker.execute("ROLLBACK")
             self.assertEqual(await waiter, 2)
 
         asyncio.run(main())
 
 
-class PermanentErrorTest(HoldTest):
+class PermanentErrorTest(HoldTestCase):
     def test_invalid_database_file_is_not_retried(self):
         self.db.write_text("All is well." * 100)
-        holding = hold("job", wait=LIMIT)
+        holding = hold("job", wait=TIMEOUT_SECONDS)
         holding.sleep = lambda _: self.fail("retried a permanent error")
-        self.assertRaises(sqlite3.DatabaseError, enter, holding)
+        self.assertRaises(sqlite3.DatabaseError, run_empty_block, holding)
 
     def test_cancelled_job_is_not_retried(self):
         add("job")
         cancel("job")
 
         async def main():
-            async with coroutines.hold("job", once=True, wait=LIMIT):
+            async with coroutines.hold("job", once=True, wait=TIMEOUT_SECONDS):
                 self.fail("the block must not run")
 
         with mock.patch("asyncio.sleep", side_effect=AssertionError("retried a cancelled job")):
             self.assertRaisesRegex(Taken, "was cancelled", asyncio.run, main())
 
 
-class OutageReportTest(HoldTest):
+class OutageReportTest(HoldTestCase):
     def test_outage_is_reported_once_on_entry_and_once_on_exit(self):
-        holding = hold("job", once=True, wait=LIMIT)
+        holding = hold("job", once=True, wait=TIMEOUT_SECONDS)
         reported = []
         holding.tell = reported.append
         holding.sleep = lambda _: None
@@ -121,7 +125,7 @@ class OutageReportTest(HoldTest):
             mock.patch.object(LeaseKeeper, "confirm", side_effect=[LOCKED, None] * 2),
             mock.patch.object(LeaseKeeper, "complete", side_effect=[False, True]),
         ):
-            enter(holding)
+            run_empty_block(holding)
         self.assertEqual(reported, [LOCKED, LOCKED])
 
 
@@ -129,19 +133,19 @@ class WaitingCommandTest(CommandTest):
     def test_success_is_recorded_after_an_outage_longer_than_the_ttl(self):
         script = "echo > started; until [ -e go ]; do sleep 0.02; done"
         process = self.start("run", "a", "--once", "--ttl", "1", "--", "sh", "-c", script)
-        self.read("started")
+        self.wait_for_text("started")
         with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
             blocker.execute("BEGIN IMMEDIATE")
             (self.folder / "go").touch()
             assert process.stderr
             self.assertRegex(process.stderr.readline(), "^leases: database is locked.*; waiting\n$")
             time.sleep(2)  # longer than another ttl
-        self.assertEqual(process.communicate(timeout=LIMIT), ("", ""))
+        self.assertEqual(process.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
         self.assertEqual(process.returncode, 0)
-        self.assertEqual(self.stored("SELECT result FROM lease"), [("done",)])
+        self.assertEqual(self.query("SELECT result FROM lease"), [("done",)])
 
     def test_outage_is_reported_once_with_the_lock_holder(self):
-        self.here("run", "a", "true")
+        self.run_in_process("run", "a", "true")
         with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
             blocker.execute("BEGIN IMMEDIATE")
             arguments = "--ttl", "0.5", "--wait", "20s", "echo", "worked"
@@ -150,5 +154,5 @@ class WaitingCommandTest(CommandTest):
             holder = f" process {os.getpid()} .*;" if os.path.exists("/proc/locks") else ""
             message = waiter.stderr.readline()
             self.assertRegex(message, f"^leases: database is locked .*;{holder} waiting\n$")
-            time.sleep(2 * SHORT)  # long enough for another retry
-        self.assertEqual(waiter.communicate(timeout=LIMIT), ("worked\n", ""))
+            time.sleep(2 * SHORT_TTL_SECONDS)  # long enough for another retry
+        self.assertEqual(waiter.communicate(timeout=TIMEOUT_SECONDS), ("worked\n", ""))

@@ -17,12 +17,18 @@ from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.keeper import LeaseKeeper, acquire
 from leasekit.lease.renewal import RenewalScheduler
 from leases import LeaseTable
-from tests.support.holds import LIMIT, SHORT, HoldTest, later, write
+from tests.support.holds import (
+    SHORT_TTL_SECONDS,
+    TIMEOUT_SECONDS,
+    HoldTestCase,
+    clock_ahead,
+    write_output,
+)
 
 LOCKED = sqlite3.OperationalError("database is locked")
 
 
-class RenewalTestCase(HoldTest):
+class RenewalTestCase(HoldTestCase):
     def deadlines(self):
         return dict(self.rows("SELECT resource, deadline FROM lease"))
 
@@ -36,7 +42,7 @@ class RenewalTestCase(HoldTest):
         """Acquire leases for independent pieces of work, and renew them with one scheduler."""
         backend = locate()
         with (
-            closing(backend.session(LIMIT)) as session,
+            closing(backend.session(TIMEOUT_SECONDS)) as session,
             closing(RenewalScheduler(backend, ttl_ms)) as scheduler,
         ):
             keepers = [acquire(session, name, ttl_ms, Cancellation()) for name in names]
@@ -48,8 +54,8 @@ class RenewalTestCase(HoldTest):
 class RenewalThreadTest(RenewalTestCase):
     def test_hold_renews_its_name_and_its_file_in_one_thread(self):
         before = set(threading.enumerate())
-        with hold("job", output=self.file, ttl=SHORT) as held:
-            write(held, "")
+        with hold("job", output=self.file, ttl=SHORT_TTL_SECONDS) as held:
+            write_output(held, "")
             self.wait_for_renewal("job", self.file_resource)
             self.assertEqual(len(set(threading.enumerate()) - before), 1)
 
@@ -60,7 +66,7 @@ class RenewalThreadTest(RenewalTestCase):
         all_renewed = asyncio.Event()
 
         async def handler(held):
-            write(held, "")
+            write_output(held, "")
             started.append(held.name)
             if len(started) == 8:
                 all_renewed.set()  # takes effect when this handler yields
@@ -83,7 +89,7 @@ class RenewalThreadTest(RenewalTestCase):
             self.wait_for_renewal()
 
         with self.assertLogs("leasekit"):
-            self.assertEqual(work(handler, ttl=SHORT, attempts=2), [])
+            self.assertEqual(work(handler, ttl=SHORT_TTL_SECONDS, attempts=2), [])
 
     def test_worker_keeps_no_reference_to_finished_jobs(self):
         add(*"abcde")
@@ -108,7 +114,7 @@ class RenewalThreadTest(RenewalTestCase):
 
 class ReclaimTest(RenewalTestCase):
     def test_only_an_expired_and_current_lease_is_reclaimed(self):
-        with closing(locate().session(LIMIT)) as session:
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
             table = session.leases
             past = clock() - 60_000
             expired, superseded, completed = (
@@ -139,7 +145,7 @@ class ReclaimTest(RenewalTestCase):
         backend = locate()
         with (
             mock.patch.object(LeaseKeeper, "renew_or_reclaim") as individual_call,
-            closing(backend.session(LIMIT)) as session,
+            closing(backend.session(TIMEOUT_SECONDS)) as session,
             closing(RenewalScheduler(backend, 6000)) as scheduler,
         ):
             keepers = []
@@ -157,7 +163,7 @@ class LeaseIndependenceTest(RenewalTestCase):
     def test_losing_one_lease_does_not_affect_the_others(self):
         with self.renewing("revoked", "healthy") as (revoked, healthy):
             cancel("revoked")
-            self.assertTrue(revoked.cancellation.lost.wait(LIMIT))
+            self.assertTrue(revoked.cancellation.lost.wait(TIMEOUT_SECONDS))
             self.wait_for_renewal("healthy")
         self.assertIsInstance(revoked.cancellation.reason, Cancelled)
         self.assertIsNone(healthy.cancellation.reason)
@@ -168,7 +174,7 @@ class LeaseIndependenceTest(RenewalTestCase):
                 "CREATE TRIGGER refuse BEFORE UPDATE ON lease WHEN old.resource = 'broken' "
                 "BEGIN SELECT RAISE(ABORT, 'refused'); END"
             )
-            self.assertTrue(broken.cancellation.lost.wait(LIMIT))
+            self.assertTrue(broken.cancellation.lost.wait(TIMEOUT_SECONDS))
             self.wait_for_renewal("healthy")
         self.assertIsInstance(broken.cancellation.reason, sqlite3.IntegrityError)
         self.assertIsNone(healthy.cancellation.reason)
@@ -195,14 +201,17 @@ class RenewalFailureTest(RenewalTestCase):
             with self.subTest(repr(error)), self.renewing(*names) as keepers:
                 with mock.patch.object(SQLiteSession, "renew_unlocked", side_effect=error):
                     for keeper in keepers:
-                        self.assertTrue(keeper.cancellation.lost.wait(LIMIT))
+                        self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
                         self.assertIsInstance(keeper.cancellation.reason, Exception)
 
     def test_hold_does_not_publish_after_the_thread_died(self):
         with mock.patch.object(LeaseTable, "renew", side_effect=MemoryError):
-            with self.assertRaises(MemoryError), hold("job", output=self.file, ttl=SHORT) as held:
-                write(held, "late")
-                self.assertTrue(held.lost.wait(LIMIT))
+            with (
+                self.assertRaises(MemoryError),
+                hold("job", output=self.file, ttl=SHORT_TTL_SECONDS) as held,
+            ):
+                write_output(held, "late")
+                self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
         self.assertFalse(self.file.exists())
 
     def test_worker_starts_a_new_thread_for_the_next_job(self):
@@ -211,17 +220,17 @@ class RenewalFailureTest(RenewalTestCase):
         def handler(held):
             if held.name == "first":
                 with mock.patch.object(LeaseTable, "renew", side_effect=MemoryError):
-                    held.lost.wait(LIMIT)
+                    held.lost.wait(TIMEOUT_SECONDS)
             else:
                 self.wait_for_renewal("second")
 
         with self.assertLogs("leasekit"):
-            self.assertEqual(work(handler, ttl=SHORT, attempts=1), ["first"])
+            self.assertEqual(work(handler, ttl=SHORT_TTL_SECONDS, attempts=1), ["first"])
 
     def test_outage_cancels_the_work_one_ttl_after_the_expiry(self):
         with mock.patch.object(LeaseTable, "renew", side_effect=LOCKED):
             with self.renewing("job", ttl_ms=500) as (keeper,):
-                self.assertTrue(keeper.cancellation.lost.wait(LIMIT))
+                self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
                 # The wall clock and the monotonic clock can differ by a tick.
                 self.assertGreater(clock() - self.deadlines()["job"], 500 - 20)
         self.assertIs(keeper.cancellation.reason, LOCKED)
@@ -230,15 +239,15 @@ class RenewalFailureTest(RenewalTestCase):
         with self.renewing("job", ttl_ms=500) as (keeper,):
             with mock.patch.object(LeaseTable, "renew", side_effect=LOCKED):
                 resumed = time.monotonic()
-                with later(hours=1, for_all=True):
-                    self.assertTrue(keeper.cancellation.lost.wait(LIMIT))
+                with clock_ahead(hours=1, all_threads=True):
+                    self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
         self.assertGreaterEqual(time.monotonic() - resumed, 0.5)
 
     def test_any_database_error_is_retried_until_the_expiry(self):
         error = sqlite3.OperationalError("unable to open database file")
         with mock.patch.object(LeaseTable, "renew", side_effect=error):
             with self.renewing("job") as (keeper,):
-                self.assertTrue(keeper.cancellation.lost.wait(LIMIT))
+                self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
                 self.assertGreaterEqual(clock(), self.deadlines()["job"])
 
     def test_released_lease_is_not_claimed_again_by_a_renewal_in_progress(self):
@@ -246,12 +255,12 @@ class RenewalFailureTest(RenewalTestCase):
 
         def delayed(*arguments, renew_unlocked=SQLiteSession.renew_unlocked):
             started.set()
-            released.wait(LIMIT)
+            released.wait(TIMEOUT_SECONDS)
             return renew_unlocked(*arguments)
 
         with mock.patch.object(SQLiteSession, "renew_unlocked", delayed):
             with self.renewing("job") as (keeper,):
-                self.assertTrue(started.wait(LIMIT))
+                self.assertTrue(started.wait(TIMEOUT_SECONDS))
                 keeper.release()
                 released.set()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(1,)])

@@ -7,7 +7,7 @@ import sys
 import unittest
 
 from leasekit import hold
-from tests.support.holds import LIMIT, ROOT, HoldTest, later, write
+from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase, clock_ahead, write_output
 
 MONDAY_RUN = """
 import os, sys
@@ -41,7 +41,7 @@ except LeaseLost:
 
 
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
-class StalledProcessTest(HoldTest):
+class StalledProcessTest(HoldTestCase):
     """Monday's process stalls, Tuesday's run replaces the file, and Monday's process resumes."""
 
     def test_run_that_stalled_during_its_work_publishes_nothing(self):
@@ -72,10 +72,10 @@ class StalledProcessTest(HoldTest):
         )
         self.addCleanup(monday.kill)
         self.wait_until(lambda: os.waitpid(monday.pid, os.WNOHANG | os.WUNTRACED)[0] != 0)
-        with later(hours=1), hold("tuesday", output=self.file) as held:
-            write(held, "tuesday")
+        with clock_ahead(hours=1), hold("tuesday", output=self.file) as held:
+            write_output(held, "tuesday")
         if signal_number == signal.SIGSTOP:
             monday.send_signal(signal.SIGCONT)
-        stdout, _ = monday.communicate(timeout=LIMIT)
+        stdout, _ = monday.communicate(timeout=TIMEOUT_SECONDS)
         self.assertEqual([path.name for path in self.folder.glob(".*")], [])
         return stdout, self.file.read_text()

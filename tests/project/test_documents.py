@@ -16,7 +16,7 @@ from unittest import mock
 import leases
 import run_experiment
 from experiment.report import markdown
-from tests.support.core import HERE
+from tests.support.core import PROJECT_ROOT
 
 SOURCE_DIRECTORIES = (
     "",
@@ -29,9 +29,9 @@ SOURCE_DIRECTORIES = (
     "tests/chaos",
     "tests/crash",
     *sorted(
-        path.parent.relative_to(HERE).as_posix()
+        path.parent.relative_to(PROJECT_ROOT).as_posix()
         for package in ("leasekit", "experiment", "tools")
-        for path in HERE.glob(f"{package}/*/__init__.py")
+        for path in PROJECT_ROOT.glob(f"{package}/*/__init__.py")
     ),
 )
 PAGE_PATTERNS = (
@@ -47,18 +47,18 @@ COMMAND = re.compile(r"(?:^ *|`|: )(?:[A-Z_]+=\S+ )*(python3 [^`\n]+)", re.MULTI
 def pages() -> Iterator[tuple[Path, str]]:
     """Yield the path and text of each Markdown page."""
     for pattern in PAGE_PATTERNS:
-        for path in sorted(HERE.glob(pattern)):
+        for path in sorted(PROJECT_ROOT.glob(pattern)):
             yield path, path.read_text(encoding="utf-8")
 
 
 def documents() -> Iterator[tuple[str, str]]:
     """Yield the relative path and text of each module docstring and Markdown page."""
     for folder in SOURCE_DIRECTORIES:
-        for path in sorted((HERE / folder).glob("*.py")):
+        for path in sorted((PROJECT_ROOT / folder).glob("*.py")):
             tree = ast.parse(path.read_text(encoding="utf-8"))
-            yield str(path.relative_to(HERE)), ast.get_docstring(tree) or ""
+            yield str(path.relative_to(PROJECT_ROOT)), ast.get_docstring(tree) or ""
     for path, text in pages():
-        yield str(path.relative_to(HERE)), text
+        yield str(path.relative_to(PROJECT_ROOT)), text
 
 
 def commands(text: str) -> Iterator[list[str]]:
@@ -82,7 +82,7 @@ def options(path: Path) -> set[str]:
     names = re.findall(r'(?:(?m:^from )|import_module\(")([\w.]+)', source)
     imported = [path.parent / f"{name.replace('.', '/')}.py" for name in names]
     if any(name.startswith("tests.chaos.") for name in names):  # a launcher in examples/
-        imported += HERE.glob("tests/chaos/*.py")
+        imported += PROJECT_ROOT.glob("tests/chaos/*.py")
     sources = [source, *(file.read_text(encoding="utf-8") for file in imported if file.is_file())]
     return {*re.findall(r'"(--\w[\w-]*)"', "".join(sources))}
 
@@ -100,14 +100,14 @@ class DocumentedCommandsTest(unittest.TestCase):
         for file, text in documents():
             for script, *arguments in commands(text):
                 with self.subTest(file, script=script, arguments=arguments):
-                    path = HERE / script
+                    path = PROJECT_ROOT / script
                     if path.parent.is_dir():
                         self.assertTrue(path.is_file(), f"{script} does not exist")
                         named = {argument for argument in arguments if argument.startswith("--")}
                         self.assertLessEqual(named, options(path))
                     for argument in arguments:
-                        if argument.endswith(".py") and (HERE / argument).parent.is_dir():
-                            self.assertTrue((HERE / argument).is_file(), argument)
+                        if argument.endswith(".py") and (PROJECT_ROOT / argument).parent.is_dir():
+                            self.assertTrue((PROJECT_ROOT / argument).is_file(), argument)
                     if script == "run_experiment.py":
                         run_experiment.parse_arguments(arguments)
                     seen.add((script, *arguments))
@@ -115,13 +115,15 @@ class DocumentedCommandsTest(unittest.TestCase):
         self.assertGreaterEqual(len(seen), 9)
 
     def test_documented_options_exist(self) -> None:
-        programs = [path for folder in SOURCE_DIRECTORIES for path in (HERE / folder).glob("*.py")]
+        programs = [
+            path for folder in SOURCE_DIRECTORIES for path in (PROJECT_ROOT / folder).glob("*.py")
+        ]
         etcd_options = {"--auto-compaction-retention", "--max-request-bytes"}
         known = etcd_options.union(*map(options, programs))
         for path, text in pages():
             quoted = re.findall(r"`(.*?)`", re.sub(r"(?s)```.*?```", "", text))
             named = set(re.findall(r"(--[a-z][\w-]*)", " ".join(quoted)))
-            with self.subTest(path.relative_to(HERE)):
+            with self.subTest(path.relative_to(PROJECT_ROOT)):
                 self.assertLessEqual(named, known)
 
     def test_library_doctest_passes(self) -> None:
@@ -147,16 +149,16 @@ class GeneratedBlocksTest(unittest.TestCase):
     def test_outdated_block_is_reported_and_rewritten_only_on_request(self) -> None:
         blocks = {"page.md": {"a": "new"}}
         for write, content in ((False, "old"), (True, "new")):
-            self.assertEqual(markdown.put(blocks, write), ["page.md: a"])
+            self.assertEqual(markdown.update_blocks(blocks, write), ["page.md: a"])
             expected = f"<!-- begin a -->\n{content}\n<!-- end a -->\nrest\n"
             self.assertEqual(self.page.read_text(), expected)
-        self.assertEqual(markdown.put(blocks), [])
+        self.assertEqual(markdown.update_blocks(blocks), [])
 
     def test_missing_or_duplicate_marker_is_rejected(self) -> None:
         for text in ("", self.page.read_text() * 2, "<!-- begin a -->", "<!-- end a -->"):
             self.page.write_text(text)
             with self.assertRaisesRegex(ValueError, "page.md must contain .* a --> exactly once"):
-                markdown.put({"page.md": {"a": "new"}})
+                markdown.update_blocks({"page.md": {"a": "new"}})
             self.assertEqual(self.page.read_text(), text)
 
 
@@ -164,22 +166,24 @@ class CrossReferencesTest(unittest.TestCase):
     def test_link_targets_and_named_files_exist(self) -> None:
         for path, text in pages():
             for name in re.findall(r"\]\((?!http)([^)#]+)(?:#[^)]*)?\)", text):
-                with self.subTest(path.relative_to(HERE), link=name):
+                with self.subTest(path.relative_to(PROJECT_ROOT), link=name):
                     self.assertTrue((path.parent / name).exists())
             for name in re.findall(r"`(\w[\w/]*\.(?:py|json))`", text):
-                with self.subTest(path.relative_to(HERE), file=name):
-                    folders = path.parent, HERE, HERE / "experiment"
+                with self.subTest(path.relative_to(PROJECT_ROOT), file=name):
+                    folders = path.parent, PROJECT_ROOT, PROJECT_ROOT / "experiment"
                     self.assertTrue(any((folder / name).exists() for folder in folders))
 
     def test_manual_pages_named_in_source_files_exist(self):
         for folder in SOURCE_DIRECTORIES:
-            for path in (HERE / folder).glob("*.py"):
+            for path in (PROJECT_ROOT / folder).glob("*.py"):
                 for name in re.findall(r"(?<!/)docs/[\w/-]+\.\w+", path.read_text("utf-8")):
-                    self.assertTrue((HERE / name).is_file(), f"{path.name} refers to {name}")
+                    self.assertTrue(
+                        (PROJECT_ROOT / name).is_file(), f"{path.name} refers to {name}"
+                    )
 
     def test_index_lists_every_page(self):
-        index = (HERE / "docs" / "README.md").read_text(encoding="utf-8")
-        for path in HERE.glob("docs/*/*.md"):
+        index = (PROJECT_ROOT / "docs" / "README.md").read_text(encoding="utf-8")
+        for path in PROJECT_ROOT.glob("docs/*/*.md"):
             self.assertIn(f"({path.parent.name}/{path.name})", index)
 
     def test_link_anchors_match_headings(self) -> None:
@@ -190,24 +194,26 @@ class CrossReferencesTest(unittest.TestCase):
                 with self.subTest(f"{path.parent.name}: {target}#{anchor}"):
                     self.assertIn(anchor, anchors(target_path.read_text(encoding="utf-8")))
                 seen += 1
-        self.assertTrue(seen > 10 or not (HERE / "examples").is_dir(), seen)
+        self.assertTrue(seen > 10 or not (PROJECT_ROOT / "examples").is_dir(), seen)
 
     def test_documented_names_are_defined_in_their_files(self) -> None:
         seen = 0
         for path, text in pages():
             for names, file in re.findall(r"((?:`\w+` (?:and of )?)+)in `([\w/]+\.py)`", text):
-                target_path = path.parent / file if (path.parent / file).is_file() else HERE / file
+                target_path = (
+                    path.parent / file if (path.parent / file).is_file() else PROJECT_ROOT / file
+                )
                 source = target_path.read_text(encoding="utf-8")
                 for name in re.findall(r"\w+", names.replace("and of", "")):
                     with self.subTest(f"{path.parent.name}: {name} in {file}"):
                         self.assertRegex(source, rf"(?m)^(def |class )?{name}\b")
                     seen += 1
-        self.assertTrue(seen >= 5 or not (HERE / "docs").is_dir(), seen)
+        self.assertTrue(seen >= 5 or not (PROJECT_ROOT / "docs").is_dir(), seen)
 
     def test_interleaving_count_matches_results_json(self) -> None:
-        results = json.loads((HERE / "results.json").read_text(encoding="utf-8"))
+        results = json.loads((PROJECT_ROOT / "results.json").read_text(encoding="utf-8"))
         rows = [*results["guarantees"].values()]
         rows += [row for cases in results["restores"].values() for row in cases.values()]
         schedules = sum(row["split"]["schedules"] for row in rows)
-        page = (HERE / "docs" / "concepts" / "model-checker.md").read_text(encoding="utf-8")
+        page = (PROJECT_ROOT / "docs" / "concepts" / "model-checker.md").read_text(encoding="utf-8")
         self.assertIn(f"about {schedules / 1e9:.1f} billion interleavings", page)

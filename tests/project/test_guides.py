@@ -13,12 +13,12 @@ from typing import Any
 from unittest import mock
 
 import leases
-from experiment.report.markdown import put
+from experiment.report.markdown import update_blocks
 from leases import Fenced, Lease
 from run_experiment import DESCRIPTIONS
 from tests.conformance.contract import contract
 from tests.project.documentation import code_blocks
-from tests.support.core import HERE, DatabaseTest, lease
+from tests.support.core import PROJECT_ROOT, DatabaseTest, lease
 from tools.regenerate import experiment_blocks
 
 
@@ -33,7 +33,7 @@ class GuideCodeTest(DatabaseTest):
         self.addCleanup(patcher.stop)
 
     def read_page(self, page: str) -> str:
-        return (HERE / page).read_text(encoding="utf-8")
+        return (PROJECT_ROOT / page).read_text(encoding="utf-8")
 
     def load_page(self, page: str = "docs/guides/library.md") -> dict[str, Any]:
         """Run a page's Python blocks as one module, and return its namespace."""
@@ -43,7 +43,7 @@ class GuideCodeTest(DatabaseTest):
         return namespace
 
     def test_generated_blocks_are_up_to_date(self) -> None:
-        outdated = put(experiment_blocks(), write=False)
+        outdated = update_blocks(experiment_blocks(), write=False)
         self.assertEqual(outdated, [], "run python3 -m tools.regenerate")
 
     def test_each_claim_of_the_article_has_a_scenario(self) -> None:
@@ -66,7 +66,7 @@ class GuideCodeTest(DatabaseTest):
         self.assertEqual(run_once("report/1", "A", lambda lease: "text"), "done")
         self.assertEqual(run_once("report/1", "B", lambda lease: "other"), "taken or done")
         self.assertEqual(self.stored("SELECT result FROM lease"), [("text",)])
-        self.assertEqual(self.sunk(), [("report/1", 1, 1, 0, "text")])
+        self.assertEqual(self.stored_sink_rows(), [("report/1", 1, 1, 0, "text")])
 
     def test_run_once_reports_a_takeover(self) -> None:
         namespace = self.load_page()
@@ -77,7 +77,7 @@ class GuideCodeTest(DatabaseTest):
             return "old"
 
         self.assertEqual(namespace["run_once"]("r", "A", superseded_work), "lost")
-        self.assertEqual(self.sunk(), [("r", 2, 2, 0, "new")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 2, 0, "new")])
 
     def test_work_long_stores_the_last_step_and_completes(self) -> None:
         work_long = self.load_page()["work_long"]
@@ -85,7 +85,7 @@ class GuideCodeTest(DatabaseTest):
         self.assertEqual(work_long("report/1", "A", steps), "done")
         self.assertEqual(work_long("report/1", "B", steps), "taken or done")
         self.assertEqual(self.stored("SELECT result FROM lease"), [("whole",)])
-        self.assertEqual(self.sunk(), [("report/1", 1, 1, 1, "whole")])
+        self.assertEqual(self.stored_sink_rows(), [("report/1", 1, 1, 1, "whole")])
 
     def test_work_long_stops_after_a_takeover(self) -> None:
         namespace = self.load_page()
@@ -100,12 +100,12 @@ class GuideCodeTest(DatabaseTest):
 
         steps = [lambda: "first", superseded_work, partial(self.fail, "the stale worker continued")]
         self.assertEqual(namespace["work_long"]("r", "A", steps), "lost")
-        self.assertEqual(self.sunk(), [("r", 2, 2, 0, "new")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 2, 0, "new")])
 
     def test_finish_commits_data_and_result_atomically(self) -> None:
         namespace = self.load_page()
         table = self.table()
-        self.plain().execute("CREATE TABLE delivery (id, amount)")
+        self.connect().execute("CREATE TABLE delivery (id, amount)")
         lease = table.claim("r", "A", now=0, ttl=10)
         namespace["now"] = mock.Mock(side_effect=[9, 10])  # the lease expires inside the block
         with self.assertRaises(TimeoutError):

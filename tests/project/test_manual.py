@@ -41,7 +41,7 @@ class PythonExamplesTest(ExampleTest):
 
     def test_hold_guide(self):
         self.check_page("docs/guides/python.md")
-        self.assertEqual(self.stored("SELECT * FROM total"), [("2026-12-02", 42)])
+        self.assertEqual(self.query("SELECT * FROM total"), [("2026-12-02", 42)])
 
     def test_sink_in_the_lease_database_rejects_a_cancelled_holder(self):
         with self.assertRaises(Fenced), hold("a", db=self.db) as held, FencedSink(self.db) as sink:
@@ -80,11 +80,11 @@ class ShellExamplesTest(ExampleTest):
         self.leases("add", "a")
         work = "work", "--attempts", "1", "--", "sh", "-c"
         worker = self.start(*work, "echo first >> runs; exec sleep 60")
-        self.read("runs")
+        self.wait_for_text("runs")
         worker.terminate()
         worker.wait(30)
         self.assertEqual(self.leases(*work, "echo second >> runs"), (0, "", ""))
-        self.assertEqual(self.read("runs"), "first\nsecond\n")
+        self.assertEqual(self.wait_for_text("runs"), "first\nsecond\n")
         (job,) = status("a", db=self.db).jobs
         self.assertEqual((job.state, job.attempts), ("done", 1))
 

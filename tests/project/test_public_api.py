@@ -11,9 +11,9 @@ from pathlib import Path
 import leasekit
 import leases
 from tests.project.exports import describe
-from tests.project.test_released import released
-from tests.support.holds import LIMIT, ROOT
-from tests.support.queues import QueueTest
+from tests.project.test_released import extract_release
+from tests.support.holds import ROOT, TIMEOUT_SECONDS
+from tests.support.queues import QueueTestCase
 
 RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d"
 POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
@@ -22,7 +22,7 @@ KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
 
 def exports(root):
     command = [sys.executable, ROOT / "tests/project/exports.py", root]
-    return json.loads(subprocess.check_output(command, timeout=LIMIT))
+    return json.loads(subprocess.check_output(command, timeout=TIMEOUT_SECONDS))
 
 
 def incompatibilities(old, new):
@@ -69,7 +69,7 @@ class ReleasedExportsTest(unittest.TestCase):
         current = exports(ROOT)
         problems = []
         for revision in RELEASES:
-            old = exports(released(self, revision))
+            old = exports(extract_release(self, revision))
             self.assertIn("leases:LeaseTable.claim", old)
             for name, parameters in old.items():
                 if name not in current:
@@ -80,7 +80,7 @@ class ReleasedExportsTest(unittest.TestCase):
         self.assertEqual(problems, [])
 
 
-class PublicApiTest(QueueTest):
+class PublicApiTest(QueueTestCase):
     def test_retry_accepts_the_keyword_name(self):
         leasekit.add("a", "b")
         self.work(lambda held: 1 / 0, attempts=1)

@@ -17,10 +17,10 @@ from typing import Any
 
 from leases import Lease, reconcile, take_over
 from tests.project.documentation import code_blocks
-from tests.support.core import HERE, DatabaseTest, in_a_thread
-from tests.support.spawned import FOREVER
+from tests.support.core import PROJECT_ROOT, DatabaseTest, run_in_thread
+from tests.support.spawned import TIMEOUT_SECONDS
 
-GUIDE = HERE / "docs" / "guides" / "library.md"
+GUIDE = PROJECT_ROOT / "docs" / "guides" / "library.md"
 RECIPES = GUIDE.with_name("library-recipes.md")
 
 
@@ -76,7 +76,7 @@ class GuideTest(ClockTest):
             return "late"
 
         self.assertEqual(self.call("run_once", "r", "A", slow_work), "lost")
-        self.assertEqual(self.sunk(), [("r", 1, 1, 0, "late")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "late")])
         self.assertEqual(self.call("run_once", "r", "B", lambda lease: "new"), "done")
 
 
@@ -151,11 +151,11 @@ class BatchRecipeTest(RecipeTest):
         self.tick = 10
         self.assertRaises(TimeoutError, self.finish_and_claim_next, lease)
         self.assertEqual(self.stored(), [("r", "A", 1, 10, None)])
-        self.assertEqual(self.sunk(), [("r", 1, 0, 0, None)])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 0, 0, None)])
         self.tick = 9
         self.assertEqual(self.finish_and_claim_next(lease), Lease("next", "A", 1, 19))
         self.assertEqual([row.result for row in self.leases.rows()], [None, "v"])
-        self.assertEqual(self.sunk(), [("next", 1, 0, 0, None), ("r", 1, 1, 0, "v")])
+        self.assertEqual(self.stored_sink_rows(), [("next", 1, 0, 0, None), ("r", 1, 1, 0, "v")])
 
 
 class CleanupRecipeTest(RecipeTest):
@@ -172,28 +172,28 @@ class CleanupRecipeTest(RecipeTest):
         self.leases.claim("open", "A", now=0, ttl=1)
         self.call("delete_completed", self.path, 21)
         self.assertEqual(self.stored(), [("open", "A", 1, 1, None)])
-        self.assertEqual(self.sunk(), [("r", 2, 0, 0, None)])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 0, 0, None)])
         self.assertEqual(self.fenced_sink.write("r", self.stale_lease.epoch, "old"), "stale")
 
     def test_recent_rows_are_kept(self) -> None:
         self.call("delete_completed", self.path, 20)
         self.assertEqual(self.stored(), [("r", "B", 2, 20, "new")])
-        self.assertEqual(self.sunk(), [("r", 2, 2, 0, "new")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 2, 2, 0, "new")])
 
     def test_deleted_job_is_claimed_again_above_the_fence(self) -> None:
         self.call("delete_completed", self.path, 21)
         self.assertEqual(self.take("C"), Lease("r", "C", 3, 20))
 
     def test_deleting_a_sink_row_admits_stale_writes(self) -> None:
-        with closing(self.plain()) as connection:
+        with closing(self.connect()) as connection:
             connection.execute("DELETE FROM sink WHERE resource = 'r'")
         self.assertEqual(self.fenced_sink.write("r", self.stale_lease.epoch, "old"), "written")
-        self.assertEqual(self.sunk(), [("r", 1, 1, 0, "old")])
+        self.assertEqual(self.stored_sink_rows(), [("r", 1, 1, 0, "old")])
         self.assertEqual(self.stored(), [("r", "B", 2, 20, "new")])
 
     def test_deleting_an_unfinished_row_reuses_its_epoch(self) -> None:
         first = self.leases.claim("open", "A", now=0, ttl=90)
-        with closing(self.plain()) as connection:
+        with closing(self.connect()) as connection:
             connection.execute("DELETE FROM lease WHERE resource = 'open'")
         second = self.leases.claim("open", "A", now=0, ttl=90)
         self.assertEqual(first, second)
@@ -216,7 +216,7 @@ class ThreadRecipeTest(RecipeTest):
 
     def test_lease_table_cannot_be_used_in_another_thread(self) -> None:
         with self.assertRaises(sqlite3.ProgrammingError):
-            in_a_thread(partial(self.leases.claim, "r", "A", now=0, ttl=10))
+            run_in_thread(partial(self.leases.claim, "r", "A", now=0, ttl=10))
         self.assertEqual(self.stored(), [])
 
 
@@ -227,7 +227,7 @@ class InspectionRecipeTest(RecipeTest):
         (command,) = self.blocks("sh")
         command = command.replace("python3", f'"{sys.executable}"', 1)
         result = subprocess.run(
-            command, shell=True, capture_output=True, timeout=FOREVER, text=True
+            command, shell=True, capture_output=True, timeout=TIMEOUT_SECONDS, text=True
         )
         self.assertEqual(result.stderr, "")
         self.assertEqual(

@@ -36,8 +36,8 @@ class ReferenceTest(CommandTest):
         leasekit.add("a", db=self.db)
         sections = re.findall(r"(?s)## Table `(\w+)`(.*?)(?=##)", read_page("reference/schemas.md"))
         actual = {
-            table: [name for _id, name, *_ in self.stored(f"PRAGMA table_info({table})")]
-            for (table,) in self.stored("SELECT name FROM sqlite_master WHERE type = 'table'")
+            table: [name for _id, name, *_ in self.query(f"PRAGMA table_info({table})")]
+            for (table,) in self.query("SELECT name FROM sqlite_master WHERE type = 'table'")
         }
         self.assertEqual({table: first_column(text) for table, text in sections}, actual)
 

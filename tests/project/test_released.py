@@ -17,8 +17,8 @@ from typing import Any
 
 from leases import FencedSink, Lease, LeaseTable, reconcile
 from tests.project.documentation import ExampleTest, code_blocks
-from tests.support.core import HERE, DatabaseTest
-from tests.support.spawned import FOREVER
+from tests.support.core import PROJECT_ROOT, DatabaseTest
+from tests.support.spawned import TIMEOUT_SECONDS
 
 RELEASES = ("7e46e8c", "9fd2f36")
 # This release corrupts SQLite files under contention, so it must never race against another.
@@ -109,7 +109,7 @@ class ReleasedFormatTest(DatabaseTest):
                 self.assertEqual(sink.write("done", 1, "old"), "stale")
                 self.assertEqual(reconcile(table, sink), [])
             self.assertEqual(self.stored()[0], ("done", "A", 2, 20, "new"))
-            self.assertEqual(self.sunk()[0], ("done", 2, 2, 0, "new"))
+            self.assertEqual(self.stored_sink_rows()[0], ("done", 2, 2, 0, "new"))
             self.assertEqual(schema(self.path), before)
 
     def test_new_database_has_the_released_schema(self) -> None:
@@ -129,13 +129,13 @@ class ReleasedFormatTest(DatabaseTest):
         self.assertEqual(store._deadline(3, 10), 13)
 
 
-def released(test: unittest.TestCase, revision: str) -> Path:
+def extract_release(test: unittest.TestCase, revision: str) -> Path:
     """Extract a release from the Git history into a temporary directory, and return its path."""
     folder = tempfile.TemporaryDirectory(prefix="leases-test-")
     test.addCleanup(folder.cleanup)
-    command = ["git", "-C", str(HERE), "archive", "--format=zip", revision]
+    command = ["git", "-C", str(PROJECT_ROOT), "archive", "--format=zip", revision]
     try:
-        result = subprocess.run(command, check=True, capture_output=True, timeout=FOREVER)
+        result = subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
     except (OSError, subprocess.CalledProcessError):
         test.skipTest("the Git history is missing")
     with zipfile.ZipFile(io.BytesIO(result.stdout)) as archive:
@@ -161,9 +161,13 @@ class MixedReleasesTest(DatabaseTest):
         )
 
     def test_workers_of_all_releases_do_each_job_once(self) -> None:
-        libraries = [*(released(self, revision) for revision in RELEASES), HERE, HERE]
+        libraries = [
+            *(extract_release(self, revision) for revision in RELEASES),
+            PROJECT_ROOT,
+            PROJECT_ROOT,
+        ]
         with self.table(), self.sink():
-            self.plain().execute("CREATE TABLE done (name PRIMARY KEY, owner)")
+            self.connect().execute("CREATE TABLE done (name PRIMARY KEY, owner)")
         with ExitStack() as stack:
             workers = [
                 self.start(library, owner) for library, owner in zip(libraries, "ABCD", strict=True)
@@ -174,7 +178,7 @@ class MixedReleasesTest(DatabaseTest):
             for worker in workers:
                 print(file=worker.stdin, flush=True)
             for worker in workers:
-                self.assertEqual(worker.communicate(timeout=FOREVER), ("", ""))
+                self.assertEqual(worker.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
         done = dict(self.stored("SELECT name, owner FROM done"))
         self.assertEqual(len(done), 60)
         self.assertEqual(dict(self.stored("SELECT resource, result FROM lease")), done)
@@ -186,13 +190,13 @@ class MixedReleasesTest(DatabaseTest):
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
     def test_the_unsafe_release_and_this_one_can_use_a_file_in_turn(self):
-        old = released(self, UNSAFE_RELEASE)
-        for name, libraries in ("upgrade", (old, HERE)), ("downgrade", (HERE, old)):
+        old = extract_release(self, UNSAFE_RELEASE)
+        for name, libraries in ("upgrade", (old, PROJECT_ROOT)), ("downgrade", (PROJECT_ROOT, old)):
             self.path = self.folder / f"{name}.db"
             self.stored("CREATE TABLE done (name PRIMARY KEY, owner)")
             for library, owner in zip(libraries, "AB", strict=True):
                 with self.start(library, owner) as worker:
-                    self.assertEqual(worker.communicate("\n", FOREVER), ("ready\n", ""))
+                    self.assertEqual(worker.communicate("\n", TIMEOUT_SECONDS), ("ready\n", ""))
             self.assertEqual(self.stored("SELECT result FROM lease"), [("A",)] * 60)
             self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
@@ -201,7 +205,7 @@ class ReleasedProgramsTest(DatabaseTest):
     """The functions in the first release's README work with the current library."""
 
     def test_first_readme_functions_return_the_same_results(self) -> None:
-        manual = released(self, RELEASES[0]) / "README.md"
+        manual = extract_release(self, RELEASES[0]) / "README.md"
         blocks = code_blocks(manual, "python")
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
@@ -214,7 +218,7 @@ class ReleasedProgramsTest(DatabaseTest):
         steps = [lambda: "half", lambda: "whole"]
         self.assertEqual(namespace["work_long"]("b", "A", steps), "done")
         with LeaseTable("jobs.db") as leases, FencedSink("jobs.db") as sink:
-            self.plain().execute("CREATE TABLE delivery (id, amount)")
+            self.connect().execute("CREATE TABLE delivery (id, amount)")
             lease = leases.claim("c", "A", now=namespace["now"](), ttl=30_000)
             namespace["finish"](leases, lease, [(1, 100)])
             namespace["pay"](sink, lease, "operation", 7)
@@ -233,7 +237,7 @@ class ReleasedManualTest(ExampleTest):
     def manuals(self):
         for revision in RELEASES[1], UNSAFE_RELEASE:
             self.setUp()  # each manual starts with an empty directory and database
-            yield released(self, revision)
+            yield extract_release(self, revision)
 
     @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
     def test_shell_examples(self):

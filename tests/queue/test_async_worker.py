@@ -13,8 +13,8 @@ from leasekit.coroutines import MAX_CONCURRENT_JOBS, hold, work
 from leasekit.lease.hold import Holding
 from leasekit.queue.api import add, cancel
 from leasekit.queue.worker import Worker
-from tests.support.holds import LIMIT, write
-from tests.support.queues import QueueTest
+from tests.support.holds import TIMEOUT_SECONDS, write_output
+from tests.support.queues import QueueTestCase
 
 WORK_UNTIL_INTERRUPTED = """
 import asyncio, signal
@@ -34,13 +34,13 @@ async def succeed(held):
     """Handle a job by returning at once."""
 
 
-class AsyncWorkerTestCase(QueueTest):
+class AsyncWorkerTestCase(QueueTestCase):
     def run_worker(self, handler, **options):
         """Run an asyncio worker with a timeout, and return the names of the jobs it gave up."""
-        return asyncio.run(asyncio.wait_for(work(handler, **options), LIMIT))
+        return asyncio.run(asyncio.wait_for(work(handler, **options), TIMEOUT_SECONDS))
 
 
-class TogetherTest(AsyncWorkerTestCase):
+class ConcurrencyTest(AsyncWorkerTestCase):
     def test_together_sets_the_number_of_concurrent_jobs(self):
         add(*"abcde")
         running = set()
@@ -52,7 +52,7 @@ class TogetherTest(AsyncWorkerTestCase):
                 await asyncio.sleep(0.01)
             await asyncio.sleep(0.1)  # time for a third job to start, if the limit allowed it
             concurrency.append(len(running))
-            write(held, held.name)
+            write_output(held, held.name)
             running.remove(held.name)
 
         self.assertEqual(self.run_worker(handler, output=self.folder / "{name}.md", together=2), [])
@@ -137,7 +137,7 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
             worker = asyncio.create_task(work(succeed, ttl=0.4))
             await asyncio.wait([worker], timeout=0.5)
             worker.cancel()
-            finished, _ = await asyncio.wait([worker], timeout=LIMIT / 3)
+            finished, _ = await asyncio.wait([worker], timeout=TIMEOUT_SECONDS / 3)
             self.blocker.execute("ROLLBACK")
             self.assertTrue(finished)
 
@@ -167,12 +167,12 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
 
         def paused(*arguments, **options):
             entered.set()
-            cancelled.wait(LIMIT)
+            cancelled.wait(TIMEOUT_SECONDS)
             return original(*arguments, **options)
 
         async def main():
             task = asyncio.create_task(coroutine)
-            self.assertTrue(await asyncio.to_thread(entered.wait, LIMIT))
+            self.assertTrue(await asyncio.to_thread(entered.wait, TIMEOUT_SECONDS))
             task.cancel()
             await asyncio.sleep(0)  # delivers the cancellation
             cancelled.set()
@@ -203,7 +203,7 @@ class ShutdownTest(AsyncWorkerTestCase):
             async def handler(held):
                 started.append(held.name)
                 try:
-                    await asyncio.sleep(LIMIT)
+                    await asyncio.sleep(TIMEOUT_SECONDS)
                 finally:
                     await asyncio.sleep(0.01)  # the worker must wait for asynchronous cleanup
                     cleaned.append(held.name)
@@ -230,7 +230,7 @@ class ShutdownTest(AsyncWorkerTestCase):
             async def handler(held):
                 started.set()
                 with suppress(asyncio.CancelledError):
-                    await asyncio.sleep(LIMIT)
+                    await asyncio.sleep(TIMEOUT_SECONDS)
 
             worker = asyncio.create_task(work(handler, together=1))
             await started.wait()
@@ -250,7 +250,7 @@ class ShutdownTest(AsyncWorkerTestCase):
                 await asyncio.wait([worker], timeout=0.5)
                 self.assertFalse(worker.done())
                 worker.cancel()
-                finished, _ = await asyncio.wait([worker], timeout=LIMIT / 3)
+                finished, _ = await asyncio.wait([worker], timeout=TIMEOUT_SECONDS / 3)
             self.assertTrue(finished)
 
         asyncio.run(main())
@@ -266,12 +266,12 @@ class ShutdownTest(AsyncWorkerTestCase):
                 await asyncio.sleep(0.01)
             if held.name == "a":
                 raise asyncio.CancelledError
-            await asyncio.sleep(LIMIT)
+            await asyncio.sleep(TIMEOUT_SECONDS)
 
         with self.assertRaises(asyncio.CancelledError):
             self.run_worker(handler)
         self.assertEqual(self.jobs(), [("a", "open", 1), ("b", "open", 0)])
-        self.assert_given_back("a", "b")
+        self.assert_released("a", "b")
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_ctrl_c_does_not_count_as_an_attempt(self):

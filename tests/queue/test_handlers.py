@@ -8,8 +8,8 @@ from functools import partial
 from unittest import mock
 
 from leasekit import add, coroutines
-from tests.support.holds import LIMIT, write
-from tests.support.queues import QueueTest
+from tests.support.holds import TIMEOUT_SECONDS, write_output
+from tests.support.queues import QueueTestCase
 
 
 async def coroutine(held):
@@ -39,7 +39,7 @@ def signal_handler_without_arguments(number, frame):
     sys.exit(1)
 
 
-class HandlerTest(QueueTest):
+class HandlerTest(QueueTestCase):
     def test_handler_that_did_not_run_raises_type_error_and_keeps_the_job(self):
         add("a")
         for function in (
@@ -54,7 +54,7 @@ class HandlerTest(QueueTest):
                 with self.subTest(function=function, handler=handler):
                     self.assertRaises(TypeError, self.work, handler)
                     self.assertEqual(self.jobs("state, attempts, owner"), [("open", 0, None)])
-        self.assert_given_back("a")
+        self.assert_released("a")
 
     def test_handler_may_return_any_other_value(self):
         class AwaitableModel:
@@ -97,7 +97,7 @@ class HandlerTest(QueueTest):
         add(*"01234", "last")
 
         def handler(held):
-            write(held, "partial")
+            write_output(held, "partial")
             raise errors[int(held.name)]
 
         for error in errors:
@@ -111,7 +111,7 @@ class HandlerTest(QueueTest):
         self.addCleanup(signal.signal, signal.SIGTERM, signal.getsignal(signal.SIGTERM))
 
         def handler(held):
-            write(held, "partial")
+            write_output(held, "partial")
             try:
                 signal.raise_signal(signal.SIGTERM)
             except KeyboardInterrupt:  # as command line frameworks do
@@ -151,7 +151,7 @@ class AsyncHandlerTest(HandlerTest):
 
             async def handler(held):
                 running.put_nowait(asyncio.current_task())
-                await asyncio.sleep(LIMIT)
+                await asyncio.sleep(TIMEOUT_SECONDS)
 
             worker = asyncio.create_task(coroutines.work(handler, together=1))
             (await running.get()).cancel()  # asyncio.run() cancels them in any order
@@ -162,7 +162,7 @@ class AsyncHandlerTest(HandlerTest):
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
 
-class InvalidHandlerTest(QueueTest):
+class InvalidHandlerTest(QueueTestCase):
     def test_invalid_handler_is_refused_before_the_database_is_opened(self):
         for handler in None, generator, async_generator:
             self.assertRaises(TypeError, self.work, handler)

@@ -11,7 +11,7 @@ from contextlib import closing
 from leasekit import add
 from leasekit.cli.name_lists import read_exact, read_lines
 from tests.cli import test_work
-from tests.support.commands import LIMIT
+from tests.support.commands import TIMEOUT_SECONDS
 
 NAMES = ["report/1", "café, 报告", 'a 5" disk']
 PLAIN_LIST = "\n".join(NAMES) + "\n"
@@ -24,12 +24,12 @@ class OneBytePipe(io.BytesIO):
         return super().read1(1)
 
 
-class NameListTest(test_work.QueueTest):
+class NameListTest(test_work.QueueCommandTestCase):
     def add_bytes(self, data, *options):
         (self.folder / "list").write_bytes(data)
         with open(self.folder / "list", "rb") as file:
             process = self.start("add", *options, stdin=file)
-        errors = process.communicate(timeout=LIMIT)[1]
+        errors = process.communicate(timeout=TIMEOUT_SECONDS)[1]
         return process.returncode, errors
 
     def names(self):
@@ -87,9 +87,9 @@ class NameListTest(test_work.QueueTest):
         self.assertEqual(self.names(), names)
 
     def test_arguments_are_exact_and_may_be_negative_numbers(self):
-        self.here("add", "-1", " a ")
-        self.here("add", "--", "-0")
-        self.assertEqual(self.here("add", "-0", "b")[0], 2)
+        self.run_in_process("add", "-1", " a ")
+        self.run_in_process("add", "--", "-0")
+        self.assertEqual(self.run_in_process("add", "-0", "b")[0], 2)
         self.assertEqual(self.names(), ["-1", " a ", "-0"])
 
     @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
@@ -99,10 +99,10 @@ class NameListTest(test_work.QueueTest):
 
     def test_limit_is_16_kib_of_utf8(self):
         self.assertRaisesRegex(ValueError, "16384", add, "a", "é" * 8192 + "x", db=self.db)
-        status, _, errors = self.here("add", typed="a\n" + "x" * 140_000)
+        status, _, errors = self.run_in_process("add", stdin_text="a\n" + "x" * 140_000)
         self.assertEqual((status, self.db.exists()), (2, False))
         self.assertLess(len(errors), 200)
-        self.assertEqual(self.here("add", typed="é" * 8192 + " \r\n"), (0, "", ""))
+        self.assertEqual(self.run_in_process("add", stdin_text="é" * 8192 + " \r\n"), (0, "", ""))
 
     def test_oversized_name_is_not_read_to_its_end(self):
         for read in read_lines, read_exact:
@@ -112,19 +112,21 @@ class NameListTest(test_work.QueueTest):
 
 
 @posix_only
-class FindTest(test_work.QueueTest):
+class DirectoryTreeTest(test_work.QueueCommandTestCase):
     def test_output_mirrors_the_tree(self):
         (self.folder / "in/sub").mkdir(parents=True)
         (self.folder / "out").mkdir()
         for name in "in/a", "in/sub/b":
             (self.folder / name).touch()
         listing = subprocess.check_output(["find", "./in"], cwd=self.folder, text=True)
-        self.here("add", typed=listing)
+        self.run_in_process("add", stdin_text=listing)
         script = 'echo "$LEASE_NAME" > "$LEASE_OUTPUT"'
-        status, _, errors = self.here("work", "--output", "out/{name}", "--", "sh", "-c", script)
+        status, _, errors = self.run_in_process(
+            "work", "--output", "out/{name}", "--", "sh", "-c", script
+        )
         self.assertEqual((status, errors.count("skipped")), (0, 2), errors)
         for name in "in/a", "in/sub/b":
-            self.assertEqual(self.read(f"out/{name}"), f"./{name}\n")
+            self.assertEqual(self.wait_for_text(f"out/{name}"), f"./{name}\n")
         skipped = {job for job in self.jobs() if job[1] != "done"}
         self.assertEqual(skipped, {("./in", "cancelled", 0), ("./in/sub", "cancelled", 0)})
 
@@ -132,21 +134,23 @@ class FindTest(test_work.QueueTest):
         for directory in "a", "b", "out":
             (self.folder / directory).mkdir()
         for pattern, names in ("out/{name}", ("a", "a.1", "a0")), ("out/{name}.tar", ("b", "b/c")):
-            self.here("add", *names)
+            self.run_in_process("add", *names)
             self.assertEqual(
-                self.here("work", "--output", pattern, "touch", "{output}"), (0, "", "")
+                self.run_in_process("work", "--output", pattern, "touch", "{output}"), (0, "", "")
             )
         self.assertEqual([state for _, state, _ in self.jobs()], ["done"] * 5)
 
     def test_leading_dot_does_not_allow_leaving_the_directory(self):
         (self.folder / "out").mkdir()
-        self.here("add", "./../a", ".//a", "./a/..")
-        self.assertEqual(self.here("work", "--output", "out/{name}", "touch", "{output}")[0], 123)
+        self.run_in_process("add", "./../a", ".//a", "./a/..")
+        self.assertEqual(
+            self.run_in_process("work", "--output", "out/{name}", "touch", "{output}")[0], 123
+        )
         self.assertEqual([state for _, state, _ in self.jobs()], ["given up"] * 3)
 
 
 @posix_only
-class UnstartableJobTest(test_work.QueueTest):
+class UnstartableJobTest(test_work.QueueCommandTestCase):
     def assert_first_job_fails_alone(self, *command):
         status, _, errors = self.leases("work", "--attempts", "1", "--", *command)
         self.assertEqual([state for _, state, _ in self.jobs()], ["given up", "done"])
@@ -154,27 +158,27 @@ class UnstartableJobTest(test_work.QueueTest):
         self.assertLess(len(errors), 1000)
 
     def test_oversized_name_from_an_earlier_release_fails_only_its_job(self):
-        self.here("add", "a", "b")
+        self.run_in_process("add", "a", "b")
         with closing(sqlite3.connect(self.db)) as connection, connection:
             connection.execute("UPDATE leases_job SET name = ? WHERE name = 'a'", ["x" * 2_200_000])
         self.assert_first_job_fails_alone("true")
 
     def test_name_of_a_missing_program_fails_only_its_job(self):
-        self.here("add", "./missing", "true")
+        self.run_in_process("add", "./missing", "true")
         self.assert_first_job_fails_alone("{name}")
 
     @unittest.skipUnless(sys.platform == "linux", "other systems may always use UTF-8")
     def test_name_that_the_locale_cannot_encode_fails_only_its_job(self):
-        self.here("add", "报告", "b")
+        self.run_in_process("add", "报告", "b")
         self.environment |= {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
         self.assert_first_job_fails_alone("true")
 
 
 @posix_only
-class PlaceholderTest(test_work.QueueTest):
+class PlaceholderTest(test_work.QueueCommandTestCase):
     def test_warning_precedes_the_first_job_and_appears_once(self):
-        self.here("add", "a", "b")
-        errors = self.here("work", "sh", "-c", "echo job >&2", "{name}", "{name}.bak")[2]
+        self.run_in_process("add", "a", "b")
+        errors = self.run_in_process("work", "sh", "-c", "echo job >&2", "{name}", "{name}.bak")[2]
         self.assertRegex(errors, r"\A.*'{name}.bak'.*\$LEASE_NAME.*\njob\njob\n\Z")
 
     def test_paths_and_shell_scripts_get_a_warning(self):
@@ -183,7 +187,7 @@ class PlaceholderTest(test_work.QueueTest):
             ("true", "{output}.tmp", "$LEASE_OUTPUT"),
             ("sh", "-c", 'true "{name}"', "$LEASE_NAME"),
         ):
-            self.assertIn(variable, self.here("run", "a", "--", *command)[2])
+            self.assertIn(variable, self.run_in_process("run", "a", "--", *command)[2])
 
     def test_substituted_placeholders_and_code_get_no_warning(self):
         arguments = (
@@ -194,4 +198,4 @@ class PlaceholderTest(test_work.QueueTest):
             ".[] | {name}",
             'print(f"{name}")',
         )
-        self.assertEqual(self.here("run", "a", "true", *arguments), (0, "", ""))
+        self.assertEqual(self.run_in_process("run", "a", "true", *arguments), (0, "", ""))

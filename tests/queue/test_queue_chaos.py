@@ -11,12 +11,12 @@ from collections import Counter
 from itertools import cycle
 
 from leasekit import add, status
-from tests.project.test_released import RELEASES, released
-from tests.support.holds import LIMIT, ROOT, HoldTest
+from tests.project.test_released import RELEASES, extract_release
+from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 
 JOBS = 100
 EVENTS = 10
-SLOW = 4 * LIMIT  # seconds; a run can take minutes on a busy machine
+RUN_TIMEOUT_SECONDS = 4 * TIMEOUT_SECONDS  # seconds; a run can take minutes on a busy machine
 TTL_SECONDS = 0.3
 ADD_PROGRAM = "import sys; from leasekit import add; add(*sys.argv[1:])"
 WORKER_PROGRAM = f"""
@@ -30,7 +30,7 @@ except ImportError:  # an older release
     from leasekit import jobs
     jobs.LONGEST = 100
 
-faulthandler.dump_traceback_later({SLOW - 10}, exit=True)  # shows where a worker hangs
+faulthandler.dump_traceback_later({RUN_TIMEOUT_SECONDS - 10}, exit=True)  # shows where it hangs
 
 log = os.open("attempts.log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
@@ -49,14 +49,14 @@ work(handler, output="done/{{name}}", attempts=99, ttl={TTL_SECONDS})
 
 
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
-class ChaosTest(HoldTest):
+class ChaosTest(HoldTestCase):
     """Every job completes, and its output file comes from its latest attempt."""
 
     def test_all_jobs_complete_with_accurate_attempt_counts(self):
         self.run_scenario([ROOT])
 
     def test_all_jobs_complete_alongside_workers_of_an_earlier_release(self):
-        self.run_scenario([ROOT, released(self, RELEASES[1])])
+        self.run_scenario([ROOT, extract_release(self, RELEASES[1])])
 
     def run_scenario(self, libraries):
         """Run and disrupt workers that import leasekit from each of `libraries` in turn."""
@@ -68,24 +68,24 @@ class ChaosTest(HoldTest):
         # The oldest library creates the tables and adds half of the jobs.
         command = [sys.executable, "-c", ADD_PROGRAM, *names[::2]]
         environment = {**os.environ, "PYTHONPATH": str(libraries[-1])}
-        subprocess.run(command, check=True, env=environment, timeout=LIMIT)
+        subprocess.run(command, check=True, env=environment, timeout=TIMEOUT_SECONDS)
         self.assertEqual(add(*names), JOBS // 2)
-        workers = self.workers = [self.start() for _ in range(3)]
+        workers = self.workers = [self.start_worker() for _ in range(3)]
         for event in range(EVENTS):
             self.wait_for_more_attempts_than(event * JOBS // EVENTS)
-            self.disturb(event)
+            self.inject_database_fault(event)
             time.sleep(rng.uniform(0, 0.03))
             index = rng.randrange(3)
             if rng.random() < 0.5:
                 workers[index].kill()
                 killed += 1
-                workers[index] = self.start()
+                workers[index] = self.start_worker()
             else:
                 workers[index].send_signal(signal.SIGSTOP)
                 time.sleep(1.5 * TTL_SECONDS)
                 workers[index].send_signal(signal.SIGCONT)
         for worker in workers:
-            self.end(worker)
+            self.wait_for_exit(worker)
         self.assert_all_completed(names, killed)
 
     def assert_all_completed(self, names, killed):
@@ -102,16 +102,16 @@ class ChaosTest(HoldTest):
         files = {path.relative_to(self.folder / "done") for path in self.folder.glob("done/*/*")}
         self.assertEqual({str(path) for path in files}, {*names})
 
-    def end(self, worker):
+    def wait_for_exit(self, worker):
         """Wait for `worker` to exit, and assert that it succeeded or was killed."""
-        stderr = worker.communicate(timeout=SLOW)[1]
+        stderr = worker.communicate(timeout=RUN_TIMEOUT_SECONDS)[1]
         self.assertIn(worker.returncode, (0, -signal.SIGKILL), stderr)
 
-    def disturb(self, event):
+    def inject_database_fault(self, event):
         """Inject a database fault. Subclasses that use a server override this."""
 
     def wait_for_more_attempts_than(self, count):
-        deadline = time.monotonic() + SLOW
+        deadline = time.monotonic() + RUN_TIMEOUT_SECONDS
         while len(self.logged_attempts()) <= count:
             self.assertLess(time.monotonic(), deadline)
             time.sleep(0.01)
@@ -121,7 +121,7 @@ class ChaosTest(HoldTest):
         log = self.folder / "attempts.log"
         return log.read_text().split() if log.exists() else []
 
-    def start(self):
+    def start_worker(self):
         """Start a worker process that is killed when the test ends."""
         library = str(next(self.libraries))
         worker = subprocess.Popen(

@@ -17,8 +17,8 @@ from leasekit.queue import transitions
 from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.store import JobStore
 from tests.support.commands import CommandTest
-from tests.support.holds import LIMIT, write
-from tests.support.queues import QueueTest
+from tests.support.holds import TIMEOUT_SECONDS, write_output
+from tests.support.queues import QueueTestCase
 
 LOCKED = sqlite3.OperationalError("database is locked (database: jobs.db)")
 FULL = sqlite3.OperationalError("database or disk is full (database: jobs.db)")
@@ -28,7 +28,7 @@ def succeed(held):
     """Handle a job by returning at once."""
 
 
-class OutagePolicyTest(QueueTest):
+class OutagePolicyTest(QueueTestCase):
     def test_error_is_raised_after_an_hour_with_one_warning_per_outage(self):
         warnings = []
         sleeps = []
@@ -63,7 +63,7 @@ class OutagePolicyTest(QueueTest):
         policy = OutagePolicy(30, lambda _: None, self.fail)
         now = mock.Mock(return_value=1)
         add("a")
-        with closing(JobStore(locate().session(LIMIT))) as store:
+        with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
             claim = partial(transitions.claim, max_attempts=2, ttl_ms=30_000)
             store.complete_and_claim(None, partial(claim, worker="A"))
             store.pending_claim = None  # worker A has started the job
@@ -92,7 +92,7 @@ class OutagePolicyTest(QueueTest):
                     self.assertEqual(step.claim is not None, claimable)
 
 
-class LongOutageTest(QueueTest):
+class LongOutageTest(QueueTestCase):
     """The database is unavailable for longer than the TTL."""
 
     def test_outage_cancels_the_handler_and_does_not_count_as_an_attempt(self):
@@ -104,7 +104,7 @@ class LongOutageTest(QueueTest):
                 return
             with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
                 blocker.execute("BEGIN IMMEDIATE")
-                lost.append(held.lost.wait(LIMIT))
+                lost.append(held.lost.wait(TIMEOUT_SECONDS))
 
         with self.assertLogs("leasekit") as logs:
             self.assertEqual(self.work(handler, attempts=1, ttl=0.2), [])
@@ -115,7 +115,7 @@ class LongOutageTest(QueueTest):
         )
 
 
-class BriefOutageTest(QueueTest):
+class BriefOutageTest(QueueTestCase):
     @contextmanager
     def failing_every_other_call(self, cls, method):
         original = getattr(cls, method)
@@ -133,7 +133,7 @@ class BriefOutageTest(QueueTest):
         def handler(held):
             if "bad" in held.name:
                 raise ValueError("bad")
-            write(held, "")
+            write_output(held, "")
 
         for cls, method in (
             (SQLiteBackend, "session"),
@@ -161,7 +161,7 @@ class BriefOutageTest(QueueTest):
         open_session.assert_called_once_with(mock.ANY, 1)  # a longer wait would delay signals
 
 
-class BusyTimeoutTest(QueueTest):
+class BusyTimeoutTest(QueueTestCase):
     def test_completion_waits_for_a_lock_that_outlasts_the_busy_timeout(self):
         add("a", "b")
 
@@ -177,16 +177,16 @@ class BusyTimeoutTest(QueueTest):
 
 class SignalTest(CommandTest):
     def test_sigterm_stops_a_worker_that_is_waiting_to_record_completion(self):
-        self.here("add", "a")
+        self.run_in_process("add", "a")
         script = "echo > started; until [ -e go ]; do sleep 0.02; done"
         worker = self.start("work", "--ttl", "1", "--", "sh", "-c", script)
-        self.read("started")
+        self.wait_for_text("started")
         with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
             blocker.execute("BEGIN IMMEDIATE")
             (self.folder / "go").touch()
             threading.Timer(0.2, worker.send_signal, [signal.SIGTERM]).start()
-            self.assertEqual(worker.wait(LIMIT), -signal.SIGTERM)
-        self.here("cancel", "a")  # faster than waiting for the lease to expire
-        self.here("retry", "a")
-        self.assertEqual(self.here("work", "true"), (0, "", ""))
-        self.assertEqual(self.stored("SELECT state FROM leases_job"), [("done",)])
+            self.assertEqual(worker.wait(TIMEOUT_SECONDS), -signal.SIGTERM)
+        self.run_in_process("cancel", "a")  # faster than waiting for the lease to expire
+        self.run_in_process("retry", "a")
+        self.assertEqual(self.run_in_process("work", "true"), (0, "", ""))
+        self.assertEqual(self.query("SELECT state FROM leases_job"), [("done",)])

@@ -8,16 +8,16 @@ from unittest import mock
 
 from leasekit import add, hold
 from leasekit.backends.lock_holder import explain_error
-from tests.support.core import mounted
-from tests.support.holds import enter, write
-from tests.support.queues import QueueTest
+from tests.support.core import mounted_tmpfs
+from tests.support.holds import run_empty_block, write_output
+from tests.support.queues import QueueTestCase
 
 
 def succeed(held):
     """Handle a job by returning at once."""
 
 
-class SetupFailureTest(QueueTest):
+class SetupFailureTest(QueueTestCase):
     def test_full_disk_stops_the_worker_without_counting_an_attempt(self):
         add("a", "b")
         full = OSError(errno.ENOSPC, "No space left on device")
@@ -26,19 +26,19 @@ class SetupFailureTest(QueueTest):
                 self.work(succeed, output=self.folder / "{name}.md", attempts=1)
         self.assertIs(raised.exception, full)
         self.assertEqual(self.jobs("attempts, owner, state"), [(0, None, "open")] * 2)
-        self.assert_given_back("a", "b")
+        self.assert_released("a", "b")
         self.clock.sleep(1)
-        given_up = self.work(lambda held: write(held, ""), output=self.folder / "{name}.md")
+        given_up = self.work(lambda held: write_output(held, ""), output=self.folder / "{name}.md")
         self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1), ("b", "done", 1)]))
 
     def test_error_mentions_a_full_disk_even_if_sqlite_does_not(self):
-        with mounted(self, self.folder / "disk", "size=256k") as disk:
+        with mounted_tmpfs(self, self.folder / "disk", "size=256k") as disk:
             add("a", db=disk / "jobs.db")
             with suppress(OSError), (disk / "fill").open("wb", buffering=0) as file:
                 while file.write(bytes(4096)):
                     pass
             with self.assertRaisesRegex(sqlite3.OperationalError, "; the disk is full$") as raised:
-                enter(hold("a", db=disk / "jobs.db"))
+                run_empty_block(hold("a", db=disk / "jobs.db"))
             # Explaining the error again must not repeat the hint.
             self.assertEqual(explain_error(raised.exception), str(raised.exception))
 
@@ -54,7 +54,7 @@ class SetupFailureTest(QueueTest):
 
         def handler(held):
             if held.name != "bad":
-                write(held, "")
+                write_output(held, "")
 
         with mock.patch("os.makedirs", restricted_makedirs), self.assertLogs("leasekit") as logs:
             with self.assertRaisesRegex(PermissionError, "closed"):

@@ -11,13 +11,13 @@ from leasekit.files.publish import StagedFile
 from leasekit.queue.store import JobStore
 from leases import OutcomeUnknown
 from tests.cli import test_work
-from tests.support.holds import LIMIT, enter, write
-from tests.support.queues import QueueTest
+from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
+from tests.support.queues import QueueTestCase
 
 WorkerExit = namedtuple("WorkerExit", ["status", "errors"])
 
 
-class StalledWorkerTest(QueueTest):
+class StalledWorkerTest(QueueTestCase):
     def stall_until_given_up(self, name):
         self.clock.sleep(3600)
         self.assertEqual(self.work(mock.Mock(), attempts=1), [name])
@@ -26,7 +26,7 @@ class StalledWorkerTest(QueueTest):
         """Run one job that writes its output and calls `during`. Return the last log message."""
 
         def handler(held):
-            write(held, "late")
+            write_output(held, "late")
             during()
 
         add(name)
@@ -154,7 +154,7 @@ class StalledWorkerTest(QueueTest):
     def test_loss_to_a_hold_is_logged(self):
         def handler(held):
             self.clock.sleep(3600)
-            enter(hold("a", once=True))
+            run_empty_block(hold("a", once=True))
 
         add("a")
         with self.assertLogs("leasekit") as logs:
@@ -169,23 +169,23 @@ class StalledWorkerTest(QueueTest):
 
 
 @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
-class StoppedProcessTest(test_work.QueueTest):
+class StoppedProcessTest(test_work.QueueCommandTestCase):
     def stall(self, *options):
         """Stop one worker while another runs; return the status and errors of both."""
-        self.here("add", "a")
-        command = f'echo first > "${{LEASE_OUTPUT:-/dev/null}}"; {test_work.ASK}'
-        first = self.begin("--ttl", "1", *options, command=command)
-        self.stop(first)
+        self.run_in_process("add", "a")
+        command = f'echo first > "${{LEASE_OUTPUT:-/dev/null}}"; {test_work.WAIT_FOR_GO}'
+        first = self.start_worker("--ttl", "1", *options, command=command)
+        self.suspend(first)
         (self.folder / "go").write_text("0\n")
         second_status, _, second_errors = self.leases("work", *options, "true")
         first.send_signal(signal.SIGCONT)
-        _, first_errors = first.communicate(timeout=LIMIT)
+        _, first_errors = first.communicate(timeout=TIMEOUT_SECONDS)
         return WorkerExit(first.returncode, first_errors), WorkerExit(second_status, second_errors)
 
     def test_state_and_file_agree_after_the_job_was_given_up(self):
         first, second = self.stall("--attempts", "1", "--output", "{name}.md")
         self.assertEqual((first.status, second.status), (0, 123))
-        self.assertEqual((self.jobs(), self.read("a.md")), ([("a", "done", 1)], "first\n"))
+        self.assertEqual((self.jobs(), self.wait_for_text("a.md")), ([("a", "done", 1)], "first\n"))
 
     def test_both_workers_report_a_takeover(self):
         first, second = self.stall()

@@ -22,8 +22,8 @@ from leasekit.queue.attempt import Attempt
 from leasekit.queue.sql import LOCK_NEXT_JOB
 from leasekit.queue.store import JobStore
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
-from tests.support.holds import LIMIT, ROOT, enter, write
-from tests.support.queues import QueueTest
+from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block, write_output
+from tests.support.queues import QueueTestCase
 
 CRASHING_WORKER = """
 import os
@@ -32,7 +32,7 @@ work(lambda held: os._exit(9), attempts=3, ttl=0.1)
 """
 
 
-def nothing(held):
+def succeed(held):
     """Handle a job by returning at once."""
 
 
@@ -41,14 +41,14 @@ def fail(held):
     raise ZeroDivisionError("failed")
 
 
-class AddTest(QueueTest):
+class AddTest(QueueTestCase):
     def test_duplicate_names_are_added_once(self):
         self.assertEqual((add("a", "b", "a"), add("b", "c")), (2, 1))
         self.assertEqual(self.jobs(), [(name, "open", 0) for name in "abc"])
 
     def test_adding_a_completed_job_does_not_reopen_it(self):
         add("a")
-        self.work(nothing)
+        self.work(succeed)
         self.assertEqual((add("a"), self.jobs()), (0, [("a", "done", 1)]))
 
     def test_one_invalid_name_prevents_adding_any(self):
@@ -58,7 +58,7 @@ class AddTest(QueueTest):
         self.assertFalse(self.db.exists())
 
 
-class WorkTest(QueueTest):
+class WorkTest(QueueTestCase):
     def test_jobs_run_once_in_the_order_they_were_added(self):
         add("b", "a", "c")
         done = []
@@ -84,12 +84,12 @@ class WorkTest(QueueTest):
         self.clock.sleep(3600)
         add("a")
         self.clock.sleep(-3600)
-        self.work(nothing)
-        self.assertEqual((self.jobs(), self.clock.away), ([("a", "done", 1)], 0))
+        self.work(succeed)
+        self.assertEqual((self.jobs(), self.clock.offset_ns), ([("a", "done", 1)], 0))
 
     def test_claim_cost_does_not_grow_with_completed_jobs(self):
         add("a")
-        self.work(nothing)
+        self.work(succeed)
         add(*(f"open/{number}" for number in range(30)))
         numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)"
         parameters = {"now": 0, "grace_ms": 0, "excluded_name": ""}
@@ -131,11 +131,11 @@ class WorkTest(QueueTest):
         with closing(sqlite3.connect(self.db)) as connection, connection:
             definition = "BEFORE UPDATE ON leases_job BEGIN SELECT RAISE(IGNORE); END"
             connection.execute(f"CREATE TRIGGER ignore_updates {definition}")
-        self.assertRaisesRegex(LeasesError, "check the tables for triggers", self.work, nothing)
+        self.assertRaisesRegex(LeasesError, "check the tables for triggers", self.work, succeed)
         self.assertEqual(self.rows("SELECT * FROM lease"), [])
 
     def test_lease_outside_the_queue_is_never_claimed(self):
-        enter(hold("a run", output=None))
+        run_empty_block(hold("a run", output=None))
         add("a")
         claimed = []
         self.work(lambda held: claimed.append(held.name))
@@ -144,7 +144,7 @@ class WorkTest(QueueTest):
 
     def test_job_completed_by_a_hold_is_not_run_again(self):
         add("a")
-        enter(hold("a", once=True))
+        run_empty_block(hold("a", once=True))
         self.work(fail)
         self.assertEqual(self.jobs(), [("a", "done", 0)])
 
@@ -156,11 +156,11 @@ class WorkTest(QueueTest):
         def hold_job():
             with hold("a"):
                 acquired.set()
-                release.wait(LIMIT)
+                release.wait(TIMEOUT_SECONDS)
 
         thread = threading.Thread(target=hold_job)
         thread.start()
-        acquired.wait(LIMIT)
+        acquired.wait(TIMEOUT_SECONDS)
         sleeps = []
 
         def sleep(seconds):
@@ -168,10 +168,10 @@ class WorkTest(QueueTest):
             self.assertLessEqual(len(sleeps), 5, "still waiting after the lease was released")
             if len(sleeps) == 5:
                 release.set()
-                thread.join(LIMIT)
+                thread.join(TIMEOUT_SECONDS)
 
         with mock.patch.object(self.clock, "sleep", sleep):
-            self.work(nothing)
+            self.work(succeed)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     def test_invalid_arguments_claim_no_job(self):
@@ -186,7 +186,7 @@ class WorkTest(QueueTest):
             for value in values:
                 with self.subTest(option, value=value):
                     with self.assertRaises((TypeError, ValueError, FileNotFoundError)):
-                        self.work(nothing, **{option: value})
+                        self.work(succeed, **{option: value})
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
     def test_coroutine_function_is_refused(self):
@@ -198,7 +198,7 @@ class WorkTest(QueueTest):
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
 
-class AttemptsTest(QueueTest):
+class AttemptsTest(QueueTestCase):
     """What counts as an attempt, and when a job is retried."""
 
     def test_failing_job_is_retried_with_exponential_backoff(self):
@@ -212,7 +212,7 @@ class AttemptsTest(QueueTest):
         self.assertEqual(self.work(handler), ["a"])
         gaps = [(after - before) / 10**9 for before, after in pairwise(start_times_ns)]
         for gap, backoff in zip(gaps, (1, 4, 16, 64), strict=True):
-            self.assertTrue(backoff <= gap < backoff + LIMIT, gaps)
+            self.assertTrue(backoff <= gap < backoff + TIMEOUT_SECONDS, gaps)
         rows = self.jobs("state, attempts, reason, owner")
         self.assertEqual(rows, [("given up", 5, "ZeroDivisionError: failed", None)])
 
@@ -240,14 +240,14 @@ class AttemptsTest(QueueTest):
             self.run_crashing_worker()
             self.assertEqual(self.jobs(), [("a", "open", attempts)])
             self.clock.sleep(9)
-        self.assertEqual(self.work(nothing), [])
+        self.assertEqual(self.work(succeed), [])
         self.assertEqual(self.jobs(), [("a", "done", 3)])
 
     def test_interrupt_in_the_handler_does_not_count(self):
         add("a")
         self.assertRaises(KeyboardInterrupt, self.work, mock.Mock(side_effect=KeyboardInterrupt))
         self.assertEqual(self.jobs("attempts, owner"), [(0, None)])
-        self.assert_given_back("a")
+        self.assert_released("a")
 
     def test_database_error_during_setup_stops_the_renewal_thread(self):
         add("a")
@@ -259,15 +259,15 @@ class AttemptsTest(QueueTest):
 
         with mock.patch("leasekit.queue.attempt.open_output", fail_once_renewing):
             with self.assertRaises(sqlite3.DatabaseError):
-                self.work(nothing, output=self.folder / "{name}.md", ttl=0.3)
+                self.work(succeed, output=self.folder / "{name}.md", ttl=0.3)
         self.wait_until(lambda: set(threading.enumerate()) <= before)
 
     def test_interrupt_before_the_handler_does_not_count(self):
         add("a")
         with mock.patch.object(Attempt, "start", side_effect=KeyboardInterrupt):
-            self.assertRaises(KeyboardInterrupt, self.work, nothing)
+            self.assertRaises(KeyboardInterrupt, self.work, succeed)
         self.assertEqual(self.jobs("attempts, owner"), [(0, None)])
-        self.assert_given_back("a")
+        self.assert_released("a")
 
     def test_claim_with_a_lost_reply_does_not_count(self):
         add("a")
@@ -281,20 +281,20 @@ class AttemptsTest(QueueTest):
             return step
 
         with mock.patch.object(JobStore, "complete_and_claim", lose_reply):
-            self.assertEqual(self.work(nothing, attempts=1), [])
+            self.assertEqual(self.work(succeed, attempts=1), [])
         self.assertEqual((errors, self.jobs()), ([], [("a", "done", 1)]))
 
     def test_output_file_held_by_a_rival_does_not_count(self):
         add("a", "b")
         rival = hold("other", output=self.folder / "a.md")
-        write(rival.__enter__(), "theirs")
+        write_output(rival.__enter__(), "theirs")
         due = []
 
         def handler(held):
             if held.name == "b":
                 due.extend(self.jobs("due"))
                 rival.__exit__(None, None, None)
-            write(held, held.name)
+            write_output(held, held.name)
 
         self.assertEqual(self.work(handler, output=self.folder / "{name}.md", attempts=1), [])
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
@@ -312,11 +312,13 @@ class AttemptsTest(QueueTest):
                 taken.append(path)
                 self.clock.sleep(3600)  # the lease expires
                 with hold("other", output=self.folder / "a.md") as rival:
-                    write(rival, "theirs")
+                    write_output(rival, "theirs")
 
         with mock.patch("os.mkdir", mkdir_then_take_over):
             given_up = self.work(
-                lambda held: write(held, "ours"), output=self.folder / "{name}.md", attempts=1
+                lambda held: write_output(held, "ours"),
+                output=self.folder / "{name}.md",
+                attempts=1,
             )
         self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1)]))
         self.assertEqual((self.folder / "a.md").read_text(), "ours")
@@ -331,7 +333,7 @@ class AttemptsTest(QueueTest):
             if not stalled:
                 stalled = True
                 self.clock.sleep(3600)  # the lease expires
-                self.work(lambda held: write(held, "theirs"), output=output)
+                self.work(lambda held: write_output(held, "theirs"), output=output)
             return acquire(*arguments, **options)
 
         with (
@@ -364,7 +366,7 @@ class AttemptsTest(QueueTest):
         with self.tables() as (leases, sink):
             reconcile(leases, sink)
         self.clock.sleep(9)
-        self.assertEqual(self.work(nothing, attempts=1), [])
+        self.assertEqual(self.work(succeed, attempts=1), [])
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     def test_lease_and_database_errors_from_the_handler_count_as_failures(self):
@@ -388,7 +390,7 @@ class AttemptsTest(QueueTest):
     def test_exceeding_the_limit_fails_the_attempt(self):
         add("a")
         self.assertEqual(
-            self.work(lambda held: held.lost.wait(LIMIT), limit=0.1, attempts=1), ["a"]
+            self.work(lambda held: held.lost.wait(TIMEOUT_SECONDS), limit=0.1, attempts=1), ["a"]
         )
         self.assertEqual(self.jobs("reason"), [("'a' has taken longer than 0.1 s",)])
 
@@ -398,16 +400,16 @@ class AttemptsTest(QueueTest):
         process = subprocess.run(
             [sys.executable, "-c", CRASHING_WORKER],
             env=environment,
-            timeout=LIMIT,
+            timeout=TIMEOUT_SECONDS,
             capture_output=True,
         )
         self.assertEqual(process.returncode, 9, process.stderr)
 
 
-class OutputTest(QueueTest):
+class OutputTest(QueueTestCase):
     def test_slash_in_a_name_creates_a_subdirectory(self):
         add("a", "b/c/d")
-        self.work(lambda held: write(held, held.name), output=self.folder / "{name}.md")
+        self.work(lambda held: write_output(held, held.name), output=self.folder / "{name}.md")
         files = {
             path.relative_to(self.folder).as_posix(): path for path in self.folder.rglob("*.md")
         }
@@ -431,29 +433,29 @@ class OutputTest(QueueTest):
         os.chdir(self.folder)
 
         def handler(held):
-            write(held, "")
+            write_output(held, "")
             os.chdir("/")
 
         self.work(handler, output="{name}.md")
         self.assertEqual(sorted(path.name for path in self.folder.glob("*.md")), ["a.md", "b.md"])
 
 
-class CancelTest(QueueTest):
+class CancelTest(QueueTestCase):
     def test_cancelled_job_cannot_be_claimed_until_it_is_retried(self):
         add("a")
         cancel("a")
         self.assertEqual(self.work(fail), [])
         with self.assertRaisesRegex(Taken, "was cancelled"):
-            enter(hold("a", once=True))
+            run_empty_block(hold("a", once=True))
         retry("a")
-        self.work(nothing)
+        self.work(succeed)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     def test_cancel_notifies_a_hold_outside_the_queue(self):
         with self.assertRaisesRegex(LeaseLost, "'a' was cancelled"):
             with hold("a", ttl=0.5) as held:
                 cancel("a")
-                self.assertTrue(held.lost.wait(LIMIT))
+                self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
         self.assertRaisesRegex(ValueError, "is not held", cancel, "b")
 
     def test_cancel_prevents_reacquiring_an_expired_lease(self):
@@ -468,7 +470,7 @@ class CancelTest(QueueTest):
         observed = []
 
         def handler(held):
-            write(held, "late")
+            write_output(held, "late")
             cancel("a")
             observed.append(held.output.parent.exists())
             with self.tables() as (_, sink):
@@ -479,7 +481,7 @@ class CancelTest(QueueTest):
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
         self.assertFalse((self.folder / "a.md").exists())
         retry("a")
-        self.work(lambda held: write(held, "new"), output=self.folder / "{name}.md")
+        self.work(lambda held: write_output(held, "new"), output=self.folder / "{name}.md")
         self.assertEqual((self.folder / "a.md").read_text(), "new")
 
     def test_cancel_just_before_the_rename_publishes_nothing(self):
@@ -491,7 +493,7 @@ class CancelTest(QueueTest):
             rename(old, new)
 
         with mock.patch("os.replace", cancel_then_rename):
-            self.work(lambda held: write(held, "late"), output=self.folder / "{name}.md")
+            self.work(lambda held: write_output(held, "late"), output=self.folder / "{name}.md")
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
         self.assertFalse((self.folder / "a.md").exists())
 
@@ -505,7 +507,7 @@ class CancelTest(QueueTest):
             mkdir(path, mode)
 
         with mock.patch("os.mkdir", cancel_then_mkdir):
-            self.work(lambda held: write(held, "late"), output=self.folder / "{name}.md")
+            self.work(lambda held: write_output(held, "late"), output=self.folder / "{name}.md")
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
         self.assertEqual([*self.folder.glob("*.md")], [])
 
@@ -531,7 +533,7 @@ class CancelTest(QueueTest):
 
         def handler(held):
             cancel("a")
-            lost.append(held.lost.wait(LIMIT))
+            lost.append(held.lost.wait(TIMEOUT_SECONDS))
 
         self.work(handler, ttl=0.5)
         self.assertEqual(lost, [True])
@@ -539,14 +541,14 @@ class CancelTest(QueueTest):
 
     def test_completed_job_cannot_be_cancelled_or_retried(self):
         add("a")
-        enter(hold("a", once=True))
+        run_empty_block(hold("a", once=True))
         self.assertRaises(Done, cancel, "a")
         self.assertRaises(Done, retry, "a")
         self.assertEqual(self.jobs("state"), [("done",)])
 
     def test_job_stays_done_after_its_lease_row_is_deleted(self):
         add("a")
-        self.work(nothing)
+        self.work(succeed)
         with closing(sqlite3.connect(self.db)) as connection, connection:
             connection.execute("DELETE FROM lease")
         for function in (cancel, retry):
@@ -572,8 +574,8 @@ class CancelTest(QueueTest):
         add("a")
         with mock.patch("leasekit.queue.worker.time.sleep", side_effect=InterruptedError):
             self.assertRaises(InterruptedError, self.work, fail)
-            enter(hold("a", once=True))
-            self.assertEqual(self.work(nothing), [])
+            run_empty_block(hold("a", once=True))
+            self.assertEqual(self.work(succeed), [])
 
     def test_missing_database_or_unknown_name_raises(self):
         for function in (cancel, retry):

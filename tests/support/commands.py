@@ -23,11 +23,11 @@ from leasekit.__main__ import main
 ROOT: Final = Path(__file__).resolve().parents[2]
 LEASES: Final = (sys.executable, "-m", "leasekit")
 # A `python -c` program that runs `leases` after the patch that is substituted for {}.
-CHANGED: Final = """
+PATCHED_MAIN: Final = """
 import sys; from leasekit import __main__
 from leasekit.cli import child, execution, run; {}
 sys.exit(__main__.main(sys.argv[1:]))"""
-# For CHANGED: --limit expires only after COMMAND has created `begun`, however slowly it starts.
+# For PATCHED_MAIN: --limit expires only once COMMAND has created `begun`, however slowly it starts.
 LIMIT_AFTER_START: Final = """
 import os, time
 from leasekit.lease.block import LeasedBlock
@@ -36,12 +36,12 @@ def expire_after_start(block, expire=LeasedBlock._expire):
         time.sleep(0.01)
     expire(block)
 LeasedBlock._expire = expire_after_start"""
-LIMIT: Final = 30.0  # timeout of each wait in seconds; far more than a passing test needs
+TIMEOUT_SECONDS: Final = 30.0  # timeout of each wait in seconds; far more than a passing test needs
 
 
 def patched_leases(patch: str) -> tuple[str, ...]:
     """Return a `program` that executes the Python source `patch`, and then runs `leases`."""
-    return sys.executable, "-c", CHANGED.format(patch)
+    return sys.executable, "-c", PATCHED_MAIN.format(patch)
 
 
 class CommandTest(unittest.TestCase):
@@ -64,22 +64,22 @@ class CommandTest(unittest.TestCase):
         streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
         options = {"env": self.environment, "cwd": self.folder, **streams, **options}
         process = subprocess.Popen((*program, *argv), text=True, start_new_session=True, **options)
-        self.addCleanup(end, process)
+        self.addCleanup(terminate_process, process)
         return process
 
-    def leases(self, *argv: str, typed: str = "", **options: Any) -> tuple[int, str, str]:
-        """Run `leases` with `typed` as its input; return its exit status, stdout and stderr."""
+    def leases(self, *argv: str, stdin_text: str = "", **options: Any) -> tuple[int, str, str]:
+        """Run `leases` with `stdin_text` as input; return its exit status, stdout and stderr."""
         process = self.start(*argv, **options)
-        stdout, stderr = process.communicate(typed, LIMIT)
+        stdout, stderr = process.communicate(stdin_text, TIMEOUT_SECONDS)
         return process.returncode, stdout, stderr
 
-    def here(self, *argv: str, typed: str = "") -> tuple[int, str, str]:
+    def run_in_process(self, *argv: str, stdin_text: str = "") -> tuple[int, str, str]:
         """Like `leases`, but run in the test process, which is faster."""
         with ExitStack() as stack:
             stack.enter_context(mock.patch.dict(os.environ, self.environment, clear=True))
             stack.callback(os.chdir, os.getcwd())
             os.chdir(self.folder)
-            stack.enter_context(redirect_descriptor(0, typed))
+            stack.enter_context(redirect_descriptor(0, stdin_text))
             stdin = stack.enter_context(open(0, encoding="utf-8", closefd=False))
             stack.enter_context(mock.patch.object(sys, "stdin", stdin))
             read_stdout = stack.enter_context(redirect_descriptor(1))
@@ -90,23 +90,23 @@ class CommandTest(unittest.TestCase):
                 status = int(error.code or 0)
             return status, read_stdout(), read_stderr()
 
-    def until(self, condition: Callable[[], object], description: str) -> None:
+    def wait_until(self, condition: Callable[[], object], description: str) -> None:
         """Poll until `condition` is true, or fail the test after the timeout."""
-        deadline = time.monotonic() + LIMIT
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not condition():
             if time.monotonic() > deadline:
-                self.fail(f"waited {LIMIT:g} s until {description}")
+                self.fail(f"waited {TIMEOUT_SECONDS:g} s until {description}")
             time.sleep(0.01)
 
-    def read(self, name: str) -> str:
+    def wait_for_text(self, name: str) -> str:
         """Wait until a file ends with a newline, and return its text."""
         path = self.folder / name
-        self.until(
+        self.wait_until(
             lambda: path.exists() and path.read_text().endswith("\n"), f"{name} ends with a newline"
         )
         return path.read_text()
 
-    def stop(self, process: Process) -> None:
+    def suspend(self, process: Process) -> None:
         """Suspend a process between transactions, so that it does not keep the write lock."""
         while True:
             process.send_signal(signal.SIGSTOP)
@@ -126,9 +126,9 @@ class CommandTest(unittest.TestCase):
                 return True
         return False
 
-    def stored(self, sql: str) -> list[tuple[Any, ...]]:
+    def query(self, sql: str) -> list[tuple[Any, ...]]:
         """Run a query directly on the SQLite database, and return its rows."""
-        with closing(sqlite3.connect(self.db, timeout=LIMIT)) as connection:
+        with closing(sqlite3.connect(self.db, timeout=TIMEOUT_SECONDS)) as connection:
             return connection.execute(sql).fetchall()
 
 
@@ -155,14 +155,14 @@ def redirect_descriptor(descriptor: int, text: str = "") -> Iterator[Callable[[]
 Process = subprocess.Popen[str]
 
 
-def end(process: Process) -> None:
+def terminate_process(process: Process) -> None:
     """Terminate a process and wait for it. `leases` forwards the signal to its COMMAND."""
     with process:
         process.terminate()
         if os.name == "posix":
             process.send_signal(signal.SIGCONT)
         try:
-            process.communicate(timeout=LIMIT)
+            process.communicate(timeout=TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
             process.kill()
             raise
@@ -201,12 +201,14 @@ class Terminal:
 
     def expect(self, pattern: str) -> str:
         """Wait for output that matches `pattern`; consume and return it up to the match's end."""
-        deadline = time.monotonic() + LIMIT
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not (match := re.search(pattern, self._unread)):
             remaining = max(0, deadline - time.monotonic())
             readable, _, _ = select.select([self._master_fd], [], [], remaining)
             if not readable:
-                self._test.fail(f"waited {LIMIT:g} s for {pattern!r}; received {self._unread!r}")
+                self._test.fail(
+                    f"waited {TIMEOUT_SECONDS:g} s for {pattern!r}; received {self._unread!r}"
+                )
             self._unread += os.read(self._master_fd, 65536).decode()
         output = self._unread[: match.end()]
         self._unread = self._unread[match.end() :]

@@ -25,21 +25,25 @@ import leases
 import test_leases
 from leases import FencedSink, Lease, LeaseTable, reconcile
 from test_leases import ContractTest
-from tests.support.spawned import FOREVER
+from tests.support.spawned import TIMEOUT_SECONDS
 
 _Caller = Callable[[Callable[[], Any]], Any]
 
-HERE = Path(__file__).resolve().parents[2]
-TOP = test_leases.MAX_INT
+PROJECT_ROOT = Path(__file__).resolve().parents[2]
+MAX_INT = test_leases.MAX_INT
 
-__all__ = ["HERE", "TOP", "ContractTest"]
+__all__ = ["MAX_INT", "PROJECT_ROOT", "ContractTest"]
 
 
 # The command that serves leases.py over the JSON protocol. -S makes its many starts faster.
-ANSWERING = shlex.join([sys.executable, "-S", str(HERE / "tests/conformance/jsonl_store.py")])
+JSONL_STORE_COMMAND = shlex.join(
+    [sys.executable, "-S", str(PROJECT_ROOT / "tests/conformance/jsonl_store.py")]
+)
 
 
-def behind(command: str = f"{ANSWERING} none", patience: float = FOREVER) -> Any:
+def use_store_command(
+    command: str = f"{JSONL_STORE_COMMAND} none", patience: float = TIMEOUT_SECONDS
+) -> Any:
     """Return a patch that makes `experiment.adapters.process` use this command as its store."""
     environment = {"LEASES_PROCESS": command, "LEASES_PATIENCE": str(patience)}
     return mock.patch.dict(os.environ, environment)
@@ -79,7 +83,7 @@ class DatabaseTest(ContractTest):
     def sink(self, **options: Any) -> Any:
         return self.enter(FencedSink(self.path, **options))
 
-    def plain(self, path: Path | None = None) -> sqlite3.Connection:
+    def connect(self, path: Path | None = None) -> sqlite3.Connection:
         """Open a direct SQLite connection that bypasses the library."""
         connection = sqlite3.connect(path or self.path, isolation_level=None, timeout=0)
         self.addCleanup(connection.close)
@@ -90,12 +94,12 @@ class DatabaseTest(ContractTest):
         with closing(sqlite3.connect(self.path, timeout=0)) as connection:
             return connection.execute(sql).fetchall()
 
-    def sunk(self) -> list[Any]:
+    def stored_sink_rows(self) -> list[Any]:
         return self.stored("SELECT * FROM sink ORDER BY resource")
 
     def assert_usable(self, *objects: LeaseTable | FencedSink) -> None:
         """Assert that no transaction is open: a new connection and `objects` can all write."""
-        other = self.plain()
+        other = self.connect()
         other.execute("BEGIN IMMEDIATE")
         other.execute("ROLLBACK")
         for number, opened in enumerate(objects):
@@ -105,7 +109,7 @@ class DatabaseTest(ContractTest):
                 self.assertEqual(opened.write(f"usable{number}", 1, "u"), "written")
 
 
-class Time:
+class FakeTime:
     """A fake `time` module. `sleep` advances the clock without waiting and then calls `during`."""
 
     def __init__(self, during: Callable[[], object] = lambda: None) -> None:
@@ -153,16 +157,16 @@ class SteppedClock:
         with self.condition:
             self.now = now
             target = self.readings + 2
-            if not self.condition.wait_for(lambda: self.readings >= target, FOREVER):
+            if not self.condition.wait_for(lambda: self.readings >= target, TIMEOUT_SECONDS):
                 raise TimeoutError(f"the heartbeat did not read the clock twice at tick {now}")
 
 
-def waiting(time: Time) -> Any:
+def patch_time(time: FakeTime) -> Any:
     """Return a patch that makes leases.py use a fake `time` module."""
     return mock.patch.object(leases, "time", time)
 
 
-def writing(table: Any, sink: Any, granted: Lease) -> list[Callable[[], object]]:
+def write_calls(table: Any, sink: Any, granted: Lease) -> list[Callable[[], object]]:
     """Return a valid call to each method that writes."""
     return [
         lambda: table.claim("s", "A", now=0, ttl=1),
@@ -184,31 +188,31 @@ def two_threads() -> Iterator[list[tuple[_Caller, _Caller]]]:
         return call()
 
     def call_in_thread(call: Callable[[], Any]) -> Any:
-        return pool.submit(call).result(FOREVER)
+        return pool.submit(call).result(TIMEOUT_SECONDS)
 
     with futures.ThreadPoolExecutor(1) as pool:
         yield [(call_directly, call_in_thread), (call_in_thread, call_directly)]
 
 
-def in_a_thread(work: Callable[[], Any]) -> Any:
+def run_in_thread(work: Callable[[], Any]) -> Any:
     """Call `work` in another thread, and return its result or raise its exception."""
     with futures.ThreadPoolExecutor(1) as pool:
-        return pool.submit(work).result(FOREVER)
+        return pool.submit(work).result(TIMEOUT_SECONDS)
 
 
 @contextlib.contextmanager
-def mounted(test: unittest.TestCase, folder: Path, options: str) -> Iterator[Path]:
+def mounted_tmpfs(test: unittest.TestCase, folder: Path, options: str) -> Iterator[Path]:
     """Mount a tmpfs for the duration of the block, or skip the test if that is not possible."""
     folder.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(folder)]
     try:
-        subprocess.run(mount, check=True, capture_output=True, timeout=FOREVER)
+        subprocess.run(mount, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
     except (OSError, subprocess.CalledProcessError):
         test.skipTest("cannot mount a tmpfs")
     try:
         yield folder
     finally:
-        subprocess.run(["umount", "-l", folder], check=True, timeout=FOREVER)
+        subprocess.run(["umount", "-l", folder], check=True, timeout=TIMEOUT_SECONDS)
 
 
 def run_with_mounts(
@@ -220,10 +224,10 @@ def run_with_mounts(
     result = subprocess.run(
         ["unshare", "-rm", "sh", "-c", f'{mounts} && exec "$@"', str(folder), *child],
         cwd=folder,
-        env={**os.environ, "PYTHONPATH": str(HERE)},
+        env={**os.environ, "PYTHONPATH": str(PROJECT_ROOT)},
         capture_output=True,
         text=True,
-        timeout=FOREVER,
+        timeout=TIMEOUT_SECONDS,
     )
     if "mount:" in result.stderr or "unshare:" in result.stderr:
         test.skipTest(result.stderr.strip())

@@ -21,24 +21,24 @@ from leasekit import Held
 from leasekit.lease.hold import Holding
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-LIMIT: Final = 30.0  # seconds; a timeout that no passing test comes close to
-SHORT: Final = 0.5  # seconds; a TTL short enough to wait for
+TIMEOUT_SECONDS: Final = 30.0  # seconds; a timeout that no passing test comes close to
+SHORT_TTL_SECONDS: Final = 0.5  # seconds; a TTL short enough to wait for
 
 
-def write(held: Held, text: str) -> None:
+def write_output(held: Held, text: str) -> None:
     """Write `text` to the staged output file."""
     held.output.write_text(text, encoding="utf-8")
 
 
-def enter(holding: Holding) -> Held:
+def run_empty_block(holding: Holding) -> Held:
     """Run an empty block under `holding`, and return its `Held`."""
     with holding as held:
         return held
 
 
 @contextmanager
-def later(*, hours: int, for_all: bool = False) -> Iterator[None]:
-    """Move the lease clock forward for the calling thread, or for all threads if `for_all`.
+def clock_ahead(*, hours: int, all_threads: bool = False) -> Iterator[None]:
+    """Move the lease clock forward for the calling thread, or for all threads if `all_threads`.
 
     By default, the caller sees leases as expired while their renewal threads notice nothing. This
     lets it take over a lease as if the holder had stalled.
@@ -47,7 +47,7 @@ def later(*, hours: int, for_all: bool = False) -> Iterator[None]:
     offset_ns = hours * 3600 * 10**9
 
     def time_ns() -> int:
-        if for_all or threading.get_ident() == calling_thread:
+        if all_threads or threading.get_ident() == calling_thread:
             return time.time_ns() + offset_ns
         return time.time_ns()
 
@@ -55,7 +55,7 @@ def later(*, hours: int, for_all: bool = False) -> Iterator[None]:
         yield
 
 
-class HoldTest(unittest.TestCase):
+class HoldTestCase(unittest.TestCase):
     """Give each test a temporary directory, and point LEASES_DB at a database in it."""
 
     def setUp(self) -> None:
@@ -71,10 +71,10 @@ class HoldTest(unittest.TestCase):
 
     def rows(self, sql: str, *values: str) -> list[tuple[str | int | None, ...]]:
         """Run `sql` on a separate connection, and return its rows."""
-        with closing(sqlite3.connect(self.db, timeout=LIMIT)) as connection:
+        with closing(sqlite3.connect(self.db, timeout=TIMEOUT_SECONDS)) as connection:
             return connection.execute(sql, values).fetchall()
 
-    def assert_given_back(self, *names: str) -> None:
+    def assert_released(self, *names: str) -> None:
         """Assert that the leases were released uncompleted, and no staging directory remains."""
         for name in names:
             rows = self.rows("SELECT deadline, result FROM lease WHERE resource = ?", name)
@@ -95,14 +95,14 @@ class HoldTest(unittest.TestCase):
         assert process.stdout
         output = [process.stdout.readline().strip() for _ in range(after_lines)]
         process.send_signal(signal.SIGINT)
-        _, stderr = process.communicate(timeout=LIMIT)
+        _, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
         self.assertEqual(stderr.splitlines()[-1], "KeyboardInterrupt")
         self.assertEqual(process.returncode, -signal.SIGINT)
         return output
 
     def wait_until(self, condition: Callable[[], bool]) -> None:
-        """Poll until `condition` is true, and fail after LIMIT seconds."""
-        deadline = time.monotonic() + LIMIT
+        """Poll until `condition` is true, and fail after TIMEOUT_SECONDS."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not condition():
             self.assertLess(time.monotonic(), deadline)
             time.sleep(0.01)

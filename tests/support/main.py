@@ -46,7 +46,7 @@ def main() -> None:
     use_ram_disk()
     try:
         if options.process:
-            options.store = process.use(options.process, options.patience)
+            options.store = process.select_program(options.process, options.patience)
         with fresh(load_store(options.store)):
             pass  # fail early if the store is unusable
         if options.soak is not None:

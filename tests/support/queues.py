@@ -12,23 +12,23 @@ from leasekit import Held
 from leasekit.backends.urls import locate
 from leasekit.queue.worker import work
 from leases import Leases, Sink
-from tests.support.holds import LIMIT, HoldTest
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
 
 class FastForwardClock:
     """A replacement for the `time` module in which `sleep` advances the clock and returns."""
 
     def __init__(self) -> None:
-        self.away = 0  # nanoseconds ahead of the real time
+        self.offset_ns = 0  # nanoseconds ahead of the real time
 
     def time_ns(self) -> int:
-        return time.time_ns() + self.away
+        return time.time_ns() + self.offset_ns
 
     def sleep(self, seconds: float) -> None:
-        self.away += int(seconds * 10**9)
+        self.offset_ns += int(seconds * 10**9)
 
 
-class QueueTest(HoldTest):
+class QueueTestCase(HoldTestCase):
     """Give each test its own queue, skip the worker's sleeps, and silence its log."""
 
     def setUp(self) -> None:
@@ -52,7 +52,7 @@ class QueueTest(HoldTest):
     @contextmanager
     def tables(self) -> Iterator[tuple[Leases, Sink]]:
         """Open the lease table and the sink."""
-        with closing(locate().session(LIMIT)) as session:
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
             yield session.leases, session.sink
 
     def work(self, handler: Callable[[Held], object], **options) -> list[str]:

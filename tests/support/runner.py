@@ -22,10 +22,10 @@ from unittest import mock
 
 import test_leases
 from experiment.adapters import stores
-from experiment.adapters.jsonl import ProtocolError, last_said
+from experiment.adapters.jsonl import ProtocolError, format_recent_exchanges
 from experiment.adapters.stores import load_store
 from tests.conformance.contract import contract
-from tests.support.core import HERE
+from tests.support.core import PROJECT_ROOT
 from tests.support.platforms import skip_unsupported
 from tests.support.spawned import SPAWN
 
@@ -70,7 +70,10 @@ class Loader(unittest.TestLoader):
         super().__init__()
         self.store = store
         self.display_name = display_name or store
-        self.modules = [test_leases, *map(importlib.import_module, discover(HERE / "tests"))]
+        self.modules = [
+            test_leases,
+            *map(importlib.import_module, discover(PROJECT_ROOT / "tests")),
+        ]
         skip_unsupported()
 
     def loadTestsFromModule(self, module: Any, *_: Any, **__: Any) -> unittest.TestSuite:
@@ -150,7 +153,7 @@ class StoreResult(unittest.TextTestResult):
             self.stream.writeln()
             raise error
         test, trace = reports.pop()
-        reports.append((test, "\n".join([trace, *last_said()])))
+        reports.append((test, "\n".join([trace, *format_recent_exchanges()])))
 
     def printErrors(self) -> None:
         super().printErrors()
@@ -219,7 +222,7 @@ def bare_python() -> Iterator[None]:
         python = os.path.join(directory, "bin", "python")
         if os.environ.pop("PYTHONDONTWRITEBYTECODE", ""):
             os.environ["PYTHONPYCACHEPREFIX"] = os.path.join(directory, "compiled")
-            subprocess.run([python, "-c", PRECOMPILE], cwd=HERE, check=True)
+            subprocess.run([python, "-c", PRECOMPILE], cwd=PROJECT_ROOT, check=True)
         SPAWN.set_executable(python)
         try:
             yield
@@ -297,7 +300,7 @@ def as_exc_info(report: str) -> tuple[type[AssertionError], AssertionError, None
 
 def memory(place: str = "/dev/shm") -> str | None:
     """Return `place` if it is a usable RAM disk. `test_leases` exports this name and signature."""
-    return stores.memory(place)
+    return stores.ram_disk(place)
 
 
 def use_ram_disk() -> None:

@@ -11,15 +11,15 @@ from typing import Any
 
 from experiment.adapters.stores import load_store
 from leases import FencedSink, LeaseTable
-from test_leases import CREATE_DOCUMENTS, FOREVER, SPAWN
+from test_leases import CREATE_DOCUMENTS, SPAWN, TIMEOUT_SECONDS
 
-__all__ = ["FOREVER", "SPAWN"]
+__all__ = ["SPAWN", "TIMEOUT_SECONDS"]
 
 # A fork server starts children faster than spawning does, and they inherit no open databases.
-QUICK: Any = SPAWN
+FAST_CONTEXT: Any = SPAWN
 if "forkserver" in multiprocessing.get_all_start_methods():
-    QUICK = multiprocessing.get_context("forkserver")
-    QUICK.set_forkserver_preload([__name__])
+    FAST_CONTEXT = multiprocessing.get_context("forkserver")
+    FAST_CONTEXT.set_forkserver_preload([__name__])
 
 NEW_FILE_COUNT = 20
 CRASH_EXIT_STATUS = 9
@@ -36,16 +36,19 @@ def set_barrier(barrier: Any) -> None:
 def open_new_files(directory: str, owner: str) -> None:
     """Create and write to a series of databases, each at the same time as the rest of the pool."""
     for number in range(NEW_FILE_COUNT):
-        pool_barrier.wait(FOREVER)
-        with LeaseTable(Path(directory, f"fresh{number}"), timeout=FOREVER) as table:
+        pool_barrier.wait(TIMEOUT_SECONDS)
+        with LeaseTable(Path(directory, f"fresh{number}"), timeout=TIMEOUT_SECONDS) as table:
             table.claim(owner, owner, now=0, ttl=1)
-        with FencedSink(Path(directory, f"fresh{number}"), timeout=FOREVER) as sink:
+        with FencedSink(Path(directory, f"fresh{number}"), timeout=TIMEOUT_SECONDS) as sink:
             sink.write(owner, 1, owner)
 
 
 def work_until_killed(pipe: Connection, path: str, seed: int) -> None:
     """Run jobs forever, and send the result of each call as soon as it returns."""
-    with LeaseTable(path, timeout=FOREVER) as table, FencedSink(path, timeout=FOREVER) as sink:
+    with (
+        LeaseTable(path, timeout=TIMEOUT_SECONDS) as table,
+        FencedSink(path, timeout=TIMEOUT_SECONDS) as sink,
+    ):
         pipe.recv()  # wait until the previous worker has been killed
         for number in itertools.count():
             for name in ("hot", f"job {seed} {number}"):
