@@ -14,7 +14,6 @@ from collections.abc import Iterator
 import griffe
 
 from experiment.report.markdown import PROJECT, update_blocks
-from leasekit.__main__ import VERBS
 from tools.docstrings import IncompleteDocumentation, render, render_docstring, resolve
 
 PAGES = {

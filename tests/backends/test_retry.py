@@ -1,6 +1,7 @@
 """Which errors are retried, and how long each caller waits for an unavailable database."""
 
 import sqlite3
+from contextlib import nullcontext
 from unittest import mock
 
 from leasekit import (
@@ -97,14 +98,30 @@ class RetryTest(HoldTestCase):
         self.assertEqual(self.file.read_text(), "finished")
 
     def test_short_outage_between_claim_and_seal_does_not_orphan_the_lease(self):
-        with mock.patch.object(SQLiteBackend, "is_server", True), fail_twice(FencedSink, "seal"):
-            with hold("job") as held:
-                self.assertEqual(held.epoch, 1)
-        self.assertEqual(self.time.now, 0.5)
+        with (
+            # Behave as a server does, where the claim and the seal commit separately.
+            mock.patch.object(SQLiteBackend, "is_server", True),
+            mock.patch.object(LeaseTable, "together", nullcontext),
+            fail_twice(FencedSink, "seal"),
+            mock.patch.object(LeaseTable, "release", side_effect=UNAVAILABLE),
+            hold("job") as held,
+        ):
+            self.assertEqual((held.epoch, self.time.now), (1, 0.5))
 
     def test_reconcile_continues_after_a_short_outage(self):
+        errors = [UNAVAILABLE]
+
+        def iterate_rows(sink, rows=FencedSink.rows):
+            yield from rows(sink)
+            if errors:
+                raise errors.pop()
+
         run_empty_block(hold("job"))
-        with mock.patch.object(SQLiteBackend, "is_server", True), fail_twice(FencedSink, "seal"):
+        with (
+            mock.patch.object(SQLiteBackend, "is_server", True),
+            fail_twice(FencedSink, "seal"),
+            mock.patch.object(FencedSink, "rows", iterate_rows),
+        ):
             self.assertEqual(main(["reconcile", "--quiet"]), 0)
         self.assertEqual(self.rows("SELECT fence FROM sink"), [(1001,)])
 

@@ -179,6 +179,12 @@ class LeaseIndependenceTest(RenewalTestCase):
         self.assertIsInstance(broken.cancellation.reason, sqlite3.IntegrityError)
         self.assertIsNone(healthy.cancellation.reason)
 
+    def test_leases_are_renewed_individually_if_their_batch_is_rejected(self):
+        with mock.patch.object(SQLiteSession, "renew_unlocked", side_effect=sqlite3.IntegrityError):
+            with self.renewing("a", "b") as keepers:
+                self.wait_for_renewal()
+        self.assertEqual([keeper.cancellation.reason for keeper in keepers], [None, None])
+
     def test_blocked_confirmation_does_not_delay_other_leases(self):
         main_thread = threading.current_thread()
 
