@@ -23,8 +23,8 @@ from unittest import mock
 
 import serve
 
-from tests.integration.contending import INTERESTING, WORKERS, Run
-from tests.integration.judging import History, violations
+from tests.integration.contention import INTERESTING, WORKERS, Run
+from tests.integration.invariants import History, violations
 
 # A store whose sink stores whatever it is offered.
 UNFENCED: Final = """

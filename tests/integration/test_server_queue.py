@@ -32,7 +32,7 @@ from leasekit.queue.store import JobStore, job_queries
 from leasekit.queue.transitions import JobRecord
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
-from tests.integration.test_server_address import Addressed
+from tests.integration.test_server_hold import Addressed
 from tests.queue import test_async_worker as test_coroutine_work
 from tests.queue import test_handlers, test_job_names, test_stalled_workers
 from tests.queue import test_worker as test_queue

@@ -14,7 +14,7 @@ from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
 from leases import OutcomeUnknown
 from tests.integration.postgres_support import GONE, TERMINATE, losing_the_reply_to_commit, server
-from tests.integration.test_server_address import Addressed
+from tests.integration.test_server_hold import Addressed
 from tests.support.holds import LIMIT, HoldTest, enter
 
 SERVER_PID = ("SELECT pg_backend_pid()", {})

@@ -11,7 +11,7 @@ import psycopg
 from leasekit import add, coroutines, hold
 from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
-from tests.integration.test_server_address import CONNECTIONS, Addressed
+from tests.integration.test_server_hold import CONNECTIONS, Addressed
 from tests.lease import test_renewal
 from tests.support.holds import LIMIT, HoldTest
 

@@ -2,7 +2,7 @@
 
 Requires the `postgres` server of examples/serve.py.
 
-    python3 -m unittest tests.integration.test_server_nights
+    python3 -m unittest tests.integration.test_server_crash
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Any
 import psycopg
 import serve
 
-from tests.integration import nights
+from tests.integration import chaos_support
 
 
-class KilledTest(nights.OutageTest):
+class KilledTest(chaos_support.OutageTest):
     """It is gone at once, and its clients with it."""
 
     def setUp(self) -> None:

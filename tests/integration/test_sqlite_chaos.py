@@ -1,6 +1,6 @@
 """Chaos tests on SQLite: another process locks the file, or workers are paused at random.
 
-    python3 -m unittest tests.integration.test_bad_nights
+    python3 -m unittest tests.integration.test_sqlite_chaos
 
 Set NIGHT_SEED to reproduce the timing of the pauses.
 """
@@ -17,12 +17,12 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Final
 
-from tests.integration import nights
+from tests.integration import chaos_support
 
 NIGHT: Final = 60.0  # seconds
 
 
-class LockedTest(nights.OutageTest):
+class LockedTest(chaos_support.OutageTest):
     """Somebody else has a transaction open on it."""
 
     @contextmanager
@@ -32,7 +32,7 @@ class LockedTest(nights.OutageTest):
             yield
 
 
-class StoppedTest(nights.NightTest):
+class StoppedTest(chaos_support.NightTest):
     """Its workers are stopped, in the midst of a transaction too, and go on later."""
 
     def test_nothing_is_lost_and_all_end(self) -> None:

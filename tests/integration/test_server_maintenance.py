@@ -1,6 +1,6 @@
 """Test `leases check`, `leases reconcile` and the SQLite-only subcommands on PostgreSQL.
 
-python3 -m unittest tests.integration.test_server_upkeep
+python3 -m unittest tests.integration.test_server_maintenance
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from unittest import mock
 import psycopg
 
 from tests.cli.test_check import OK
-from tests.integration.test_server_address import Addressed
+from tests.integration.test_server_hold import Addressed
 from tests.support.commands import CommandTest
 
 

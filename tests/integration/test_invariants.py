@@ -6,7 +6,7 @@ import unittest
 from typing import Final
 
 from leases import Lease, LeaseRow, SinkRow
-from tests.integration.judging import ALLOWANCE, Answer, History, Report, violations
+from tests.integration.invariants import ALLOWANCE, Answer, History, Report, violations
 
 
 def report(

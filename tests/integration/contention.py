@@ -13,7 +13,7 @@ from multiprocessing.connection import Connection, wait
 from typing import Final
 
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, OutcomeUnknown
-from tests.integration.judging import Answer, Report
+from tests.integration.invariants import Answer, Report
 
 SPAWN: Final = multiprocessing.get_context("spawn")
 WORKERS: Final = 4

@@ -1,6 +1,6 @@
 """Test that `hold` and `leases run` behave the same on PostgreSQL as on SQLite.
 
-python3 -m unittest tests.integration.test_server_address
+python3 -m unittest tests.integration.test_server_hold
 """
 
 from __future__ import annotations
