@@ -2,7 +2,7 @@
 
     python3 -m unittest discover --top-level-directory . --start-directory tests/integration
 
-They require psycopg and the server programs listed in examples/serve.py.
+They require psycopg and the server programs listed in tools/servers.
 """
 
 import signal
@@ -11,7 +11,7 @@ from pathlib import Path
 
 EXAMPLES = Path(__file__).resolve().parent.parent.parent / "examples"
 GUIDES = EXAMPLES.parent / "docs" / "guides"
-sys.path.append(str(EXAMPLES))  # serve.py is there, and the stores' names of the first release
+sys.path.append(str(EXAMPLES))  # test_types imports the stores by their original names
 
-# Tests interrupt themselves, which a job in the background would ignore, as shells start it.
+# Some tests send themselves SIGINT, which shells disable for background jobs.
 signal.signal(signal.SIGINT, signal.default_int_handler)

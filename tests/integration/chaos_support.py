@@ -13,153 +13,166 @@ from typing import Final
 
 from tests.support.commands import CommandTest, Process
 
-TTL: Final = 2.0  # seconds
+TTL_SECONDS: Final = 2.0
 WORKERS: Final = 8
-MORNING: Final = 90.0  # seconds after a night until all have ended; a quiet machine needs ten
-GRACE: Final = 10.0  # seconds from SIGTERM to a worker's end
-TIMES: Final = 8, 8, 8, 8, 8, *[0.2, 0.5, 1, 3] * 40  # seconds of work, which end a job's name
-ONCE: Final = "once-1", "once-4"
-FILES: Final = "[!.]*"  # but not what is beside them meanwhile
-BEGIN: Final = 'echo "$LEASE_NAME $LEASE_EPOCH" >> begun'
+RECOVERY_SECONDS: Final = 90.0  # for workers to finish; an idle machine needs ten
+GRACE_SECONDS: Final = 10.0  # from SIGTERM until a worker exits
+JOB_SECONDS: Final = 8, 8, 8, 8, 8, *[0.2, 0.5, 1, 3] * 40  # the suffix of each job name
+ONCE_NAMES: Final = "once-1", "once-4"
+OUTPUT_GLOB: Final = "[!.]*"  # excludes hidden staging files
+LOG_START: Final = 'echo "$LEASE_NAME $LEASE_EPOCH" >> begun'
 WRITE: Final = 'echo "$LEASE_EPOCH" > "$LEASE_OUTPUT"'
-WORK: Final = f'{BEGIN}; sleep "${{LEASE_NAME#*-}}"; {WRITE}'
-FINISH: Final = f"trap : TERM; {BEGIN}; sleep 60; {WRITE}"  # early, if it is asked to end
+WORK: Final = f'{LOG_START}; sleep "${{LEASE_NAME#*-}}"; {WRITE}'
+FINISH_ON_SIGTERM: Final = f"trap : TERM; {LOG_START}; sleep 60; {WRITE}"
 
 
-class NightTest(CommandTest):
-    """Workers, all that they publish, and what is on record of it."""
+class ChaosTestCase(CommandTest):
+    """Runs workers and records every file that they publish."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.environment["PYTHONFAULTHANDLER"] = "1"  # so that one that hangs can say where
+        self.environment["PYTHONFAULTHANDLER"] = "1"  # dump tracebacks on SIGABRT
         self.log, self.done = self.folder / "log", self.folder / "done"
         self.done.mkdir()
-        self.workers = dict[Process, str]()  # and the verb of each
-        self.published = dict[str, list[int]]()  # the epochs in which each file was written
-        over = Event()
-        watcher = Thread(target=self._watch, args=(over,))
+        self.workers = dict[Process, str]()  # process -> subcommand
+        self.published = dict[str, list[int]]()  # file name -> epochs, in publication order
+        stopped = Event()
+        watcher = Thread(target=self._watch, args=(stopped,))
         watcher.start()
         self.addCleanup(watcher.join)
-        self.addCleanup(over.set)
+        self.addCleanup(stopped.set)
 
-    def _watch(self, over: Event) -> None:
-        """See each file that takes another's place, also one with the same content."""
+    def _watch(self, stopped: Event) -> None:
+        """Record every replacement of an output file, even if its content is unchanged."""
         known = dict[str, tuple[int, int]]()
-        while not over.wait(0.02):
-            for path in self.done.glob(FILES):
+        while not stopped.wait(0.02):
+            for path in self.done.glob(OUTPUT_GLOB):
                 with path.open() as file:
-                    found = os.fstat(file.fileno())
-                    if known.get(path.name) != (found.st_ino, found.st_mtime_ns):
-                        known[path.name] = found.st_ino, found.st_mtime_ns
+                    stat = os.fstat(file.fileno())
+                    if known.get(path.name) != (stat.st_ino, stat.st_mtime_ns):
+                        known[path.name] = stat.st_ino, stat.st_mtime_ns
                         self.published.setdefault(path.name, []).append(int(file.read()))
 
-    def add(self, jobs: int) -> None:
-        """Add jobs."""
-        names = [f"{number}-{seconds}" for number, seconds in enumerate(TIMES[:jobs])]
+    def add_jobs(self, jobs: int) -> None:
+        names = [f"{number}-{seconds}" for number, seconds in enumerate(JOB_SECONDS[:jobs])]
         self.assertEqual(self.leases("add", *names), (0, "", ""))
 
-    def begin(self, verb: str, *words: str, command: str = WORK, ttl: float = TTL) -> None:
-        """Start a worker; all of them write what they have to say into one file."""
-        output = f"done/{words[0] if verb == 'run' else '{name}'}"
+    def start_worker(
+        self, subcommand: str, *args: str, command: str = WORK, ttl: float = TTL_SECONDS
+    ) -> None:
+        """Start a worker that appends its output to the shared log."""
+        output = f"done/{args[0] if subcommand == 'run' else '{name}'}"
         options = "--ttl", f"{ttl}s", "--output", output, "--", "sh", "-c", command
         with self.log.open("a") as log:
-            worker = self.start(verb, *words, *options, stdin=DEVNULL, stdout=log, stderr=log)
-        self.workers[worker] = verb
+            worker = self.start(subcommand, *args, *options, stdin=DEVNULL, stdout=log, stderr=log)
+        self.workers[worker] = subcommand
 
-    def work(self, attempts: int, ttl: float = TTL) -> None:
-        """Start eight workers and, for each name that is done once, two; wait until all work."""
-        before = len(self.begun())
+    def start_workers(self, attempts: int, ttl: float = TTL_SECONDS) -> None:
+        """Start the queue workers and two `run --once` per name, and wait until they are busy."""
+        before = len(self.started_attempts())
         for _ in range(WORKERS):
-            self.begin("work", "--attempts", f"{attempts}", ttl=ttl)
-        for name in ONCE * 2:
-            self.begin("run", name, "--once", "--wait", "5m", ttl=ttl)
-        self.until(lambda: len(self.begun()) > before + WORKERS + len(ONCE), "all are at work")
+            self.start_worker("work", "--attempts", f"{attempts}", ttl=ttl)
+        for name in ONCE_NAMES * 2:
+            self.start_worker("run", name, "--once", "--wait", "5m", ttl=ttl)
+        self.until(
+            lambda: len(self.started_attempts()) > before + WORKERS + len(ONCE_NAMES),
+            "the workers are busy",
+        )
 
-    def begun(self) -> list[tuple[str, int]]:
-        """Return name and epoch of each COMMAND."""
+    def started_attempts(self) -> list[tuple[str, int]]:
+        """Return the name and epoch of every command started so far."""
         log = self.folder / "begun"
         lines = log.read_text().splitlines() if log.exists() else []
         return [(name, int(epoch)) for name, epoch in map(str.split, lines)]
 
-    def assert_ended(self, status: int, *others: int, limit: float = MORNING) -> None:
-        """All workers end with a status, or `leases run` with another, and leave nothing running.
+    def assert_workers_exit(
+        self, status: int, *run_statuses: int, timeout: float = RECOVERY_SECONDS
+    ) -> None:
+        """Assert that all workers exit with `status` and leave no processes behind.
 
-        Those that hang are killed, and the first of them writes where each of its threads is.
+        `leases run` may also exit with one of `run_statuses`. Hung workers are killed, the first
+        with SIGABRT so that it dumps its tracebacks.
         """
-        give_up, kills = time.monotonic() + limit, signal.SIGABRT
+        deadline = time.monotonic() + timeout
+        kill_signal = signal.SIGABRT
         for worker in self.workers:
             try:
-                worker.wait(max(0, give_up - time.monotonic()))
+                worker.wait(max(0, deadline - time.monotonic()))
             except TimeoutExpired:
-                worker.send_signal(kills)
-                worker.wait(GRACE)
-                kills = signal.SIGKILL
-        left = _of_sessions({worker.pid for worker in self.workers})
-        for process in left:
+                worker.send_signal(kill_signal)
+                worker.wait(GRACE_SECONDS)
+                kill_signal = signal.SIGKILL
+        leftovers = _session_processes({worker.pid for worker in self.workers})
+        for process in leftovers:
             with suppress(ProcessLookupError):
                 os.kill(process, signal.SIGKILL)
-        for worker, verb in self.workers.items():
-            allowed = {status, *others} if verb == "run" else {status}
-            self.assertIn(worker.returncode, allowed, f"{verb}\n{self.log.read_text()}")
-        self.assertEqual([*left.values()], [])
+        for worker, subcommand in self.workers.items():
+            allowed = {status, *run_statuses} if subcommand == "run" else {status}
+            self.assertIn(worker.returncode, allowed, f"{subcommand}\n{self.log.read_text()}")
+        self.assertEqual([*leftovers.values()], [])
         self.workers.clear()
 
     def assert_all_done(self) -> None:
-        """Each job is done, and its file is its newest attempt's; no older one came after it."""
+        """Assert that all jobs are done and published in epoch order, ending with the latest."""
         rows = self.stored("SELECT name, state, epoch FROM leases_job")
         self.assertEqual({state for _, state, _ in rows}, {"done"}, self.log.read_text())
         newest = {name: epoch for name, _, epoch in rows}
-        newest |= {name: epoch for name, epoch in sorted(self.begun()) if name in ONCE}
+        newest |= {
+            name: epoch for name, epoch in sorted(self.started_attempts()) if name in ONCE_NAMES
+        }
         results = self.stored("SELECT resource, result FROM lease WHERE resource NOT LIKE 'file:%'")
         self.assertEqual(dict(results), dict.fromkeys(newest, "done"))
-        files = {path.name: int(path.read_text()) for path in self.done.glob(FILES)}
+        files = {path.name: int(path.read_text()) for path in self.done.glob(OUTPUT_GLOB)}
         self.assertEqual(files, newest)
-        self.until(lambda: {n: e[-1] for n, e in self.published.items()} == files, "all are seen")
+        self.until(
+            lambda: {n: e[-1] for n, e in self.published.items()} == files,
+            "the watcher has seen every file",
+        )
         for name, epochs in self.published.items():
             self.assertEqual(epochs, sorted({*epochs}), name)
 
 
-class OutageTest(NightTest):
-    """A database that is away. The tests are inherited by those that know how to take it away."""
+class OutageTestCase(ChaosTestCase):
+    """Database outage tests. Subclasses implement `outage`."""
 
-    def away(self) -> AbstractContextManager[object]:
-        """Take the database away while a block runs."""
+    def outage(self) -> AbstractContextManager[object]:
+        """Make the database unavailable inside the block."""
         raise NotImplementedError
 
-    def test_three_ttl_cost_nothing(self) -> None:
-        self.add(30)
-        self.work(attempts=2)
-        with self.away():
-            time.sleep(3 * TTL)
-        self.assert_ended(0, 76, 125)  # then the other one for that name has done its work
-        self.assertNotIn(" failed (attempt ", self.log.read_text())  # no job is to blame
+    def test_outage_of_three_ttls_fails_no_attempts(self) -> None:
+        self.add_jobs(30)
+        self.start_workers(attempts=2)
+        with self.outage():
+            time.sleep(3 * TTL_SECONDS)
+        self.assert_workers_exit(0, 76, 125)  # if one `run` fails, its competitor does the work
+        self.assertNotIn(" failed (attempt ", self.log.read_text())
         self.assert_all_done()
 
-    def test_whoever_is_asked_to_end_after_ten_ttl_does_so(self) -> None:
-        self.add(30)
-        for _ in range(3):  # with a longer one, so that their work isn't ended before
-            self.begin("work", command=FINISH, ttl=10)
-        self.until(lambda: len(self.begun()) == 3, "they are at work")
-        self.work(attempts=9, ttl=1)
-        with self.away():
+    def test_sigterm_stops_workers_after_an_outage_of_ten_ttls(self) -> None:
+        self.add_jobs(30)
+        for _ in range(3):  # a longer TTL keeps these commands running until SIGTERM
+            self.start_worker("work", command=FINISH_ON_SIGTERM, ttl=10)
+        self.until(lambda: len(self.started_attempts()) == 3, "the workers are busy")
+        self.start_workers(attempts=9, ttl=1)
+        with self.outage():
             time.sleep(10)
             for worker in self.workers:
                 worker.terminate()
-            self.assert_ended(-signal.SIGTERM, 0, 125, limit=GRACE)
+            self.assert_workers_exit(-signal.SIGTERM, 0, 125, timeout=GRACE_SECONDS)
         for _ in range(2):
-            self.begin("work", "--attempts", "9", command=WRITE)
-        for name in ONCE:
-            self.begin("run", name, "--once", command=f"{BEGIN}; {WRITE}")
-        self.assert_ended(0)
+            self.start_worker("work", "--attempts", "9", command=WRITE)
+        for name in ONCE_NAMES:
+            self.start_worker("run", name, "--once", command=f"{LOG_START}; {WRITE}")
+        self.assert_workers_exit(0)
         self.assert_all_done()
 
 
-def _of_sessions(sessions: set[int]) -> dict[int, str]:
-    """Return what runs in sessions: the number of each process, and its command."""
-    found = {}
+def _session_processes(sessions: set[int]) -> dict[int, str]:
+    """Return the command line of every live process in `sessions`, by PID."""
+    processes = {}
     for folder in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             state, _, _, session = (folder / "stat").read_text().rpartition(")")[2].split()[:4]
             if int(session) in sessions and state != "Z":
-                found[int(folder.name)] = (folder / "cmdline").read_text().replace("\0", " ")
-    return found
+                processes[int(folder.name)] = (folder / "cmdline").read_text().replace("\0", " ")
+    return processes

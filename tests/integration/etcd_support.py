@@ -21,32 +21,31 @@ from typing import Any
 from unittest import mock
 from urllib.parse import urlsplit
 
-import serve
-
 from leasekit import etcd as store
 from leasekit.etcd import FencedSink, LeaseTable
 from leases import Lease
+from tools import servers
 
 Reply = tuple[int, bytes]
-Step = Callable[["Handler", bytes], "Reply | None"]  # None: the connection is closed unanswered
+Step = Callable[["Handler", bytes], "Reply | None"]  # None closes the connection without a reply
 
 
 @cache
-def server() -> serve.Etcd:
+def server() -> servers.Etcd:
     """Start the server that the tests of this process share."""
     stack = ExitStack()
     atexit.register(stack.close)
-    return stack.enter_context(serve.etcd())
+    return stack.enter_context(servers.etcd())
 
 
-def itself() -> str:
-    """Name the server's endpoint; ETCDCTL_ENDPOINTS may name the proxy by now."""
+def server_endpoint() -> str:
+    """Return the server's own endpoint, even while ETCDCTL_ENDPOINTS points to the proxy."""
     return server().environment["ETCDCTL_ENDPOINTS"]
 
 
 def post(path: str, body: bytes) -> Reply:
-    """Put one request to the server itself."""
-    connection = HTTPConnection(urlsplit(itself()).netloc, timeout=20)
+    """Send a request directly to the server."""
+    connection = HTTPConnection(urlsplit(server_endpoint()).netloc, timeout=20)
     try:
         connection.request("POST", path, body)
         response = connection.getresponse()
@@ -56,7 +55,7 @@ def post(path: str, body: bytes) -> Reply:
 
 
 class Proxy(ThreadingHTTPServer):
-    """What stands between: its plan, and what it has seen and kept."""
+    """An HTTP proxy that injects the faults in `plan` and records the traffic."""
 
     daemon_threads = True
 
@@ -64,16 +63,17 @@ class Proxy(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.plan = plan
         self.txns: list[bytes] = []
-        self.reads = self.longest = 0  # the longest answer, in bytes
-        self.kept: list[bytes] = []
-        self.over = threading.Event()
+        self.reads = 0
+        self.max_reply_bytes = 0
+        self.delayed: list[bytes] = []
+        self.stopped = threading.Event()
 
     def handle_error(self, *_: object) -> None:
-        """Say nothing of a client that has gone; any other error shows in the client's answer."""
+        """Ignore disconnects. Any other error is visible to the client."""
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Play one step of the plan to each transaction."""
+    """Apply the next step of the plan to each transaction."""
 
     server: Proxy
     protocol_version = "HTTP/1.1"
@@ -81,10 +81,10 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
-        step: Step = passed
+        step: Step = forward
         if self.path.endswith("/txn"):
             self.server.txns.append(body)
-            step = self.server.plan.pop(0) if self.server.plan else passed
+            step = self.server.plan.pop(0) if self.server.plan else forward
         else:
             self.server.reads += 1
         reply = step(self, body)
@@ -92,7 +92,7 @@ class Handler(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         status, payload = reply
-        self.server.longest = max(self.server.longest, len(payload))
+        self.server.max_reply_bytes = max(self.server.max_reply_bytes, len(payload))
         self.send_response(status)
         self.send_header("Content-Length", str(len(payload)))
         self.end_headers()
@@ -102,96 +102,96 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-def passed(handler: Handler, body: bytes) -> Reply:
+def forward(handler: Handler, body: bytes) -> Reply:
     return post(handler.path, body)
 
 
-def request_lost(handler: Handler, body: bytes) -> None:
+def drop_request(handler: Handler, body: bytes) -> None:
     del handler, body
 
 
-def reply_lost(handler: Handler, body: bytes) -> None:
-    passed(handler, body)
+def drop_reply(handler: Handler, body: bytes) -> None:
+    forward(handler, body)
 
 
-def reply_cut(handler: Handler, body: bytes) -> None:
-    status, payload = passed(handler, body)
+def truncate_reply(handler: Handler, body: bytes) -> None:
+    status, payload = forward(handler, body)
     head = f"HTTP/1.1 {status} OK\r\nContent-Length: {len(payload)}\r\n\r\n".encode()
     handler.wfile.write(head + payload[:10])
 
 
-def silence(handler: Handler, body: bytes) -> None:
-    """Apply the request, and keep the connection open without a word."""
-    passed(handler, body)
-    handler.server.over.wait(60)
+def withhold_reply(handler: Handler, body: bytes) -> None:
+    """Forward the request and keep the connection open without replying."""
+    forward(handler, body)
+    handler.server.stopped.wait(60)
 
 
-def kept(handler: Handler, body: bytes) -> None:
-    """Keep the request under way: the client takes it for lost."""
-    handler.server.kept.append(body)
+def delay_request(handler: Handler, body: bytes) -> None:
+    """Save the request for later delivery. To the client, it appears lost."""
+    handler.server.delayed.append(body)
 
 
-def kept_comes_first(handler: Handler, body: bytes) -> Reply:
-    post(handler.path, handler.server.kept.pop())
-    return passed(handler, body)
+def deliver_delayed_first(handler: Handler, body: bytes) -> Reply:
+    post(handler.path, handler.server.delayed.pop())
+    return forward(handler, body)
 
 
-def before(change: Callable[[], object]) -> Step:
-    """Let another change the row while the request is under way; the reply is lost."""
-    return lambda handler, body: reply_lost(handler, body) if change() else None
+def change_before(change: Callable[[], object]) -> Step:
+    """Return a step that calls `change`, forwards the request and drops the reply."""
+    return lambda handler, body: drop_reply(handler, body) if change() else None
 
 
-def after(change: Callable[[], object]) -> Step:
-    """Let another change the row when the request has taken effect; the reply is lost."""
+def change_after(change: Callable[[], object]) -> Step:
+    """Return a step that forwards the request, calls `change` and drops the reply."""
 
     def step(handler: Handler, body: bytes) -> None:
-        reply_lost(handler, body)
+        drop_reply(handler, body)
         change()
 
     return step
 
 
-def sent_twice(handler: Handler, body: bytes) -> Reply:
-    """Repeat the request on the way, as a careless balancer does: the second time it is refused."""
-    passed(handler, body)
-    return passed(handler, body)
+def duplicate_request(handler: Handler, body: bytes) -> Reply:
+    """Send the request twice, as a load balancer might. The duplicate is rejected."""
+    forward(handler, body)
+    return forward(handler, body)
 
 
-def answered(status: int, code: int, message: str, applied: bool) -> Step:
-    """Answer as the gateway does when it answers with an error."""
+def error_reply(status: int, code: int, message: str, applied: bool) -> Step:
+    """Return a step that replies with an error in the format of etcd's gateway."""
 
     def step(handler: Handler, body: bytes) -> Reply:
         if applied:
-            passed(handler, body)
+            forward(handler, body)
         return status, json.dumps({"error": message, "message": message, "code": code}).encode()
 
     return step
 
 
-class EtcdTest(unittest.TestCase):
-    """Two locations, and a look at their keys without the store."""
+class EtcdTestCase(unittest.TestCase):
+    """Provides two empty locations and direct access to their keys."""
 
     def setUp(self) -> None:
-        named = endpoints(itself())
-        named.__enter__()
-        self.addCleanup(named.__exit__, None, None, None)
+        patch = endpoints(server_endpoint())
+        patch.__enter__()
+        self.addCleanup(patch.__exit__, None, None, None)
         fresh = store.fresh()
-        self.places = fresh.__enter__()
+        self.locations = fresh.__enter__()
         self.addCleanup(fresh.__exit__, None, None, None)
 
     def table(self, **options: Any) -> Any:
-        table = LeaseTable(self.places[0], **options)
+        table = LeaseTable(self.locations[0], **options)
         self.addCleanup(table.close)
         return table
 
     def sink(self, **options: Any) -> Any:
-        sink = FencedSink(self.places[1], **options)
+        sink = FencedSink(self.locations[1], **options)
         self.addCleanup(sink.close)
         return sink
 
     @contextmanager
     def proxy(self, *plan: Step) -> Iterator[Proxy]:
-        """Run a proxy, and have what is opened in the block speak to it alone."""
+        """Route stores that are opened inside the block through a proxy."""
         proxy = Proxy(list(plan))
         thread = threading.Thread(target=proxy.serve_forever, args=(0.01,))
         thread.start()
@@ -199,14 +199,14 @@ class EtcdTest(unittest.TestCase):
             with endpoints(f"127.0.0.1:{proxy.server_address[1]}"):
                 yield proxy
         finally:
-            proxy.over.set()
+            proxy.stopped.set()
             proxy.shutdown()
             proxy.server_close()
             thread.join()
 
-    def stored(self, resource: str, number: int = 0) -> tuple[dict[str, Any], int]:
-        """Read a key past the store: its object, and how often it has been written."""
-        key = f"{self.places[number]}\0{('lease', 'sink')[number]}\0{resource}"
+    def read_key(self, resource: str, number: int = 0) -> tuple[dict[str, Any], int]:
+        """Read a key directly from etcd, and return its row and its write count."""
+        key = f"{self.locations[number]}\0{('lease', 'sink')[number]}\0{resource}"
         status, reply = post("/v3/kv/range", json.dumps({"key": base64(key)}).encode())
         self.assertEqual(status, 200, reply)
         pairs = json.loads(reply).get("kvs", [])
@@ -216,14 +216,14 @@ class EtcdTest(unittest.TestCase):
         self.assertRegex(row.pop("id"), "^[0-9a-f]{32}$")
         return row, int(pairs[0]["version"])
 
-    def other_claims(self) -> Lease | None:
-        with endpoints(itself()), LeaseTable(self.places[0]) as other:
+    def claim_as_competitor(self) -> Lease | None:
+        with endpoints(server_endpoint()), LeaseTable(self.locations[0]) as other:
             return other.claim("r", "B", now=10, ttl=10)
 
 
 @contextmanager
 def endpoints(names: str) -> Iterator[None]:
-    """Name other endpoints to what is opened in the block; not thread-safe, nor need it be."""
+    """Set the endpoints for stores that are opened inside the block. Not thread-safe."""
     with mock.patch.dict(os.environ, {"ETCDCTL_ENDPOINTS": names}):
         yield
 
@@ -232,6 +232,6 @@ def base64(text: str) -> str:
     return b64encode(text.encode()).decode()
 
 
-A = {"owner": "A", "epoch": 1, "deadline": 10, "result": None}
-B = {"owner": "B", "epoch": 1, "deadline": 20, "result": None}
+ROW_A = {"owner": "A", "epoch": 1, "deadline": 10, "result": None}
+ROW_B = {"owner": "B", "epoch": 1, "deadline": 20, "result": None}
 CLAIMED = Lease("r", "A", 1, 10)

@@ -9,16 +9,16 @@ from typing import Final, NamedTuple, Union
 
 from leases import Lease, LeaseRow, SinkRow
 
-ALLOWANCE: Final = 1.0  # seconds that a call may take beyond its timeout on a busy machine
-Answer = Union[Lease, LeaseRow, SinkRow, str, bool, None]  # noqa: UP007  # evaluated on 3.10, too
+TIMEOUT_SLACK_SECONDS: Final = 1.0  # how far a call may exceed its timeout under load
+CallResult = Union[Lease, LeaseRow, SinkRow, str, bool, None]  # noqa: UP007  # evaluated on 3.10, too
 
 
-class Report(NamedTuple):
-    """One call of one worker: what it asked, what came back, and when, on one clock for all.
+class CallReport(NamedTuple):
+    """One call by a worker: its arguments, result and timing on a shared clock.
 
-    `error` is "" for an answer, "unknown" for OutcomeUnknown, "failed" for an error of the
-    database itself, after which nothing has changed. `epoch` is the one offered (0 for none),
-    `text` the owner, the value or the result, different in each call but for a retry.
+    `error` is "" if the call returned, "unknown" for OutcomeUnknown, and "failed" for a database
+    error, which must have no effect. `epoch` is the epoch argument, or 0. `text` is the owner,
+    value or result, and is unique to the call and its retry.
     """
 
     worker: int
@@ -28,65 +28,65 @@ class Report(NamedTuple):
     seq: int
     text: str
     now: int
-    answer: Answer
+    returned: CallResult
     error: str
-    began: float
+    started: float
     ended: float
 
 
 class History(NamedTuple):
     """A finished run: all reports, and the final rows."""
 
-    reports: list[Report]
+    reports: list[CallReport]
     leases: list[LeaseRow]
     sink: list[SinkRow]
     timeout: float
 
 
-class Highest:
-    """The highest of the numbers that had been acknowledged before a moment."""
+class RunningMaximum:
+    """The highest (epoch, seq) acknowledged before any given time."""
 
     def __init__(self, acknowledged: Iterable[tuple[float, tuple[int, int]]]) -> None:
-        self.moments: list[float] = []
+        self.timestamps: list[float] = []
         self.numbers: list[tuple[int, int]] = []
-        for moment, number in sorted(acknowledged):
-            self.moments.append(moment)
+        for timestamp, number in sorted(acknowledged):
+            self.timestamps.append(timestamp)
             self.numbers.append(max(number, self.numbers[-1]) if self.numbers else number)
 
-    def before(self, moment: float) -> tuple[int, int]:
-        """Answer (0, -1), lower than every write, if there was none."""
-        position = bisect.bisect_left(self.moments, moment)
+    def before(self, timestamp: float) -> tuple[int, int]:
+        """Return the maximum before `timestamp`, or (0, -1), which sorts below every write."""
+        position = bisect.bisect_left(self.timestamps, timestamp)
         return self.numbers[position - 1] if position else (0, -1)
 
 
-def twice(history: History) -> Iterator[str]:
+def duplicate_epoch(history: History) -> Iterator[str]:
     """One epoch of a resource was granted to two claims."""
     granted: dict[tuple[str, int], str] = {}
     for report in history.reports:
-        if report.call == "claim" and isinstance(report.answer, Lease):
-            key = (report.resource, report.answer.epoch)
+        if report.call == "claim" and isinstance(report.returned, Lease):
+            key = (report.resource, report.returned.epoch)
             if key in granted:
                 yield f"{key} was granted to {granted[key]} and to {report.text}"
             granted[key] = report.text
 
 
-def lowered(history: History) -> Iterator[str]:
-    """An epoch or a fence was lower than one answered before, in an answer or in the end."""
+def regression(history: History) -> Iterator[str]:
+    """A returned or final epoch or fence was lower than one acknowledged earlier."""
     for resource, reports in _by_resource(history):
-        epochs = Highest((r.ended, (_epoch(r), 0)) for r in reports if _epoch(r))
-        fences = Highest((r.ended, (_fence(r), 0)) for r in reports if _fence(r))
+        epochs = RunningMaximum((r.ended, (_epoch(r), 0)) for r in reports if _epoch(r))
+        fences = RunningMaximum((r.ended, (_fence(r), 0)) for r in reports if _fence(r))
         for report in reports:
-            known = epochs.before(report.began)[0]
-            if report.call == "claim" and isinstance(report.answer, Lease):
-                if report.answer.epoch <= known:
+            known = epochs.before(report.started)[0]
+            if report.call == "claim" and isinstance(report.returned, Lease):
+                if report.returned.epoch <= known:
                     yield f"{resource}: {report} came after epoch {known}"
             elif report.call == "lease" and not report.error:
-                found = report.answer.epoch if isinstance(report.answer, LeaseRow) else 0
+                found = report.returned.epoch if isinstance(report.returned, LeaseRow) else 0
                 if found < known:
                     yield f"{resource}: {report} came after epoch {known}"
             elif report.call == "fence" and not report.error:
-                known = fences.before(report.began)[0]
-                found = report.answer.fence if isinstance(report.answer, SinkRow) else 0
+                known = fences.before(report.started)[0]
+                found = report.returned.fence if isinstance(report.returned, SinkRow) else 0
                 if found < known:
                     yield f"{resource}: {report} came after fence {known}"
         lease, sink = _final(history, resource)
@@ -96,54 +96,54 @@ def lowered(history: History) -> Iterator[str]:
             yield f"{resource}: the final {sink} is lower than {fences.numbers[-1][0]}"
 
 
-def lost(history: History) -> Iterator[str]:
-    """An acknowledged write or result was not there later on, or not there in the end."""
+def lost_write(history: History) -> Iterator[str]:
+    """An acknowledged write or result was missing from a later read or the final state."""
     for resource, reports in _by_resource(history):
-        stored = [r for r in reports if r.call == "write" and r.answer in ("written", "replay")]
+        stored = [r for r in reports if r.call == "write" and r.returned in ("written", "replay")]
         values = {(r.epoch, r.seq): r.text for r in stored}
-        writes = Highest((r.ended, (r.epoch, r.seq)) for r in stored)
+        writes = RunningMaximum((r.ended, (r.epoch, r.seq)) for r in stored)
         lease, sink = _final(history, resource)
-        reads = [(r.began, r.answer) for r in reports if r.call == "fence" and not r.error]
-        for moment, row in [*reads, (float("inf"), sink)]:
+        reads = [(r.started, r.returned) for r in reports if r.call == "fence" and not r.error]
+        for timestamp, row in [*reads, (float("inf"), sink)]:
             found = (row.epoch, row.seq) if isinstance(row, SinkRow) else (0, -1)
-            if found < writes.before(moment):
-                yield f"{resource}: {row} is older than the write {writes.before(moment)}"
+            if found < writes.before(timestamp):
+                yield f"{resource}: {row} is older than the write {writes.before(timestamp)}"
             elif isinstance(row, SinkRow) and values.get(found, row.value) != row.value:
                 yield f"{resource}: {row} is not the value {values[found]!r}"
         for report in reports:
-            if report.call == "complete" and report.answer is True:
-                kept = lease and (lease.epoch, lease.result) == (report.epoch, report.text)
-                if not kept:
+            if report.call == "complete" and report.returned is True:
+                recorded = lease and (lease.epoch, lease.result) == (report.epoch, report.text)
+                if not recorded:
                     yield f"{resource}: {lease} is not the result of {report}"
 
 
-def stale(history: History) -> Iterator[str]:
+def stale_write(history: History) -> Iterator[str]:
     """A write was accepted though a higher epoch had been acknowledged before it began."""
     for resource, reports in _by_resource(history):
-        fences = Highest((r.ended, (_fence(r), 0)) for r in reports if _fence(r))
+        fences = RunningMaximum((r.ended, (_fence(r), 0)) for r in reports if _fence(r))
         for report in reports:
-            fence = fences.before(report.began)[0]
-            if report.call == "write" and report.answer == "written" and report.epoch < fence:
+            fence = fences.before(report.started)[0]
+            if report.call == "write" and report.returned == "written" and report.epoch < fence:
                 yield f"{resource}: {report} was accepted after epoch {fence}"
 
 
-def early(history: History) -> Iterator[str]:
-    """A claim was granted before a deadline that had been answered, and nobody had given it back.
+def early_claim(history: History) -> Iterator[str]:
+    """A claim was granted before the acknowledged deadline of an unreleased lease.
 
-    So an acknowledged renewal is not lost either, and a release that failed has changed nothing.
+    This also detects a lost renewal, and a failed release that took effect.
     """
     for resource, reports in _by_resource(history):
-        held = [(r, r.answer) for r in reports if isinstance(r.answer, Lease)]
+        held = [(r, r.returned) for r in reports if isinstance(r.returned, Lease)]
         released = {
-            r.epoch: r.began
+            r.epoch: r.started
             for r in reversed(reports)
-            if r.call == "release" and (r.answer is True or r.error == "unknown")
+            if r.call == "release" and (r.returned is True or r.error == "unknown")
         }
         for claim, granted in held:
             for report, lease in held:
                 if (
                     claim.call == "claim"
-                    and report.ended < claim.began
+                    and report.ended < claim.started
                     and lease.epoch < granted.epoch
                     and claim.now < lease.deadline
                     and released.get(lease.epoch, float("inf")) > claim.ended
@@ -151,12 +151,12 @@ def early(history: History) -> Iterator[str]:
                     yield f"{resource}: {claim} came within {report}"
 
 
-def phantom(history: History) -> Iterator[str]:
-    """A call that failed, after which nothing has changed, had an effect all the same."""
+def phantom_write(history: History) -> Iterator[str]:
+    """A call reported a definite failure but took effect."""
     failed = {r.text for r in history.reports if r.error == "failed" and r.text}
-    # A write of which nobody knows what became of it is sent again: the first may have arrived.
+    # If the retry of a write with an unknown outcome fails, the original may still have applied.
     failed -= {r.text for r in history.reports if r.error == "unknown"}
-    rows = [r.answer for r in history.reports if r.call in ("lease", "fence")]
+    rows = [r.returned for r in history.reports if r.call in ("lease", "fence")]
     for row in [*rows, *history.leases, *history.sink]:
         texts = {row.owner, row.result} if isinstance(row, LeaseRow) else set()
         texts |= {row.value} if isinstance(row, SinkRow) else set()
@@ -164,26 +164,35 @@ def phantom(history: History) -> Iterator[str]:
             yield f"{row} shows the failed {text!r}"
 
 
-def slow(history: History) -> Iterator[str]:
+def slow_call(history: History) -> Iterator[str]:
     """A call took longer than its timeout."""
     for report in history.reports:
-        if report.ended - report.began > history.timeout + ALLOWANCE:
-            yield f"{report} took {report.ended - report.began:.2f} s"
+        if report.ended - report.started > history.timeout + TIMEOUT_SLACK_SECONDS:
+            yield f"{report} took {report.ended - report.started:.2f} s"
 
 
 CHECKS: Final = {
-    check.__name__: check for check in (twice, lowered, lost, stale, early, phantom, slow)
+    check.__name__: check
+    for check in (
+        duplicate_epoch,
+        regression,
+        lost_write,
+        stale_write,
+        early_claim,
+        phantom_write,
+        slow_call,
+    )
 }
 
 
 def violations(history: History) -> dict[str, list[str]]:
-    """Judge a finished run: what each predicate found, without those that found nothing."""
+    """Return the violations by check name, omitting checks that passed."""
     found = {name: list(check(history)) for name, check in CHECKS.items()}
     return {name: lines for name, lines in found.items() if lines}
 
 
-def _by_resource(history: History) -> list[tuple[str, list[Report]]]:
-    reports: dict[str, list[Report]] = defaultdict(list)
+def _by_resource(history: History) -> list[tuple[str, list[CallReport]]]:
+    reports: dict[str, list[CallReport]] = defaultdict(list)
     for report in history.reports:
         reports[report.resource].append(report)
     return sorted(reports.items())
@@ -195,15 +204,15 @@ def _final(history: History, resource: str) -> tuple[LeaseRow | None, SinkRow | 
     return leased.get(resource), written.get(resource)
 
 
-def _epoch(report: Report) -> int:
-    """Answer the epoch that this answer proves the lease table to have reached, 0 for none."""
-    return report.answer.epoch if isinstance(report.answer, (Lease, LeaseRow)) else 0
+def _epoch(report: CallReport) -> int:
+    """Return the epoch that the report proves the lease table has reached, or 0."""
+    return report.returned.epoch if isinstance(report.returned, (Lease, LeaseRow)) else 0
 
 
-def _fence(report: Report) -> int:
-    """Answer the fence that this answer proves the sink to have reached, 0 for none."""
-    if isinstance(report.answer, SinkRow):
-        return report.answer.fence
-    # A stale one proves a higher fence, but not which.
-    reached = isinstance(report.answer, str) and report.answer != "stale"
+def _fence(report: CallReport) -> int:
+    """Return the fence that the report proves the sink has reached, or 0."""
+    if isinstance(report.returned, SinkRow):
+        return report.returned.fence
+    # "stale" proves that the fence is higher, but not its value.
+    reached = isinstance(report.returned, str) and report.returned != "stale"
     return report.epoch if reached else 0

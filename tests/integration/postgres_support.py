@@ -18,32 +18,32 @@ from typing import Any
 from unittest import mock
 
 import psycopg
-import serve
 
 from leasekit.postgres import FencedSink, LeaseTable, fresh
 from leasekit.postgres.connection import COMMIT
 from leases import LeaseRow, SinkRow
+from tools import servers
 
-LIMIT = 20.0  # seconds that anything awaited may take
+LIMIT = 20.0  # for each wait
 SPAWN = multiprocessing.get_context("spawn")
 BLOCKED = "SELECT cardinality(pg_blocking_pids(%s)) > 0"
 GONE = "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = %s)"
 STATE = "SELECT state FROM pg_stat_activity WHERE pid = %s"
 TERMINATE = "SELECT pg_terminate_backend(%s)"
-DOCUMENT = "CREATE TABLE IF NOT EXISTS document (resource text, value text)"
-INSERT = "INSERT INTO document VALUES ('report', 'a')"
+CREATE_DOCUMENT = "CREATE TABLE IF NOT EXISTS document (resource text, value text)"
+INSERT_DOCUMENT = "INSERT INTO document VALUES ('report', 'a')"
 
 
 @cache
-def server() -> serve.Postgres:
+def server() -> servers.Postgres:
     """Start the server that the tests of this process share."""
     stack = ExitStack()
     atexit.register(stack.close)
-    return stack.enter_context(serve.postgres())
+    return stack.enter_context(servers.postgres())
 
 
-class Held:
-    """A store that stops before one of its statements, if it is given a gate."""
+class GateMixin:
+    """Pauses a store before the statement that its `gate` specifies."""
 
     gate: Gate | None = None
 
@@ -61,28 +61,30 @@ class Held:
 
 class Gate:
     def __init__(self, before: str = COMMIT) -> None:
-        self.before, self.reached, self.opened = before, threading.Event(), threading.Event()
+        self.before = before
+        self.reached = threading.Event()
+        self.opened = threading.Event()
 
     def pass_through(self) -> None:
         self.reached.set()
         if not self.opened.wait(LIMIT):
-            raise TimeoutError("nobody opened the gate")
+            raise TimeoutError("the gate was never opened")
 
 
-class HeldSink(Held, FencedSink):
+class GatedSink(GateMixin, FencedSink):
     pass
 
 
-class HeldTable(Held, LeaseTable):
+class GatedTable(GateMixin, LeaseTable):
     pass
 
 
 class Actor:
-    """A store that lives in a thread of its own, so that it can wait while the test goes on."""
+    """A store in its own thread, so that it can block while the test continues."""
 
-    def __init__(self, kind: Callable[..., Any], location: str) -> None:
+    def __init__(self, store_class: Callable[..., Any], location: str) -> None:
         self.thread = ThreadPoolExecutor(1)
-        self.store = self.thread.submit(kind, location, timeout=LIMIT).result(LIMIT)
+        self.store = self.thread.submit(store_class, location, timeout=LIMIT).result(LIMIT)
         self.pid = self.store._manager.connection.info.backend_pid
 
     def call(self, method: str, *args: Any, **options: Any) -> Future[Any]:
@@ -93,34 +95,36 @@ class Actor:
         self.thread.shutdown()
 
 
-class Postgres(unittest.TestCase):
-    """Two fresh schemas, and a connection that only looks and kills."""
+class PostgresTestCase(unittest.TestCase):
+    """Provides two empty schemas and a connection for inspecting and terminating backends."""
 
     def setUp(self) -> None:
         stack = ExitStack()
         self.addCleanup(stack.close)
-        self.enter = stack.enter_context
-        self.enter(mock.patch.dict(os.environ, server().environment))
-        self.lease, self.sink = self.enter(fresh())
-        self.observer = self.enter(psycopg.connect(autocommit=True))
+        self.enter_context = stack.enter_context
+        self.enter_context(mock.patch.dict(os.environ, server().environment))
+        self.lease_schema, self.sink_schema = self.enter_context(fresh())
+        self.observer = self.enter_context(psycopg.connect(autocommit=True))
 
-    def ask(self, query: str, *values: object) -> Any:
+    def query_value(self, query: str, *values: object) -> Any:
         row = self.observer.execute(query, values or None).fetchone()
         return None if row is None else row[0]
 
-    def until(self, query: str, *values: object, unless: Future[Any] | None = None) -> None:
-        end = time.monotonic() + LIMIT
-        while not (unless is not None and unless.done()) and not self.ask(query, *values):
-            if time.monotonic() > end:
-                self.fail(f"still not so after {LIMIT} s: {query} {values}")
+    def wait_for_query(
+        self, query: str, *values: object, unless: Future[Any] | None = None
+    ) -> None:
+        deadline = time.monotonic() + LIMIT
+        while not (unless is not None and unless.done()) and not self.query_value(query, *values):
+            if time.monotonic() > deadline:
+                self.fail(f"still false after {LIMIT} s: {query} {values}")
             time.sleep(0.002)
 
     def sink_rows(self) -> list[SinkRow]:
-        with FencedSink(self.sink) as sink:
+        with FencedSink(self.sink_schema) as sink:
             return list(sink.rows())
 
     def lease_rows(self) -> list[LeaseRow]:
-        with LeaseTable(self.lease) as table:
+        with LeaseTable(self.lease_schema) as table:
             return list(table.rows())
 
     def documents(self, location: str) -> list[Any]:
@@ -128,52 +132,52 @@ class Postgres(unittest.TestCase):
         rows = self.observer.execute(query.format(psycopg.sql.Identifier(location)))
         return [value for (value,) in rows]
 
-    def actor(self, kind: Callable[..., Any], location: str) -> Actor:
-        actor = Actor(kind, location)
+    def actor(self, store_class: Callable[..., Any], location: str) -> Actor:
+        actor = Actor(store_class, location)
         self.addCleanup(actor.close)
         return actor
 
     def race(
         self,
-        kind: Callable[..., Any],
+        store_class: Callable[..., Any],
         location: str,
         first: tuple[Any, ...],
         second: tuple[Any, ...],
         before: str = COMMIT,
     ) -> tuple[Any, Any]:
-        """Stop A's call before a statement, run B's until it ends or waits for A, let A go on."""
-        a, b = self.actor(kind, location), self.actor(kind, location)
+        """Pause A at `before`, run B until it returns or blocks, then resume A."""
+        a, b = self.actor(store_class, location), self.actor(store_class, location)
         a.store.gate = gate = Gate(before)
         try:
-            answer = a.call(first[0], *first[1:-1], **first[-1])
-            self.assertTrue(gate.reached.wait(LIMIT), f"A did not come to {before}")
-            other = b.call(second[0], *second[1:-1], **second[-1])
-            self.until(BLOCKED, b.pid, unless=other)
+            future_a = a.call(first[0], *first[1:-1], **first[-1])
+            self.assertTrue(gate.reached.wait(LIMIT), f"A did not reach {before}")
+            future_b = b.call(second[0], *second[1:-1], **second[-1])
+            self.wait_for_query(BLOCKED, b.pid, unless=future_b)
         finally:
             gate.opened.set()
-        return answer.result(LIMIT), other.result(LIMIT)
+        return future_a.result(LIMIT), future_b.result(LIMIT)
 
 
 def spawn(count: int, work: Callable[..., None], barrier: Barrier, *args: str) -> list[Any]:
-    """Run `work` in as many processes, and answer what each has sent; a failed one is an error."""
+    """Run `work` in `count` processes and return what each sent. Raise if one fails."""
     pipes = [SPAWN.Pipe(duplex=False) for _ in range(count)]
     children = [
-        SPAWN.Process(target=work, args=(number, out, barrier, *args))
-        for number, (_, out) in enumerate(pipes)
+        SPAWN.Process(target=work, args=(number, writer, barrier, *args))
+        for number, (_, writer) in enumerate(pipes)
     ]
     try:
         for child in children:
             child.start()
         reports = []
-        for number, (inlet, outlet) in enumerate(pipes):
-            outlet.close()
-            if not inlet.poll(60):
+        for number, (reader, writer) in enumerate(pipes):
+            writer.close()
+            if not reader.poll(60):
                 raise TimeoutError(f"process {number} sent nothing")
-            reports.append(inlet.recv())
+            reports.append(reader.recv())
         for child in children:
             child.join(LIMIT)
             if child.exitcode != 0:
-                raise RuntimeError(f"a process ended with {child.exitcode}")
+                raise RuntimeError(f"a process exited with status {child.exitcode}")
         return reports
     finally:
         for child in children:
@@ -183,50 +187,59 @@ def spawn(count: int, work: Callable[..., None], barrier: Barrier, *args: str) -
 
 
 @contextmanager
-def losing_the_reply_to_commit(
+def commit_reply_proxy(
     server: psycopg.ConnectionInfo,
 ) -> Iterator[tuple[dict[str, str], threading.Event]]:
-    """Stand between client and server; when set, cut the client off before the next COMMIT's reply.
+    """Run a proxy, and yield its libpq environment variables and an event.
 
-    The server's own reply is awaited first, so that the COMMIT has taken effect.
+    Setting the event disconnects the next client that commits. The proxy waits for the server's
+    reply first, so the COMMIT has taken effect.
     """
-    lose = threading.Event()
+    lose_reply = threading.Event()
     listener = socket.create_server(("127.0.0.1", 0))
-    host, port = server.hostaddr or server.host, server.port  # it may be away later
+    host, port = server.hostaddr or server.host, server.port  # the connection may close later
 
-    def connected() -> socket.socket:
+    def connect_upstream() -> socket.socket:
         if host.startswith("/"):
             upstream = socket.socket(socket.AF_UNIX)
             upstream.connect(f"{host}/.s.PGSQL.{port}")
             return upstream
         return socket.create_connection((host, port))
 
-    def serve() -> None:
+    def accept_clients() -> None:
         while True:
             try:
                 client, _ = listener.accept()
             except OSError:
                 return
             try:
-                upstream, lost = connected(), threading.Event()
+                upstream, lost = connect_upstream(), threading.Event()
             except OSError:
                 client.close()
                 continue
-            threading.Thread(target=back, args=(upstream, client, lost), daemon=True).start()
-            threading.Thread(target=forth, args=(client, upstream, lost), daemon=True).start()
+            threading.Thread(
+                target=forward_replies, args=(upstream, client, lost), daemon=True
+            ).start()
+            threading.Thread(
+                target=forward_requests, args=(client, upstream, lost), daemon=True
+            ).start()
 
-    def forth(client: socket.socket, upstream: socket.socket, lost: threading.Event) -> None:
+    def forward_requests(
+        client: socket.socket, upstream: socket.socket, lost: threading.Event
+    ) -> None:
         with upstream:
             while data := receive(client):
-                if b"COMMIT\0" in data and lose.is_set():
+                if b"COMMIT\0" in data and lose_reply.is_set():
                     lost.set()
-                    lose.clear()
+                    lose_reply.clear()
                 with suppress(OSError):
                     upstream.sendall(data)
             with suppress(OSError):
                 upstream.shutdown(socket.SHUT_RDWR)
 
-    def back(upstream: socket.socket, client: socket.socket, lost: threading.Event) -> None:
+    def forward_replies(
+        upstream: socket.socket, client: socket.socket, lost: threading.Event
+    ) -> None:
         with client:
             while (data := receive(upstream)) and not lost.is_set():
                 with suppress(OSError):
@@ -234,13 +247,13 @@ def losing_the_reply_to_commit(
             with suppress(OSError):
                 client.shutdown(socket.SHUT_RDWR)
 
-    def receive(end: socket.socket) -> bytes:
+    def receive(sock: socket.socket) -> bytes:
         try:
-            return end.recv(65536)
+            return sock.recv(65536)
         except OSError:
             return b""
 
-    threading.Thread(target=serve, daemon=True).start()
+    threading.Thread(target=accept_clients, daemon=True).start()
     try:
         yield (
             {
@@ -249,7 +262,7 @@ def losing_the_reply_to_commit(
                 "PGSSLMODE": "disable",
                 "PGGSSENCMODE": "disable",
             },
-            lose,
+            lose_reply,
         )
     finally:
         listener.close()

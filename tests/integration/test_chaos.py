@@ -12,11 +12,11 @@ from typing import Any
 from unittest import mock
 
 import psycopg
-import serve
 
-from tests.integration.postgres_support import losing_the_reply_to_commit
+from tests.integration.postgres_support import commit_reply_proxy
 from tests.queue import test_queue_chaos
 from tests.support.holds import ROOT
+from tools import servers
 
 
 class ChaosTest(test_queue_chaos.ChaosTest):
@@ -26,40 +26,39 @@ class ChaosTest(test_queue_chaos.ChaosTest):
         super().setUp()
         stack = ExitStack()
         self.addCleanup(stack.close)
-        self.server = stack.enter_context(serve.postgres())
+        self.server = stack.enter_context(servers.postgres())
         self.direct = {**os.environ, **self.server.environment}
-        with psycopg.connect(**self.place()) as plain:
-            variables, self.lose = stack.enter_context(losing_the_reply_to_commit(plain.info))
+        with psycopg.connect(**self.direct_parameters()) as connection:
+            variables, self.lose_reply = stack.enter_context(commit_reply_proxy(connection.info))
         stack.enter_context(mock.patch.dict(os.environ, self.server.environment))
-        address = "postgresql:///postgres"
-        stack.enter_context(mock.patch.dict(os.environ, variables, LEASES_DB=address))
+        url = "postgresql:///postgres"
+        stack.enter_context(mock.patch.dict(os.environ, variables, LEASES_DB=url))
 
-    def place(self) -> dict[str, Any]:
-        """Say where the server is, past the network that loses replies."""
+    def direct_parameters(self) -> dict[str, Any]:
+        """Return connection parameters that bypass the proxy."""
         names = {"PGHOST": "host", "PGPORT": "port", "PGUSER": "user"}
         return {name: self.direct[variable] for variable, name in names.items()} | {
             "dbname": "postgres"
         }
 
     def rows(self, sql: str, *values: str) -> list[tuple[Any, ...]]:
-        """Read the tables through a plain connection."""
-        with psycopg.connect(**self.place()) as plain:
-            return plain.execute(sql.encode()).fetchall()
+        with psycopg.connect(**self.direct_parameters()) as connection:
+            return connection.execute(sql.encode()).fetchall()
 
     def end(self, worker: subprocess.Popen[str]) -> None:
-        """Wait for its end. Where a reply is lost as it begins, one of an older release fails."""
+        """Wait for a worker. Older releases may fail if a reply is lost during startup."""
         if str(ROOT) in str(worker.args):
             super().end(worker)
         else:
             worker.communicate(timeout=test_queue_chaos.SLOW)
 
     def disturb(self, event: int) -> None:
-        """Lose a reply each time, and once the server."""
-        for place, worker in enumerate(self.workers):
+        """Replace failed workers and drop a reply. Halfway through, also restart the server."""
+        for index, worker in enumerate(self.workers):
             if worker.poll() not in (None, 0):
                 self.end(worker)
-                self.workers[place] = self.start()
-        self.lose.set()
+                self.workers[index] = self.start()
+        self.lose_reply.set()
         if event == test_queue_chaos.EVENTS // 2:
             self.server.kill()
             self.server.start()

@@ -2,12 +2,11 @@
 
 import unittest
 
-import serve
-
 from tests.integration.guides import check_example
+from tools import servers
 
 
 class EtcdGuideTest(unittest.TestCase):
     def test_example_prints_the_documented_output(self) -> None:
-        with serve.etcd() as server:
+        with servers.etcd() as server:
             check_example(self, "etcd.md", server.environment)

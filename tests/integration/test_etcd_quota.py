@@ -9,28 +9,27 @@ from itertools import count
 from typing import Any
 from unittest import mock
 
-import serve
-
 from leasekit.etcd import EtcdError, FencedSink, LeaseTable
 from leases import Lease
 from tests.integration import GUIDES
+from tools import servers
 
 FULL = "database space exceeded"
 QUOTA = "--quota-backend-bytes=4000000"
-LONG = "x" * 200_000
+LARGE_VALUE = "x" * 200_000
 
 
 class QuotaTest(unittest.TestCase):
-    """A cluster whose database may have 4 MB."""
+    """A cluster with a 4 MB quota."""
 
-    def manual(self) -> str:
-        """Give the commands that the manual has for this."""
+    def recovery_commands(self) -> str:
+        """Return the etcdctl commands from the guide."""
         lines = (GUIDES / "etcd.md").read_text(encoding="utf-8").splitlines()
         return "\n".join(line for line in lines if line.startswith("etcdctl "))
 
-    def test_c38_a_full_database_is_named_and_put_right_by_the_manual(self) -> None:
+    def test_documented_commands_recover_a_full_database(self) -> None:
         with (
-            serve.etcd(3, QUOTA) as server,
+            servers.etcd(3, QUOTA) as server,
             mock.patch.dict(os.environ, server.environment),
             LeaseTable("jobs") as leases,
             FencedSink("jobs") as sink,
@@ -40,13 +39,13 @@ class QuotaTest(unittest.TestCase):
             self.assertTrue(leases.complete(done, "well", now=1))
             with self.assertRaisesRegex(EtcdError, FULL):
                 for epoch in count(1):
-                    sink.write("long", epoch, f"{epoch} {LONG}")
-            kept = [*leases.rows()], [*sink.rows()]
-            self.assertEqual(kept[1][0].value, f"{epoch - 1} {LONG}")
+                    sink.write("long", epoch, f"{epoch} {LARGE_VALUE}")
+            rows_before = [*leases.rows()], [*sink.rows()]
+            self.assertEqual(rows_before[1][0].value, f"{epoch - 1} {LARGE_VALUE}")
             self.assertRaisesRegex(EtcdError, FULL, leases.renew, held, now=1, ttl=99)
-            self.assertIsNone(leases.claim("held", "B", now=1, ttl=9))  # to refuse is to read
+            self.assertIsNone(leases.claim("held", "B", now=1, ttl=9))  # a refused claim only reads
 
-            subprocess.run(["sh", "-ec", self.manual()], check=True, timeout=60)
-            self.assertEqual(([*leases.rows()], [*sink.rows()]), kept)
+            subprocess.run(["sh", "-ec", self.recovery_commands()], check=True, timeout=60)
+            self.assertEqual(([*leases.rows()], [*sink.rows()]), rows_before)
             self.assertEqual(leases.renew(held, now=1, ttl=99), Lease("held", "A", 1, 100))
             self.assertEqual(sink.write("long", epoch, "short"), "written")

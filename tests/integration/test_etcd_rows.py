@@ -21,77 +21,80 @@ from leasekit.etcd import EtcdError, FencedSink, LeaseTable
 from leases import LARGEST, Finding, Lease, LeaseRow, OutcomeUnknown, SinkRow, reconcile, take_over
 from tests.integration.etcd_support import (
     CLAIMED,
-    EtcdTest,
+    EtcdTestCase,
     Handler,
     Reply,
     base64,
+    drop_request,
     endpoints,
-    itself,
-    passed,
+    forward,
     post,
-    request_lost,
+    server_endpoint,
 )
 
-WORKERS, CLAIMS = 4, 25
+WORKERS = 4
+CLAIMS = 25
 
 
-class EndpointTest(EtcdTest):
-    """Which server is asked, and for how long."""
+class EndpointTest(EtcdTestCase):
+    """Endpoint failover, timeouts and connection ownership."""
 
-    def test_the_next_endpoint_is_asked_when_one_refuses(self) -> None:
+    def test_refused_connection_fails_over_to_the_next_endpoint(self) -> None:
         with (
             closed_port() as port,
-            endpoints(f"127.0.0.1:{port},http://127.0.0.1:{port},{itself()}"),
+            endpoints(f"127.0.0.1:{port},http://127.0.0.1:{port},{server_endpoint()}"),
         ):
             table = self.table()
             self.assertEqual(table.claim("r", "A", now=0, ttl=10), CLAIMED)
             self.assertEqual(table.renew(CLAIMED, now=5, ttl=10), Lease("r", "A", 1, 15))
 
-    def test_the_next_endpoint_is_asked_when_one_is_silent(self) -> None:
+    def test_unresponsive_endpoint_fails_over_to_the_next(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
-            with endpoints(f"127.0.0.1:{silent.getsockname()[1]},{itself()}"):
+            with endpoints(f"127.0.0.1:{silent.getsockname()[1]},{server_endpoint()}"):
                 self.assertEqual(self.table(timeout=2).claim("r", "A", now=0, ttl=10), CLAIMED)
 
-    def test_where_nobody_listens_the_error_says_what_was_tried(self) -> None:
+    def test_connection_error_lists_the_endpoints(self) -> None:
         with closed_port() as port, endpoints(f"127.0.0.1:{port}"):
-            table, began = self.table(timeout=0.6), time.monotonic()
-            wrong = f"^no response within 0.6 s from 127.0.0.1:{port} "
-            with self.assertRaisesRegex(OSError, wrong):
+            table = self.table(timeout=0.6)
+            start = time.monotonic()
+            message = f"^no response within 0.6 s from 127.0.0.1:{port} "
+            with self.assertRaisesRegex(OSError, message):
                 table.get("r")
-            with self.assertRaisesRegex(EtcdError, wrong):
+            with self.assertRaisesRegex(EtcdError, message):
                 table.claim("r", "A", now=0, ttl=1)
-            self.assertGreater(time.monotonic() - began, 1.1)  # it waits for one that restarts
-            self.assertLess(time.monotonic() - began, 5)
+            self.assertGreater(time.monotonic() - start, 1.1)  # retries in case of a restart
+            self.assertLess(time.monotonic() - start, 5)
 
-    def test_a_server_that_trickles_is_given_up_in_time(self) -> None:
-        over = threading.Event()
+    def test_timeout_applies_to_a_slowly_sent_response(self) -> None:
+        stopped = threading.Event()
 
         def trickle(handler: Handler) -> None:
             for _ in range(50):
-                if over.wait(0.1):
+                if stopped.wait(0.1):
                     break
                 handler.wfile.write(b"H")
 
         with self.proxy(), mock.patch.object(Handler, "do_POST", trickle):
-            table, began = self.table(timeout=0.5), time.monotonic()
+            table = self.table(timeout=0.5)
+            start = time.monotonic()
             with self.assertRaises(EtcdError):
                 table.get("r")
-            self.assertLess(time.monotonic() - began, 3)
-            over.set()
+            self.assertLess(time.monotonic() - start, 3)
+            stopped.set()
 
-    def test_an_object_works_on_after_an_error(self) -> None:
-        with self.proxy(*[request_lost] * 1000) as proxy:
+    def test_table_is_usable_after_an_error(self) -> None:
+        with self.proxy(*[drop_request] * 1000) as proxy:
             table = self.table(timeout=0.5)
             self.assertRaises(OutcomeUnknown, table.claim, "r", "A", now=0, ttl=10)
             proxy.plan.clear()
             self.assertEqual(table.claim("r", "A", now=0, ttl=10), CLAIMED)
 
     @unittest.skipUnless(hasattr(signal, "pthread_kill"), "POSIX signals")
-    def test_an_interrupted_call_leaves_no_answer_to_the_next(self) -> None:
+    def test_reply_to_an_interrupted_call_is_discarded(self) -> None:
         def interrupt(handler: Handler, body: bytes) -> Reply:
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
-            handler.server.over.wait(0.1)
-            return passed(handler, body)
+            handler.server.stopped.wait(0.1)
+            return forward(handler, body)
 
         self.sink().write("s", 1, "v")
         with self.proxy(interrupt):
@@ -101,14 +104,14 @@ class EndpointTest(EtcdTest):
             self.assertEqual(sink.get("s"), SinkRow("s", 1, 1, 0, "v"))
             self.assertEqual(sink.write("t", 1, "v"), "written")
 
-    def test_an_endpoint_that_is_none_is_a_value_error(self) -> None:
-        for wrong in ("https://a:1", "a:b", "http://", "a:1,:2", "unix://a:1"):
-            with self.subTest(wrong), endpoints(wrong):
+    def test_invalid_endpoint_raises_value_error(self) -> None:
+        for endpoint in ("https://a:1", "a:b", "http://", "a:1,:2", "unix://a:1"):
+            with self.subTest(endpoint), endpoints(endpoint):
                 with self.assertRaisesRegex(ValueError, "ETCDCTL_ENDPOINTS"):
                     self.table()
 
     @unittest.skipUnless(hasattr(os, "fork"), "needs os.fork")
-    def test_a_forked_process_is_refused_and_harms_nothing(self) -> None:
+    def test_use_after_fork_is_rejected_without_affecting_the_parent(self) -> None:
         table = self.table()
         table.claim("r", "A", now=0, ttl=10)
         reader, writer = os.pipe()
@@ -123,12 +126,13 @@ class EndpointTest(EtcdTest):
                 os._exit(0)
         os.waitpid(pid, 0)
         os.close(writer)
-        with open(reader) as answer:
-            self.assertIn("another process", answer.read())
+        with open(reader) as pipe:
+            self.assertIn("another process", pipe.read())
         self.assertEqual(table.get("r"), LeaseRow("r", "A", 1, 10, None))
 
-    def test_a_closed_object_and_another_thread_are_refused(self) -> None:
-        table, errors = self.table(), []
+    def test_use_after_close_or_from_another_thread_is_rejected(self) -> None:
+        table = self.table()
+        errors = []
 
         def use() -> None:
             try:
@@ -147,16 +151,16 @@ class EndpointTest(EtcdTest):
 
 @contextmanager
 def closed_port() -> Iterator[int]:
-    """Bind a port on which nobody listens, so that a connection is refused."""
+    """Reserve a port without listening on it, so that connections are refused."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         yield bound.getsockname()[1]
 
 
-class RowsTest(EtcdTest):
-    """Names and numbers as they are stored."""
+class RowsTest(EtcdTestCase):
+    """Storage of names, values and numbers."""
 
-    def test_odd_names_are_apart_and_in_the_order_of_their_bytes(self) -> None:
+    def test_unusual_names_are_distinct_and_sorted_bytewise(self) -> None:
         names = [
             "/",
             "//",
@@ -181,7 +185,7 @@ class RowsTest(EtcdTest):
         self.assertEqual(list(sink.rows()), [SinkRow(name, 1, 1, 0, name) for name in names])
         self.assertEqual([table.get(n) for n in names], list(table.rows()))
 
-    def test_rows_are_read_page_after_page(self) -> None:
+    def test_rows_are_paginated(self) -> None:
         sink = self.sink()
         names = [f"r{number:03}" for number in range(0, 502, 2)]
         for name in names:
@@ -190,22 +194,22 @@ class RowsTest(EtcdTest):
             rows = self.sink().rows()
             seen = [next(rows).resource for _ in range(150)]
             self.assertEqual(proxy.reads, 15)
-            sink.seal("r001", 1)  # behind
-            sink.seal("r499", 1)  # ahead, and no snapshot
+            sink.seal("r001", 1)  # before the cursor
+            sink.seal("r499", 1)  # after the cursor; visible because pages share no snapshot
             seen += [row.resource for row in islice(rows, 1000)]
         self.assertEqual(seen, sorted([*names, "r499"]))
 
-    def test_long_values_come_in_answers_of_a_bounded_length(self) -> None:
-        sink, long = self.sink(), "x" * 1_000_000
+    def test_response_size_is_bounded_for_large_values(self) -> None:
+        sink, large_value = self.sink(), "x" * 1_000_000
         names = [f"r{number:02}" for number in range(16)]
         for name in names:
-            self.assertEqual(sink.write(name, 1, long), "written")
+            self.assertEqual(sink.write(name, 1, large_value), "written")
         with self.proxy() as proxy:
-            seen = [row.resource for row in self.sink().rows() if row.value == long]
+            seen = [row.resource for row in self.sink().rows() if row.value == large_value]
         self.assertEqual(seen, names)
-        self.assertLess(proxy.longest, 15_000_000)
+        self.assertLess(proxy.max_reply_bytes, 15_000_000)
 
-    def test_numbers_are_exact_to_the_largest(self) -> None:
+    def test_largest_integer_is_stored_exactly(self) -> None:
         table, sink = self.table(), self.sink()
         lease = table.claim("r", "A", now=LARGEST - 1, ttl=1, above=LARGEST - 1)
         self.assertEqual(lease, Lease("r", "A", LARGEST, LARGEST))
@@ -215,30 +219,30 @@ class RowsTest(EtcdTest):
         self.assertTrue(table.release(lease, now=0))
         with self.assertRaises(OverflowError):
             table.claim("r", "B", now=0, ttl=1)
-        self.assertEqual(self.stored("r")[1], 2)
+        self.assertEqual(self.read_key("r")[1], 2)
 
-    def test_locations_of_similar_names_share_nothing(self) -> None:
-        here = self.places[0]
-        for place in (here, here + "/", here + "/a", here + "a"):
-            with LeaseTable(place) as table, FencedSink(place) as sink:
+    def test_locations_with_a_common_prefix_are_isolated(self) -> None:
+        base = self.locations[0]
+        for location in (base, base + "/", base + "/a", base + "a"):
+            with LeaseTable(location) as table, FencedSink(location) as sink:
                 self.assertEqual((list(table.rows()), list(sink.rows())), ([], []))
                 self.assertEqual(table.claim("a/b", "A", now=0, ttl=1), Lease("a/b", "A", 1, 1))
                 self.assertEqual(sink.seal("a/b", 5), "sealed")
 
-    def test_fresh_leaves_nothing_behind(self) -> None:
-        with store.fresh() as places:
-            with LeaseTable(places[0]) as table, FencedSink(places[1]) as sink:
+    def test_fresh_deletes_its_keys(self) -> None:
+        with store.fresh() as locations:
+            with LeaseTable(locations[0]) as table, FencedSink(locations[1]) as sink:
                 table.claim("r", "A", now=0, ttl=1)
                 sink.seal("r", 1)
-                self.assertEqual(self.beginning(places[0][:-6]), 2)
-        self.assertEqual(self.beginning(places[0][:-6]), 0)
+                self.assertEqual(self.count_keys(locations[0][:-6]), 2)
+        self.assertEqual(self.count_keys(locations[0][:-6]), 0)
 
-    def beginning(self, prefix: str) -> int:
+    def count_keys(self, prefix: str) -> int:
         body = {"key": base64(prefix), "range_end": base64(prefix + "\x7f"), "count_only": True}
         return int(json.loads(post("/v3/kv/range", json.dumps(body).encode())[1]).get("count", 0))
 
-    def test_a_key_of_somebody_else_is_named(self) -> None:
-        body = {"key": base64(f"{self.places[0]}\0lease\0r"), "value": base64("{}")}
+    def test_invalid_row_is_reported_with_its_key(self) -> None:
+        body = {"key": base64(f"{self.locations[0]}\0lease\0r"), "value": base64("{}")}
         post("/v3/kv/put", json.dumps(body).encode())
         with self.assertRaisesRegex(EtcdError, "lease.*does not contain a valid lease row"):
             self.table().claim("r", "A", now=0, ttl=1)
@@ -248,10 +252,10 @@ class RowsTest(EtcdTest):
         self.assertEqual((type(error), str(error)), (EtcdError, "no answer"))
 
 
-class ProtocolTest(EtcdTest):
-    """take_over and reconcile, which are leases.py's own."""
+class ProtocolTest(EtcdTestCase):
+    """`take_over` and `reconcile` from leases.py, on etcd."""
 
-    def test_a_takeover_seals_the_sink(self) -> None:
+    def test_takeover_seals_the_sink(self) -> None:
         table, sink = self.table(), self.sink()
         sink.seal("r", 5)
         lease = take_over(table, sink, "r", "A", now=0, ttl=10)
@@ -260,15 +264,15 @@ class ProtocolTest(EtcdTest):
         self.assertEqual(sink.write("r", 5, "late"), "stale")
         self.assertIsNone(take_over(table, sink, "r", "B", now=9, ttl=10))
 
-    def test_a_takeover_whose_seal_is_unknown_gives_the_lease_back(self) -> None:
+    def test_takeover_releases_the_lease_if_the_seal_outcome_is_unknown(self) -> None:
         table = self.table()
-        with self.proxy(*[request_lost] * 1000):
+        with self.proxy(*[drop_request] * 1000):
             sink = self.sink(timeout=0.5)
             with self.assertRaises(OutcomeUnknown):
                 take_over(table, sink, "r", "A", now=0, ttl=10)
         self.assertEqual(table.get("r"), LeaseRow("r", "A", 1, 0, None))
 
-    def test_reconcile_puts_both_right(self) -> None:
+    def test_reconcile_repairs_leases_and_fences(self) -> None:
         table, sink = self.table(), self.sink()
         table.claim("behind", "A", now=0, ttl=10)
         sink.seal("behind", 4)
@@ -282,34 +286,37 @@ class ProtocolTest(EtcdTest):
         self.assertEqual(sink.get("ahead"), SinkRow("ahead", 19, 2, 0, "v"))
 
 
-class ContentionTest(EtcdTest):
-    """Processes that want the same row at once."""
+class ContentionTest(EtcdTestCase):
+    """Processes that compete for one row."""
 
     def test_each_epoch_is_granted_once(self) -> None:
         context = multiprocessing.get_context("spawn")
         with context.Pool(WORKERS) as pool:
-            arguments = [(self.places, f"w{number}") for number in range(WORKERS)]
+            arguments = [(self.locations, f"w{number}") for number in range(WORKERS)]
             granted = pool.starmap_async(contend, arguments, chunksize=1).get(120)
-        epochs = sorted(epoch for mine, _ in granted for epoch in mine)
+        epochs = sorted(epoch for worker_epochs, _ in granted for epoch in worker_epochs)
         self.assertEqual(epochs, list(range(1, WORKERS * CLAIMS + 1)))
-        self.assertEqual(self.stored("r")[0]["epoch"], WORKERS * CLAIMS)
-        self.assertGreater(sum(refused for _, refused in granted), 0, "nobody contended")
+        self.assertEqual(self.read_key("r")[0]["epoch"], WORKERS * CLAIMS)
+        self.assertGreater(sum(refused for _, refused in granted), 0, "no contention occurred")
         fences = [row.fence for row in self.sink().rows()]
         self.assertEqual(fences, [WORKERS * CLAIMS])
 
 
-def contend(places: tuple[str, str], owner: str) -> tuple[list[int], int]:
-    """Claim, write and release until enough was granted; count the refusals."""
+def contend(locations: tuple[str, str], owner: str) -> tuple[list[int], int]:
+    """Claim, write and release CLAIMS times. Return the epochs and the number of refusals."""
     granted: list[int] = []
     refused = 0
-    with LeaseTable(places[0], timeout=30) as table, FencedSink(places[1], timeout=30) as sink:
-        until = time.monotonic() + 60
-        while len(granted) < CLAIMS and time.monotonic() < until:
+    with (
+        LeaseTable(locations[0], timeout=30) as table,
+        FencedSink(locations[1], timeout=30) as sink,
+    ):
+        deadline = time.monotonic() + 60
+        while len(granted) < CLAIMS and time.monotonic() < deadline:
             lease = table.claim("r", owner, now=0, ttl=1)
             if lease is None:
                 refused += 1
                 continue
             granted.append(lease.epoch)
             if sink.write("r", lease.epoch, owner) != "written" or not table.release(lease, now=0):
-                raise RuntimeError(f"{lease} was not alone")
+                raise RuntimeError(f"{lease} was not exclusive")
     return granted, refused

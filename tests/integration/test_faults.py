@@ -21,12 +21,11 @@ from pathlib import Path
 from typing import Final
 from unittest import mock
 
-import serve
-
-from tests.integration.contention import INTERESTING, WORKERS, Run
+from tests.integration.contention import REQUIRED_OUTCOMES, WORKERS, WorkerGroup
 from tests.integration.invariants import History, violations
+from tools import servers
 
-# A store whose sink stores whatever it is offered.
+# A broken store whose sink accepts every write.
 UNFENCED: Final = """
 from leasekit.postgres import tables
 from leasekit.postgres import FencedSink, LeaseTable
@@ -35,109 +34,108 @@ tables.outcome_of = lambda *_: "written"
 """
 
 
-class FaultTest(unittest.TestCase):
-    """A run of contending workers with faults in its middle."""
+class FaultTestCase(unittest.TestCase):
+    """Injects server faults while workers compete."""
 
-    def play(
+    def run_scenario(
         self,
         module: str,
-        server: serve.Postgres | serve.Etcd,
+        server: servers.Postgres | servers.Etcd,
         victims: Callable[[], list[int]],
         *,
         timeout: float,
         errors: int,
         times: int = 1,
-        twin: str | None = None,
+        worker_module: str | None = None,
     ) -> History:
-        """Play one run: `times` times kill members, and start them once `errors` calls failed.
+        """Kill `victims` and restart them after `errors` failed calls, `times` times.
 
-        The workers use the module `twin`, if there is one, in place of the store itself.
+        If `worker_module` is given, the workers import it instead of `module`.
         """
         store = importlib.import_module(module)
-        lengths = []
+        durations = []
         with (
             store.fresh() as locations,
             store.LeaseTable(locations[0]) as leases,
             store.FencedSink(locations[1]) as sink,
         ):
-            run = Run(twin or module, locations, timeout)
+            run = WorkerGroup(worker_module or module, locations, timeout)
             try:
-                run.begin()
-                lifted = 0.0
+                run.wait_for_connections()
+                recovered_at = 0.0
                 for _ in range(times):
-                    run.collect("writes before a fault", partial(run.has_written, lifted))
-                    killed, began = victims(), time.monotonic()
+                    run.collect("writes before a fault", partial(run.has_written, recovered_at))
+                    killed, started = victims(), time.monotonic()
                     server.kill(*killed)
-                    run.collect("calls to fail", partial(run.has_failed, began, errors))
+                    run.collect("calls to fail", partial(run.has_failed, started, errors))
                     server.start(*killed)
-                    lifted = time.monotonic()
-                    lengths.append(f"{lifted - began:.1f} s")
-                run.collect("writes after a fault", partial(run.has_written, lifted))
-                if twin is None:
-                    run.collect(f"all of {sorted(INTERESTING)}", run.was_interesting)
+                    recovered_at = time.monotonic()
+                    durations.append(f"{recovered_at - started:.1f} s")
+                run.collect("writes after a fault", partial(run.has_written, recovered_at))
+                if worker_module is None:
+                    run.collect(f"all of {sorted(REQUIRED_OUTCOMES)}", run.has_required_outcomes)
                 run.finish()
             finally:
-                run.end()
+                run.close()
             history = History(run.reports, list(leases.rows()), list(sink.rows()), timeout)
-        self.tell(history, lengths)
+        self.print_summary(history, durations)
         return history
 
-    def tell(self, history: History, lengths: list[str]) -> None:
-        """Say in one line what the run was like."""
+    def print_summary(self, history: History, durations: list[str]) -> None:
         reports = history.reports
-        words = {
+        summary = {
             "calls": len(reports),
-            "written": sum(r.answer == "written" for r in reports),
-            "stale": sum(r.answer == "stale" for r in reports),
+            "written": sum(r.returned == "written" for r in reports),
+            "stale": sum(r.returned == "stale" for r in reports),
             "takeovers": sum(row.epoch - 1 for row in history.leases),
             "completed": sum(row.result is not None for row in history.leases),
             "failed": sum(r.error == "failed" for r in reports),
             "unknown": sum(r.error == "unknown" for r in reports),
-            "slowest": f"{max(r.ended - r.began for r in reports):.2f} s",
-            "faults": " + ".join(lengths),
+            "slowest": f"{max(r.ended - r.started for r in reports):.2f} s",
+            "faults": " + ".join(durations),
         }
-        line = ", ".join(f"{name} {count}" for name, count in words.items())
+        line = ", ".join(f"{name} {count}" for name, count in summary.items())
         print(f"\n{self.id().rpartition('.')[2]}: {line}", file=sys.stderr)
 
 
-class PostgresFaults(FaultTest):
-    """PostgreSQL, killed and started again."""
+class PostgresFaultTest(FaultTestCase):
+    """PostgreSQL is killed and restarted."""
 
-    def test_a_killed_server_comes_back_with_all_it_answered(self) -> None:
-        with serve.postgres() as server, mock.patch.dict(os.environ, server.environment):
-            history = self.play(
+    def test_acknowledged_writes_survive_server_crashes(self) -> None:
+        with servers.postgres() as server, mock.patch.dict(os.environ, server.environment):
+            history = self.run_scenario(
                 "leasekit.postgres", server, lambda: [0], timeout=2.0, errors=5 * WORKERS, times=3
             )
         self.assertEqual(violations(history), {})
 
-    def test_a_sink_without_a_fence_is_found_out(self) -> None:
+    def test_unfenced_sink_is_detected(self) -> None:
         with (
             tempfile.TemporaryDirectory() as folder,
             mock.patch.object(sys, "path", [folder, *sys.path]),  # spawned processes get it, too
-            serve.postgres() as server,
+            servers.postgres() as server,
             mock.patch.dict(os.environ, server.environment),
         ):
             Path(folder, "unfenced_leases.py").write_text(UNFENCED)
-            history = self.play(
+            history = self.run_scenario(
                 "leasekit.postgres",
                 server,
                 lambda: [0],
                 timeout=2.0,
                 errors=5 * WORKERS,
-                twin="unfenced_leases",
+                worker_module="unfenced_leases",
             )
-        self.assertIn("stale", violations(history))
+        self.assertIn("stale_write", violations(history))
 
 
-class EtcdFaults(FaultTest):
-    """An etcd cluster of three that loses members and gets them back.
+class EtcdFaultTest(FaultTestCase):
+    """Members of a three-node etcd cluster are killed and restarted.
 
     The timeout is shorter than an election takes, so that calls fail meanwhile.
     """
 
-    def test_a_killed_leader_is_replaced_and_comes_back(self) -> None:
-        with serve.etcd(members=3) as server, mock.patch.dict(os.environ, server.environment):
-            history = self.play(
+    def test_invariants_hold_across_leader_crashes(self) -> None:
+        with servers.etcd(members=3) as server, mock.patch.dict(os.environ, server.environment):
+            history = self.run_scenario(
                 "leasekit.etcd",
                 server,
                 lambda: [server.leader()],
@@ -147,12 +145,12 @@ class EtcdFaults(FaultTest):
             )
         self.assertEqual(violations(history), {})
 
-    def test_a_lost_majority_stops_everything_until_it_is_back(self) -> None:
+    def test_invariants_hold_across_loss_of_quorum(self) -> None:
         if not os.environ.get("LEASES_MAJORITY"):
             self.skipTest("set LEASES_MAJORITY=1 to run this test")
-        with serve.etcd(members=3) as server, mock.patch.dict(os.environ, server.environment):
+        with servers.etcd(members=3) as server, mock.patch.dict(os.environ, server.environment):
             leader = server.leader()
-            history = self.play(
+            history = self.run_scenario(
                 "leasekit.etcd",
                 server,
                 lambda: [leader, (leader + 1) % 3],

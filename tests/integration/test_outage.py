@@ -19,7 +19,6 @@ from typing import Any, ClassVar
 from unittest import mock
 
 import psycopg
-import serve
 
 from leasekit import hold
 from leasekit.backends.base import Query
@@ -30,160 +29,160 @@ from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect
 from leases import OutcomeUnknown
 from tests.support.holds import LIMIT, SHORT, enter
+from tools import servers
 
-ADDRESS = "postgresql:///postgres"
-OURS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leases'"
-FULL = """
+URL = "postgresql:///postgres"
+COUNT_CONNECTIONS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leases'"
+SIMULATE_FULL_DISK = """
 CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN RAISE disk_full USING MESSAGE = 'could not extend file: No space left on device'; END $$;
 CREATE TRIGGER fill BEFORE INSERT OR UPDATE ON lease EXECUTE FUNCTION fill()
 """
 
 
-class OutageTest(unittest.TestCase):
-    """A server of our own, with the role `app`, which has a password."""
+class ServerTestCase(unittest.TestCase):
+    """Provides a dedicated server with the password-protected role `app`."""
 
-    server: ClassVar[serve.Postgres]
+    server: ClassVar[servers.Postgres]
     folder: ClassVar[Path]
 
     @classmethod
     def setUpClass(cls) -> None:
-        started = serve.postgres()
-        cls.server = started.__enter__()
-        cls.addClassCleanup(started.__exit__, None, None, None)
-        named = mock.patch.dict(os.environ, cls.server.environment)
-        named.start()
-        cls.addClassCleanup(named.stop)
-        cls.ask("CREATE ROLE app LOGIN PASSWORD 'right'; CREATE ROLE ghost LOGIN")
-        cls.ask("GRANT pg_read_all_data, pg_write_all_data TO app")
-        rules = Path(cls.ask("SHOW hba_file"))
-        first = "host all app all scram-sha-256\nhost all ghost all reject\n"
-        rules.write_text(first + rules.read_text())
-        cls.ask("SELECT pg_reload_conf()")
+        context = servers.postgres()
+        cls.server = context.__enter__()
+        cls.addClassCleanup(context.__exit__, None, None, None)
+        patch = mock.patch.dict(os.environ, cls.server.environment)
+        patch.start()
+        cls.addClassCleanup(patch.stop)
+        cls.admin_query("CREATE ROLE app LOGIN PASSWORD 'right'; CREATE ROLE ghost LOGIN")
+        cls.admin_query("GRANT pg_read_all_data, pg_write_all_data TO app")
+        rules = Path(cls.admin_query("SHOW hba_file"))
+        extra_rules = "host all app all scram-sha-256\nhost all ghost all reject\n"
+        rules.write_text(extra_rules + rules.read_text())
+        cls.admin_query("SELECT pg_reload_conf()")
         cls.folder = rules.parent.parent
 
     @classmethod
-    def ask(cls, query: str) -> Any:
-        """Ask through a plain connection, as the server's owner."""
-        with psycopg.connect(user="leases", autocommit=True) as plain:
-            asked = plain.execute(query.encode())
-            return asked.fetchall()[0][0] if asked.description else None
+    def admin_query(cls, query: str) -> Any:
+        """Run a query as the superuser and return its first value, if any."""
+        with psycopg.connect(user="leases", autocommit=True) as connection:
+            cursor = connection.execute(query.encode())
+            return cursor.fetchall()[0][0] if cursor.description else None
 
     @contextmanager
-    def waiting(self, **variables: str) -> Iterator[None]:
-        """Let somebody wait for a name during the block, and get it afterwards."""
+    def pending_claim(self, **variables: str) -> Iterator[None]:
+        """Assert that a claim keeps waiting until the block has repaired the server."""
         with mock.patch.dict(os.environ, variables), ThreadPoolExecutor() as pool:
-            waiting = pool.submit(enter, hold("job", db=ADDRESS, ttl=SHORT, wait=LIMIT))
+            future = pool.submit(enter, hold("job", db=URL, ttl=SHORT, wait=LIMIT))
             try:
-                self.assertRaises(StillRunning, waiting.result, 4 * SHORT)
+                self.assertRaises(StillRunning, future.result, 4 * SHORT)
             finally:
                 yield
-            self.assertGreater(waiting.result(LIMIT).epoch, 0)
-            self.assertEqual(self.ask(OURS), 0)
+            self.assertGreater(future.result(LIMIT).epoch, 0)
+            self.assertEqual(self.admin_query(COUNT_CONNECTIONS), 0)
 
-    def refused(self, **variables: str) -> Exception:
-        """Return the error of who asks with these variables, and finds no patience."""
+    def connection_error(self, **variables: str) -> Exception:
+        """Connect once with these environment variables and return the error."""
         with mock.patch.dict(os.environ, variables):
-            with self.assertRaises(ServerError) as refused:
-                locate(ADDRESS).exists()
-        return refused.exception
+            with self.assertRaises(ServerError) as caught:
+                locate(URL).exists()
+        return caught.exception
 
 
-class AwayTest(OutageTest):
-    """What passes is waited for."""
+class TransientErrorTest(ServerTestCase):
+    """Errors that a retry can resolve."""
 
-    def test_a_server_that_is_down_is_waited_for_like_a_rival(self) -> None:
+    def test_claim_waits_for_a_stopped_server(self) -> None:
         self.server.kill()
-        with self.waiting():
+        with self.pending_claim():
             self.server.start()
 
-    def test_one_that_is_full_is_too_where_a_password_is_used(self) -> None:
-        self.ask("ALTER ROLE app CONNECTION LIMIT 0")
-        with self.waiting(PGUSER="app", PGPASSWORD="right"):
-            self.ask("ALTER ROLE app CONNECTION LIMIT -1")
+    def test_claim_with_a_password_waits_for_a_free_connection_slot(self) -> None:
+        self.admin_query("ALTER ROLE app CONNECTION LIMIT 0")
+        with self.pending_claim(PGUSER="app", PGPASSWORD="right"):
+            self.admin_query("ALTER ROLE app CONNECTION LIMIT -1")
 
-    def test_one_whose_disk_is_full_is_too(self) -> None:
-        enter(hold("first", db=ADDRESS))
-        self.ask(FULL)
-        with self.waiting():
-            self.ask("DROP FUNCTION fill CASCADE")
+    def test_claim_waits_for_disk_space(self) -> None:
+        enter(hold("first", db=URL))
+        self.admin_query(SIMULATE_FULL_DISK)
+        with self.pending_claim():
+            self.admin_query("DROP FUNCTION fill CASCADE")
 
-    def test_a_standby_is_asked_again_where_a_password_is_used(self) -> None:
-        wanted = {"PGTARGETSESSIONATTRS": "standby", "PGUSER": "app", "PGPASSWORD": "right"}
-        self.assertTrue(is_transient(self.refused(**wanted)))
+    def test_session_type_mismatch_with_a_password_is_transient(self) -> None:
+        variables = {"PGTARGETSESSIONATTRS": "standby", "PGUSER": "app", "PGPASSWORD": "right"}
+        self.assertTrue(is_transient(self.connection_error(**variables)))
 
-    def test_a_server_that_hangs_is_left_alone_after_a_while(self) -> None:
-        with closing(locate(ADDRESS).session(SHORT)) as session:
+    def test_call_to_a_hung_server_times_out(self) -> None:
+        with closing(locate(URL).session(SHORT)) as session:
             leases = session.leases
-            backend = leases._manager.connection.info.backend_pid  # type: ignore[attr-defined]
-            os.kill(backend, signal.SIGSTOP)
+            pid = leases._manager.connection.info.backend_pid  # type: ignore[attr-defined]
+            os.kill(pid, signal.SIGSTOP)
             try:
-                with self.assertRaisesRegex(ServerError, "no response.* hung") as hung:
+                with self.assertRaisesRegex(ServerError, "no response.* hung") as caught:
                     leases.get("job")
             finally:
-                os.kill(backend, signal.SIGCONT)
-            self.assertTrue(is_transient(hung.exception))
+                os.kill(pid, signal.SIGCONT)
+            self.assertTrue(is_transient(caught.exception))
             self.assertIsNone(leases.get("job"))
 
-    def test_what_a_commit_that_hangs_has_changed_is_unknown(self) -> None:
-        with closing(PostgresBackend(ADDRESS).session(LIMIT)) as session:
+    def test_hung_commit_raises_outcome_unknown(self) -> None:
+        with closing(PostgresBackend(URL).session(LIMIT)) as session:
             leases = session.leases
-            backend, commit = leases._manager.connection.info.backend_pid, leases._manager.commit
+            pid, commit = leases._manager.connection.info.backend_pid, leases._manager.commit
 
-            def late() -> None:
-                """Let the server hang first."""
-                os.kill(backend, signal.SIGSTOP)
+            def commit_on_hung_server() -> None:
+                os.kill(pid, signal.SIGSTOP)
                 leases._manager.connection.limit = 0.1
                 commit()
 
             try:
                 with (
-                    mock.patch.object(leases._manager, "commit", late),
+                    mock.patch.object(leases._manager, "commit", commit_on_hung_server),
                     self.assertRaises(OutcomeUnknown),
                 ):
                     leases.claim("hung", "A", now=0, ttl=9)
             finally:
-                os.kill(backend, signal.SIGCONT)
+                os.kill(pid, signal.SIGCONT)
 
-    def test_a_question_that_takes_many_turns_to_send_is_answered(self) -> None:
+    def test_query_larger_than_the_send_buffer_succeeds(self) -> None:
         with closing(connect("", 9)) as connection:
-            with socket.socket(fileno=os.dup(connection.fileno())) as line:
-                line.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
+            with socket.socket(fileno=os.dup(connection.fileno())) as sock:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
             connection.limit = LIMIT / 5
-            answer = connection.execute(f"SELECT length('{'x' * 10**6}')".encode()).fetchone()
-            self.assertEqual(answer, (10**6,))
+            row = connection.execute(f"SELECT length('{'x' * 10**6}')".encode()).fetchone()
+            self.assertEqual(row, (10**6,))
 
-    def test_who_only_looks_has_one_limit_for_all_questions(self) -> None:
+    def test_read_has_one_timeout_for_all_queries(self) -> None:
         slow: list[Query] = [("SELECT pg_sleep(0.9)", {})] * 5
         began = time.monotonic()
         with (
             mock.patch("leasekit.backends.postgres.backend.BUSY_TIMEOUT_SECONDS", SHORT),
             self.assertRaises(ServerError),
         ):
-            locate(ADDRESS).read(*slow)
+            locate(URL).read(*slow)
         self.assertLess(time.monotonic() - began, 4)
 
 
-class RefusedTest(OutageTest):
-    """What no time mends is told at once."""
+class PermanentErrorTest(ServerTestCase):
+    """Errors that are reported without retrying."""
 
-    def test_a_wrong_password_is_sent_once(self) -> None:
+    def test_wrong_password_is_sent_once(self) -> None:
         with mock.patch.dict(os.environ, PGUSER="app", PGPASSWORD="wrong"):
             with self.assertRaisesRegex(ServerError, "password authentication failed"):
-                enter(hold("job", db=ADDRESS, wait=LIMIT))
+                enter(hold("job", db=URL, wait=LIMIT))
         log = (self.folder / "log0").read_text()
         self.assertEqual(log.count("FATAL:  password authentication failed"), 1)
 
-    def test_nor_is_anything_else_asked_again_that_was_refused(self) -> None:
-        for variables, told in (
+    def test_other_login_failures_are_not_transient(self) -> None:
+        for variables, message in (
             ({"PGUSER": "app", "PGPASSFILE": os.devnull}, "no password supplied"),
             ({"PGUSER": "ghost"}, "pg_hba.conf rejects"),
             ({"PGUSER": "nobody"}, 'role "nobody" does not exist'),
             ({"PGOPTIONS": "-c nonsense=1"}, 'parameter "nonsense"'),
         ):
-            refused = self.refused(**variables)
-            self.assertFalse(is_transient(refused))
-            self.assertIn(told, str(refused))
+            error = self.connection_error(**variables)
+            self.assertFalse(is_transient(error))
+            self.assertIn(message, str(error))
 
 
 if __name__ == "__main__":

@@ -12,132 +12,138 @@ from typing import Any, ClassVar
 from unittest import mock
 
 import psycopg
-import serve
 
 from leasekit.postgres import FencedSink, LeaseTable
 from leases import Lease, LeaseRow, OutcomeUnknown, SinkRow, heartbeat
 from tests.integration.postgres_support import (
     BLOCKED,
-    DOCUMENT,
+    CREATE_DOCUMENT,
     GONE,
     LIMIT,
     TERMINATE,
-    Postgres,
-    losing_the_reply_to_commit,
+    PostgresTestCase,
+    commit_reply_proxy,
 )
+from tools import servers
 
 
-class Heartbeats(Postgres):
-    """A renewal that waits for the lock on its lease's row; the clock stands until it is moved."""
+class BlockedHeartbeatTest(PostgresTestCase):
+    """A renewal that blocks on the lease's row lock. The tests advance the clock manually."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.table = self.enter(LeaseTable(self.lease))
+        self.table = self.enter_context(LeaseTable(self.lease_schema))
         self.held: Any = self.table.claim("report", "A", now=0, ttl=9)
-        self.ticks, self.opened, self.closed = [0], Future[int](), threading.Event()
+        self.now = 0
+        self.opened = Future[int]()
+        self.closed = threading.Event()
 
-    def beating(self) -> Any:
-        def opens() -> LeaseTable:
-            table = LeaseTable(self.lease, timeout=LIMIT)
+    def start_heartbeat(self) -> Any:
+        def open_table() -> LeaseTable:
+            table = LeaseTable(self.lease_schema, timeout=LIMIT)
             close = table.close
 
-            def last() -> None:
+            def close_and_notify() -> None:
                 close()
                 self.closed.set()
 
-            table.close = last  # type: ignore[method-assign]  # the last that the thread does
+            # Closing the table is the heartbeat thread's last action.
+            table.close = close_and_notify  # type: ignore[method-assign]
             self.opened.set_result(table._manager.connection.info.backend_pid)
             return table
 
-        return heartbeat(opens, self.held, ttl=9, clock=lambda: self.ticks[0], tick=1e-6)
+        return heartbeat(open_table, self.held, ttl=9, clock=lambda: self.now, tick=1e-6)
 
-    def wait_in_a_renewal(self) -> None:
-        self.ticks[0] = 3
-        self.until(BLOCKED, self.opened.result(LIMIT))
+    def trigger_blocked_renewal(self) -> None:
+        self.now = 3
+        self.wait_for_query(BLOCKED, self.opened.result(LIMIT))
 
-    def test_one_that_waits_for_its_own_completion_loses_nothing(self) -> None:
-        with self.beating() as beat:
+    def test_renewal_blocked_by_completion_does_not_report_a_loss(self) -> None:
+        with self.start_heartbeat() as beat:
             with self.table.guard(self.held, now=1):
                 self.table.complete(self.held, "done", now=1)
-                self.wait_in_a_renewal()
+                self.trigger_blocked_renewal()
             self.assertTrue(self.closed.wait(LIMIT))
             self.assertEqual((beat.held(), beat.lost.is_set()), (False, False))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 9, "done")])
 
-    def test_one_that_waits_past_its_deadline_is_not_held(self) -> None:
-        with self.beating() as beat:
+    def test_renewal_blocked_past_the_deadline_loses_the_lease(self) -> None:
+        with self.start_heartbeat() as beat:
             with self.table.guard(self.held, now=1):
-                self.wait_in_a_renewal()
-                self.ticks[0] = 12
+                self.trigger_blocked_renewal()
+                self.now = 12
                 self.assertEqual((beat.held(), beat.lost.is_set()), (False, False))
             self.assertTrue(beat.lost.wait(LIMIT))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 12, None)])
 
-    def test_one_whose_backend_is_ended_goes_on_with_another(self) -> None:
-        with self.beating() as beat:
+    def test_heartbeat_reconnects_after_its_backend_is_terminated(self) -> None:
+        with self.start_heartbeat() as beat:
             with self.table.guard(self.held, now=1):
-                self.wait_in_a_renewal()
+                self.trigger_blocked_renewal()
                 pid, self.opened = self.opened.result(), Future()
-                self.ask(TERMINATE, pid)
+                self.query_value(TERMINATE, pid)
                 self.assertTrue(self.closed.wait(LIMIT))
-                self.ticks[0] = 4
-                self.until(BLOCKED, self.opened.result(LIMIT))
+                self.now = 4
+                self.wait_for_query(BLOCKED, self.opened.result(LIMIT))
                 self.assertEqual((beat.held(), beat.lost.is_set()), (True, False))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 13, None)])
 
 
-class LostConnections(Postgres):
-    """A backend that is ended, at each place where it makes a difference."""
+class LostConnectionTest(PostgresTestCase):
+    """The server backend is terminated at each stage of a call."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.store = self.enter(FencedSink(self.sink))
+        self.store = self.enter_context(FencedSink(self.sink_schema))
         self.store.write("report", 1, "v")
 
-    def kill(self) -> None:
+    def terminate_backend(self) -> None:
         pid = self.store._manager.connection.info.backend_pid
-        self.ask(TERMINATE, pid)
-        self.until(GONE, pid)
+        self.query_value(TERMINATE, pid)
+        self.wait_for_query(GONE, pid)
 
-    def test_between_two_calls_it_is_made_anew(self) -> None:
-        for call, answer in (
+    def test_store_reconnects_between_calls(self) -> None:
+        for call, expected in (
             (lambda: self.store.write("report", 1, "v"), "replay"),
             (lambda: self.store.get("report"), SinkRow("report", 1, 1, 0, "v")),
             (lambda: self.store.seal("report", 2), "sealed"),
             (lambda: [row.fence for row in self.store.rows()], [2]),
         ):
-            self.kill()
-            self.assertEqual(call(), answer)
+            self.terminate_backend()
+            self.assertEqual(call(), expected)
 
-    def test_between_two_pages_it_is_made_anew(self) -> None:
+    def test_store_reconnects_between_pages(self) -> None:
         for number in range(150):
             self.store.seal(f"{number:03}", 1)
         rows = self.store.rows()
         next(rows)
-        self.kill()
+        self.terminate_backend()
         self.assertEqual(len(list(rows)), 150)
 
-    def test_in_an_idle_block_nothing_of_it_stays(self) -> None:
-        for raised, statements in ((psycopg.OperationalError, []), (psycopg.Error, ["SELECT 1"])):
-            with self.assertRaises(raised):
+    def test_disconnect_inside_a_block_rolls_it_back(self) -> None:
+        for error_type, statements in (
+            (psycopg.OperationalError, []),
+            (psycopg.Error, ["SELECT 1"]),
+        ):
+            with self.assertRaises(error_type):
                 with self.store.transaction("report", 5) as connection:
-                    connection.execute(DOCUMENT)
-                    self.kill()
+                    connection.execute(CREATE_DOCUMENT)
+                    self.terminate_backend()
                     for statement in statements:
                         connection.execute(statement)
             self.assertEqual(self.store.get("report"), SinkRow("report", 1, 1, 0, "v"))
         self.assertEqual(self.store.write("report", 2, "w"), "written")
 
-    def test_while_waiting_for_a_lock_nothing_has_changed(self) -> None:
-        b = self.actor(FencedSink, self.sink)
+    def test_disconnect_during_a_lock_wait_changes_nothing(self) -> None:
+        b = self.actor(FencedSink, self.sink_schema)
         with self.store.transaction("report", 2):
-            answer = b.call("write", "report", 3, "w")
-            self.until(BLOCKED, b.pid)
-            self.ask(TERMINATE, b.pid)
-            self.assertRaises(psycopg.OperationalError, answer.result, LIMIT)
+            future = b.call("write", "report", 3, "w")
+            self.wait_for_query(BLOCKED, b.pid)
+            self.query_value(TERMINATE, b.pid)
+            self.assertRaises(psycopg.OperationalError, future.result, LIMIT)
         self.assertEqual(b.call("write", "report", 2, "w").result(LIMIT), "written")
 
-    def test_while_commit_waits_the_outcome_is_unknown(self) -> None:
+    def test_disconnect_during_commit_raises_outcome_unknown(self) -> None:
         with self.store.transaction("report", 1) as connection:
             connection.execute("""
                 CREATE FUNCTION stop() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -147,46 +153,46 @@ class LostConnections(Postgres):
                 CREATE CONSTRAINT TRIGGER stop AFTER UPDATE ON sink
                 DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION stop()
             """)
-        self.ask("SELECT pg_advisory_lock(7)")
-        b = self.actor(FencedSink, self.sink)
-        answer = b.call("write", "report", 2, "w")
-        self.until(BLOCKED, b.pid)
-        self.ask(TERMINATE, b.pid)
-        self.assertRaises(OutcomeUnknown, answer.result, LIMIT)
-        self.ask("SELECT pg_advisory_unlock(7)")
+        self.query_value("SELECT pg_advisory_lock(7)")
+        b = self.actor(FencedSink, self.sink_schema)
+        future = b.call("write", "report", 2, "w")
+        self.wait_for_query(BLOCKED, b.pid)
+        self.query_value(TERMINATE, b.pid)
+        self.assertRaises(OutcomeUnknown, future.result, LIMIT)
+        self.query_value("SELECT pg_advisory_unlock(7)")
         self.assertEqual(self.store.get("report"), SinkRow("report", 1, 1, 0, "v"))
         self.assertEqual(b.call("write", "report", 2, "w").result(LIMIT), "written")
 
-    def test_after_a_commit_that_took_effect_the_outcome_is_unknown_too(self) -> None:
-        with losing_the_reply_to_commit(self.observer.info) as (variables, lose):
-            with mock.patch.dict(os.environ, variables), FencedSink(self.sink) as sink:
-                lose.set()
+    def test_lost_commit_reply_raises_outcome_unknown(self) -> None:
+        with commit_reply_proxy(self.observer.info) as (variables, lose_reply):
+            with mock.patch.dict(os.environ, variables), FencedSink(self.sink_schema) as sink:
+                lose_reply.set()
                 self.assertRaises(OutcomeUnknown, sink.write, "report", 2, "w")
                 self.assertEqual(self.store.get("report"), SinkRow("report", 2, 2, 0, "w"))
                 self.assertEqual(sink.write("report", 2, "w"), "replay")
-                lose.set()
+                lose_reply.set()
                 with self.assertRaises(OutcomeUnknown):
                     with sink.transaction("report", 3) as connection:
-                        connection.execute(DOCUMENT)
+                        connection.execute(CREATE_DOCUMENT)
                 self.assertEqual(sink.seal("report", 3), "replay")
-                self.assertEqual(lose.is_set(), False)
+                self.assertEqual(lose_reply.is_set(), False)
 
 
-class Standbys(unittest.TestCase):
-    """A server that writes, and a standby that follows it."""
+class StandbyTest(unittest.TestCase):
+    """A primary with one standby."""
 
-    server: ClassVar[serve.Postgres]
+    server: ClassVar[servers.Postgres]
 
     @classmethod
     def setUpClass(cls) -> None:
         stack = ExitStack()
         cls.addClassCleanup(stack.close)
-        cls.server = stack.enter_context(serve.postgres(2))
+        cls.server = stack.enter_context(servers.postgres(2))
         stack.enter_context(mock.patch.dict(os.environ, cls.server.environment))
 
-    def test_an_object_leaves_a_standby_once_a_server_writes(self) -> None:
-        for epoch, asked in enumerate(({}, {"PGTARGETSESSIONATTRS": "any"}), start=1):
-            with mock.patch.dict(os.environ, asked), LeaseTable("public", timeout=1) as table:
+    def test_table_reconnects_to_the_primary_when_it_returns(self) -> None:
+        for epoch, variables in enumerate(({}, {"PGTARGETSESSIONATTRS": "any"}), start=1):
+            with mock.patch.dict(os.environ, variables), LeaseTable("public", timeout=1) as table:
                 self.server.kill(0)
                 for _ in range(2):
                     self.assertRaises(psycopg.Error, table.claim, "r", "A", now=0, ttl=9)
@@ -194,7 +200,7 @@ class Standbys(unittest.TestCase):
                 lease = table.claim("r", "A", now=9 * epoch, ttl=9)
                 self.assertEqual(lease, Lease("r", "A", epoch, 9 * epoch + 9))
 
-    def test_an_answer_waits_for_a_standby_that_must_show_it(self) -> None:
+    def test_write_waits_for_a_remote_apply_standby(self) -> None:
         settings = {"synchronous_standby_names": "'*'", "synchronous_commit": "remote_apply"}
         for name, value in settings.items():
             self.server.ask(f"ALTER SYSTEM SET {name} = {value}")
@@ -203,25 +209,25 @@ class Standbys(unittest.TestCase):
         self.server.ask("SELECT pg_reload_conf()")
         self.server.ask("SELECT pg_wal_replay_pause()", 1)
         with ThreadPoolExecutor(1) as thread:
-            answer = thread.submit(self.write_and_read, "public")
+            future = thread.submit(self.write_and_read, "public")
             with self.assertRaises(futures.TimeoutError):
-                answer.result(2)  # longer than its timeout, which is no reason to answer
+                future.result(2)  # the write must keep waiting beyond the sink's timeout
             self.server.ask("SELECT pg_wal_replay_resume()", 1)
-            self.assertEqual(answer.result(LIMIT), ("written", ("v",)))
+            self.assertEqual(future.result(LIMIT), ("written", ("v",)))
 
-    def write_and_read(self, place: str) -> tuple[str, Any]:
-        """Write to the server, and read from its standby as soon as that is answered."""
-        with FencedSink(place, timeout=1) as sink:
-            answer = sink.write("shown", 1, "v")
+    def write_and_read(self, schema: str) -> tuple[str, Any]:
+        """Write to the primary, then immediately read from the standby."""
+        with FencedSink(schema, timeout=1) as sink:
+            outcome = sink.write("shown", 1, "v")
         with psycopg.connect(port=os.environ["PGPORT"].split(",")[1], host="127.0.0.1") as standby:
             query = "SELECT value FROM sink WHERE resource = 'shown'"
-            return answer, standby.execute(query).fetchone()
+            return outcome, standby.execute(query).fetchone()
 
-    def test_a_session_that_the_user_asks_for_is_what_he_gets(self) -> None:
+    def test_explicit_target_session_attrs_is_respected(self) -> None:
         with mock.patch.dict(os.environ, PGTARGETSESSIONATTRS="standby"):
             self.assertRaisesRegex(psycopg.Error, "during recovery", FencedSink, "public")
 
-    def test_an_older_libpq_is_asked_in_its_own_words(self) -> None:
+    def test_primary_is_selected_with_libpq_13(self) -> None:
         ports = ",".join(reversed(os.environ["PGPORT"].split(",")))
         with mock.patch.object(psycopg.pq, "version", lambda: 130000):
             with mock.patch.dict(os.environ, PGPORT=ports), FencedSink("public") as sink:

@@ -2,12 +2,11 @@
 
 import unittest
 
-import serve
-
 from tests.integration.guides import check_example
+from tools import servers
 
 
 class PostgresGuideTest(unittest.TestCase):
     def test_example_prints_the_documented_output(self) -> None:
-        with serve.postgres() as server:
+        with servers.postgres() as server:
             check_example(self, "postgresql.md", server.environment)

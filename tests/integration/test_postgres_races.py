@@ -15,29 +15,29 @@ from leasekit.postgres import FencedSink, LeaseTable, tables
 from leases import Lease, LeaseLost, LeaseRow, OutcomeUnknown, SinkRow
 from tests.integration.postgres_support import (
     BLOCKED,
-    DOCUMENT,
-    INSERT,
+    CREATE_DOCUMENT,
+    INSERT_DOCUMENT,
     LIMIT,
     TERMINATE,
     Gate,
-    HeldSink,
-    HeldTable,
-    Postgres,
+    GatedSink,
+    GatedTable,
+    PostgresTestCase,
 )
 
 
 class PlainRead:
-    """Decide by a plain SELECT, then upsert: right under SQLite's BEGIN IMMEDIATE, wrong here."""
+    """SELECT without a lock, then upsert. This is safe only under SQLite's BEGIN IMMEDIATE."""
 
-    def _insert_or_lock(self: Any, first: tuple[Any, ...], **_: bool) -> Any:
-        row = self._execute(self._get_sql, first[:1]).fetchone()
+    def _insert_or_lock(self: Any, initial_row: tuple[Any, ...], **_: bool) -> Any:
+        row = self._execute(self._get_sql, initial_row[:1]).fetchone()
         if row is None:
-            self._execute(self.upsert, first)
+            self._execute(self.upsert, initial_row)
             return None
         return self._row_type._make(row)
 
 
-class PlainReadSink(PlainRead, HeldSink):
+class PlainReadSink(PlainRead, GatedSink):
     upsert = tables.INSERT_SINK.replace(
         "DO NOTHING",
         "DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch, seq = excluded.seq, "
@@ -45,7 +45,7 @@ class PlainReadSink(PlainRead, HeldSink):
     )
 
 
-class PlainReadTable(PlainRead, HeldTable):
+class PlainReadTable(PlainRead, GatedTable):
     upsert = tables.INSERT_LEASE.replace(
         "DO NOTHING",
         "DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch, "
@@ -53,31 +53,31 @@ class PlainReadTable(PlainRead, HeldTable):
     )
 
 
-class LockAboveTheFenceSink(HeldSink):
-    """Lock the row only where the fence must be raised: equal epochs then go by a plain read."""
+class LockAboveTheFenceSink(GatedSink):
+    """Lock the row only to raise the fence, so that writes in the same epoch can race."""
 
-    def _insert_or_lock(self: Any, first: tuple[Any, ...], **_: bool) -> Any:
-        if self._execute(self._insert_sql, first).rowcount == 1:
+    def _insert_or_lock(self: Any, initial_row: tuple[Any, ...], **_: bool) -> Any:
+        if self._execute(self._insert_sql, initial_row).rowcount == 1:
             return None
-        row = self._row_type._make(self._execute(self._get_sql, first[:1]).fetchone())
-        if first[1] > row.fence:
-            row = self._row_type._make(self._execute(self._lock_sql, first[:1]).fetchone())
+        row = self._row_type._make(self._execute(self._get_sql, initial_row[:1]).fetchone())
+        if initial_row[1] > row.fence:
+            row = self._row_type._make(self._execute(self._lock_sql, initial_row[:1]).fetchone())
         return row
 
 
-class OneSnapshotSink(HeldSink):
-    """Insert and read in one statement: it reads in the snapshot from before the wait."""
+class OneSnapshotSink(GatedSink):
+    """Insert and read in one statement, whose snapshot predates the lock wait."""
 
-    def _insert_or_lock(self: Any, first: tuple[Any, ...], **_: bool) -> Any:
-        both = (
+    def _insert_or_lock(self: Any, initial_row: tuple[Any, ...], **_: bool) -> Any:
+        query = (
             f"WITH new AS ({self._insert_sql} RETURNING 1) SELECT * FROM sink WHERE resource = %s"
         )
-        row = self._execute(both, (*first, first[0])).fetchone()
+        row = self._execute(query, (*initial_row, initial_row[0])).fetchone()
         return None if row is None else self._row_type._make(row)
 
 
-class UnlockedGuardTable(HeldTable):
-    """Ask for the lease without locking its row."""
+class UnlockedGuardTable(GatedTable):
+    """Check the lease without locking its row."""
 
     def _execute(self, query: Any, values: tuple[Any, ...] = ()) -> Any:
         unlocked = query.replace("FOR UPDATE", "") if query == tables.LOCK_HELD else query
@@ -85,176 +85,185 @@ class UnlockedGuardTable(HeldTable):
 
 
 def call(method: str, *values: Any) -> tuple[Any, ...]:
-    """Name a method and its arguments, those by keyword in a dict at the end."""
+    """Describe a call for `race`. The last value is a dict of keyword arguments."""
     return (method, *values)
 
 
-class SinkRaces(Postgres):
-    """Two writes of one resource; each schedule with the store, then with a twin that breaks."""
+class SinkRaceTest(PostgresTestCase):
+    """Concurrent writes. Each interleaving runs on the real sink and on a broken variant."""
 
-    def first_writes(self, kind: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
+    def first_writes(self, store_class: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
         a, b = call("write", "report", 2, "new", {}), call("write", "report", 1, "old", {})
-        return self.race(kind, self.sink, a, b), self.sink_rows()
+        return self.race(store_class, self.sink_schema, a, b), self.sink_rows()
 
-    def test_of_two_first_writes_the_higher_epoch_stays(self) -> None:
-        answers, rows = self.first_writes(HeldSink)
-        self.assertEqual(answers, ("written", "stale"))
+    def test_higher_epoch_wins_between_concurrent_first_writes(self) -> None:
+        results, rows = self.first_writes(GatedSink)
+        self.assertEqual(results, ("written", "stale"))
         self.assertEqual(rows, [SinkRow("report", 2, 2, 0, "new")])
 
-    def test_a_plain_read_lets_the_lower_first_write_win(self) -> None:
-        answers, rows = self.first_writes(PlainReadSink)
-        self.assertEqual(answers, ("written", "written"))
+    def test_plain_read_lets_the_lower_first_write_win(self) -> None:
+        results, rows = self.first_writes(PlainReadSink)
+        self.assertEqual(results, ("written", "written"))
         self.assertEqual(rows, [SinkRow("report", 1, 1, 0, "old")])
 
-    def test_one_snapshot_for_insert_and_read_answers_for_a_write_it_never_made(self) -> None:
-        answers, rows = self.first_writes(OneSnapshotSink)
-        self.assertEqual(answers, ("written", "written"))
+    def test_single_snapshot_acknowledges_a_write_that_was_not_stored(self) -> None:
+        results, rows = self.first_writes(OneSnapshotSink)
+        self.assertEqual(results, ("written", "written"))
         self.assertEqual(rows, [SinkRow("report", 2, 2, 0, "new")])
 
-    def equal_first_writes(self, kind: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
+    def equal_first_writes(self, store_class: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
         a, b = call("write", "report", 1, "a", {}), call("write", "report", 1, "b", {})
-        return self.race(kind, self.sink, a, b), self.sink_rows()
+        return self.race(store_class, self.sink_schema, a, b), self.sink_rows()
 
-    def test_of_two_equal_first_writes_the_second_is_a_conflict(self) -> None:
-        answers, rows = self.equal_first_writes(HeldSink)
-        self.assertEqual(answers, ("written", "conflict"))
+    def test_concurrent_first_writes_in_one_epoch_conflict(self) -> None:
+        results, rows = self.equal_first_writes(GatedSink)
+        self.assertEqual(results, ("written", "conflict"))
         self.assertEqual(rows, [SinkRow("report", 1, 1, 0, "a")])
 
-    def test_a_plain_read_accepts_two_equal_first_writes(self) -> None:
-        answers, rows = self.equal_first_writes(PlainReadSink)
-        self.assertEqual(answers, ("written", "written"))
+    def test_plain_read_accepts_two_equal_first_writes(self) -> None:
+        results, rows = self.equal_first_writes(PlainReadSink)
+        self.assertEqual(results, ("written", "written"))
         self.assertEqual(rows, [SinkRow("report", 1, 1, 0, "b")])
 
-    def equal_writes(self, kind: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
-        with FencedSink(self.sink) as sink:
+    def equal_writes(self, store_class: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
+        with FencedSink(self.sink_schema) as sink:
             sink.seal("report", 1)
         a, b = call("write", "report", 1, "a", {}), call("write", "report", 1, "b", {})
-        return self.race(kind, self.sink, a, b, before=tables.STORE), self.sink_rows()
+        return self.race(store_class, self.sink_schema, a, b, before=tables.STORE), self.sink_rows()
 
-    def test_equal_writes_in_a_sealed_term_conflict(self) -> None:
-        answers, rows = self.equal_writes(HeldSink)
-        self.assertEqual(answers, ("written", "conflict"))
+    def test_concurrent_writes_in_a_sealed_epoch_conflict(self) -> None:
+        results, rows = self.equal_writes(GatedSink)
+        self.assertEqual(results, ("written", "conflict"))
         self.assertEqual(rows, [SinkRow("report", 1, 1, 0, "a")])
 
-    def test_a_lock_only_above_the_fence_accepts_two_equal_writes(self) -> None:
-        answers, rows = self.equal_writes(LockAboveTheFenceSink)
-        self.assertEqual(answers, ("written", "written"))
+    def test_lock_only_above_the_fence_accepts_two_equal_writes(self) -> None:
+        results, rows = self.equal_writes(LockAboveTheFenceSink)
+        self.assertEqual(results, ("written", "written"))
         self.assertEqual(rows, [SinkRow("report", 1, 1, 0, "a")])
 
-    def raised_fence(self, kind: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
-        with FencedSink(self.sink) as sink:
+    def raised_fence(self, store_class: Callable[..., Any]) -> tuple[Any, list[SinkRow]]:
+        with FencedSink(self.sink_schema) as sink:
             sink.write("report", 1, "first")
         a, b = call("seal", "report", 3, {}), call("write", "report", 2, "old", {})
-        return self.race(kind, self.sink, a, b), self.sink_rows()
+        return self.race(store_class, self.sink_schema, a, b), self.sink_rows()
 
-    def test_a_write_that_waited_sees_the_fence_raised_meanwhile(self) -> None:
-        answers, rows = self.raised_fence(HeldSink)
-        self.assertEqual(answers, ("sealed", "stale"))
+    def test_blocked_write_sees_a_concurrently_raised_fence(self) -> None:
+        results, rows = self.raised_fence(GatedSink)
+        self.assertEqual(results, ("sealed", "stale"))
         self.assertEqual(rows, [SinkRow("report", 3, 1, 0, "first")])
 
-    def test_a_plain_read_lowers_the_fence_raised_meanwhile(self) -> None:
-        answers, rows = self.raised_fence(PlainReadSink)
-        self.assertEqual(answers, ("sealed", "written"))
+    def test_plain_read_lowers_a_concurrently_raised_fence(self) -> None:
+        results, rows = self.raised_fence(PlainReadSink)
+        self.assertEqual(results, ("sealed", "written"))
         self.assertEqual(rows, [SinkRow("report", 2, 2, 0, "old")])
 
-    def test_a_first_write_that_was_rolled_back_leaves_the_way_to_the_next(self) -> None:
-        a, b = self.actor(HeldSink, self.sink), self.actor(HeldSink, self.sink)
+    def test_blocked_write_succeeds_after_the_first_is_rolled_back(self) -> None:
+        a, b = self.actor(GatedSink, self.sink_schema), self.actor(GatedSink, self.sink_schema)
         a.store.gate = gate = Gate()
         lost = a.call("write", "report", 2, "new")
         self.assertTrue(gate.reached.wait(LIMIT))
-        answer = b.call("write", "report", 1, "old")
-        self.until(BLOCKED, b.pid)
-        self.ask(TERMINATE, a.pid)
-        self.assertEqual(answer.result(LIMIT), "written")
+        future = b.call("write", "report", 1, "old")
+        self.wait_for_query(BLOCKED, b.pid)
+        self.query_value(TERMINATE, a.pid)
+        self.assertEqual(future.result(LIMIT), "written")
         gate.opened.set()
-        # A's COMMIT met a connection that was gone; that it was never sent can't be told.
+        # A commits on a dead connection and cannot know that the server never received it.
         self.assertRaises(OutcomeUnknown, lost.result, LIMIT)
         self.assertEqual(self.sink_rows(), [SinkRow("report", 1, 1, 0, "old")])
 
 
-class LeaseRaces(Postgres):
-    """Two claims of one resource, and a claim beside a guard's block."""
+class LeaseRaceTest(PostgresTestCase):
+    """Claims that race with other claims, updates and guard blocks."""
 
-    def claims(self, kind: Callable[..., Any], tick: int) -> tuple[Any, list[LeaseRow]]:
+    def claims(self, store_class: Callable[..., Any], tick: int) -> tuple[Any, list[LeaseRow]]:
         options = {"now": tick, "ttl": 10}
         a, b = call("claim", "report", "A", options), ("claim", "report", "B", options)
-        return self.race(kind, self.lease, a, b), self.lease_rows()
+        return self.race(store_class, self.lease_schema, a, b), self.lease_rows()
 
-    def test_of_two_first_claims_one_is_granted(self) -> None:
-        answers, rows = self.claims(HeldTable, 0)
-        self.assertEqual(answers, (Lease("report", "A", 1, 10), None))
+    def test_only_one_concurrent_first_claim_is_granted(self) -> None:
+        results, rows = self.claims(GatedTable, 0)
+        self.assertEqual(results, (Lease("report", "A", 1, 10), None))
         self.assertEqual(rows, [LeaseRow("report", "A", 1, 10, None)])
 
-    def test_a_plain_read_grants_the_first_epoch_twice(self) -> None:
-        answers, _ = self.claims(PlainReadTable, 0)
-        self.assertEqual([lease.epoch for lease in answers], [1, 1])
+    def test_plain_read_grants_the_first_epoch_twice(self) -> None:
+        results, _ = self.claims(PlainReadTable, 0)
+        self.assertEqual([lease.epoch for lease in results], [1, 1])
 
-    def test_of_two_claims_of_an_expired_lease_one_is_granted(self) -> None:
-        with LeaseTable(self.lease) as table:
+    def test_only_one_concurrent_claim_of_an_expired_lease_is_granted(self) -> None:
+        with LeaseTable(self.lease_schema) as table:
             table.claim("report", "old", now=0, ttl=10)
-        answers, rows = self.claims(HeldTable, 10)
-        self.assertEqual(answers, (Lease("report", "A", 2, 20), None))
+        results, rows = self.claims(GatedTable, 10)
+        self.assertEqual(results, (Lease("report", "A", 2, 20), None))
         self.assertEqual(rows, [LeaseRow("report", "A", 2, 20, None)])
 
-    def test_a_plain_read_grants_an_expired_lease_twice(self) -> None:
-        with LeaseTable(self.lease) as table:
+    def test_plain_read_grants_an_expired_lease_twice(self) -> None:
+        with LeaseTable(self.lease_schema) as table:
             table.claim("report", "old", now=0, ttl=10)
-        answers, _ = self.claims(PlainReadTable, 10)
-        self.assertEqual([lease.epoch for lease in answers], [2, 2])
+        results, _ = self.claims(PlainReadTable, 10)
+        self.assertEqual([lease.epoch for lease in results], [2, 2])
 
-    def test_a_renewal_that_waited_for_a_claim_is_refused(self) -> None:
-        with LeaseTable(self.lease) as table:
+    def test_renewal_that_waited_for_a_claim_is_refused(self) -> None:
+        with LeaseTable(self.lease_schema) as table:
             lease: Any = table.claim("report", "old", now=0, ttl=10)
         a, b = (
             ("claim", "report", "A", {"now": 10, "ttl": 10}),
             ("renew", lease, {"now": 9, "ttl": 9}),
         )
-        answers = self.race(HeldTable, self.lease, a, b)
-        self.assertEqual(answers, (Lease("report", "A", 2, 20), None))
+        results = self.race(GatedTable, self.lease_schema, a, b)
+        self.assertEqual(results, (Lease("report", "A", 2, 20), None))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 2, 20, None)])
 
-    def test_a_completion_that_waited_for_a_claim_is_refused(self) -> None:
-        with LeaseTable(self.lease) as table:
+    def test_completion_that_waited_for_a_claim_is_refused(self) -> None:
+        with LeaseTable(self.lease_schema) as table:
             lease: Any = table.claim("report", "old", now=0, ttl=10)
         a, b = (
             ("claim", "report", "A", {"now": 10, "ttl": 10}),
             ("complete", lease, "r", {"now": 9}),
         )
-        self.assertFalse(self.race(HeldTable, self.lease, a, b)[1])
+        self.assertFalse(self.race(GatedTable, self.lease_schema, a, b)[1])
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 2, 20, None)])
 
-    def test_an_advance_that_waited_for_a_claim_raises_its_epoch(self) -> None:
+    def test_advance_that_waited_for_a_claim_raises_its_epoch(self) -> None:
         a, b = call("claim", "report", "A", {"now": 0, "ttl": 10}), call("advance", "report", 5, {})
-        self.assertTrue(self.race(HeldTable, self.lease, a, b)[1])
+        self.assertTrue(self.race(GatedTable, self.lease_schema, a, b)[1])
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 5, 0, None)])
 
-    def test_a_claim_that_is_refused_waits_for_nobody(self) -> None:
-        table, b = self.enter(LeaseTable(self.lease)), self.enter(LeaseTable(self.lease, timeout=1))
+    def test_refused_claim_does_not_wait_for_the_row_lock(self) -> None:
+        table, b = (
+            self.enter_context(LeaseTable(self.lease_schema)),
+            self.enter_context(LeaseTable(self.lease_schema, timeout=1)),
+        )
         lease: Any = table.claim("report", "A", now=0, ttl=10)
         with table.guard(lease, now=9):
             self.assertIsNone(b.claim("report", "B", now=9, ttl=10))
 
-    def test_a_claim_waits_for_the_block_of_a_guard(self) -> None:
-        table, b = self.enter(LeaseTable(self.lease)), self.actor(HeldTable, self.lease)
+    def test_claim_waits_for_a_guard_block(self) -> None:
+        table, b = (
+            self.enter_context(LeaseTable(self.lease_schema)),
+            self.actor(GatedTable, self.lease_schema),
+        )
         lease: Any = table.claim("report", "A", now=0, ttl=10)
         with table.guard(lease, now=9) as connection:
-            answer = b.call("claim", "report", "B", now=10, ttl=10)
-            self.until(BLOCKED, b.pid)
-            connection.execute(DOCUMENT)
-        self.assertEqual(answer.result(LIMIT), Lease("report", "B", 2, 20))
+            future = b.call("claim", "report", "B", now=10, ttl=10)
+            self.wait_for_query(BLOCKED, b.pid)
+            connection.execute(CREATE_DOCUMENT)
+        self.assertEqual(future.result(LIMIT), Lease("report", "B", 2, 20))
 
-    def test_a_guard_that_locks_nothing_lets_a_claim_in_before_its_write(self) -> None:
-        table, b = self.enter(UnlockedGuardTable(self.lease)), self.actor(HeldTable, self.lease)
+    def test_guard_without_a_lock_commits_a_stale_write(self) -> None:
+        table, b = (
+            self.enter_context(UnlockedGuardTable(self.lease_schema)),
+            self.actor(GatedTable, self.lease_schema),
+        )
         lease: Any = table.claim("report", "A", now=0, ttl=10)
         with table.guard(lease, now=9) as connection:
-            answer = b.call("claim", "report", "B", now=10, ttl=10)
-            self.assertEqual(answer.result(LIMIT), Lease("report", "B", 2, 20))
-            connection.execute(DOCUMENT)
-            connection.execute(INSERT)  # of an epoch that was over before it, and it is committed
-        self.assertEqual(self.documents(self.lease), ["a"])
+            future = b.call("claim", "report", "B", now=10, ttl=10)
+            self.assertEqual(future.result(LIMIT), Lease("report", "B", 2, 20))
+            connection.execute(CREATE_DOCUMENT)
+            connection.execute(INSERT_DOCUMENT)  # commits although the lease was superseded
+        self.assertEqual(self.documents(self.lease_schema), ["a"])
 
-    def test_a_guard_that_waited_for_a_claim_is_refused(self) -> None:
-        a, b = self.actor(HeldTable, self.lease), self.actor(HeldTable, self.lease)
+    def test_guard_that_waited_for_a_claim_is_refused(self) -> None:
+        a, b = self.actor(GatedTable, self.lease_schema), self.actor(GatedTable, self.lease_schema)
         lease = a.call("claim", "report", "A", now=0, ttl=10).result(LIMIT)
         a.store.gate = gate = Gate()
 
@@ -265,16 +274,19 @@ class LeaseRaces(Postgres):
         a.call("claim", "report", "B", now=10, ttl=10)
         self.assertTrue(gate.reached.wait(LIMIT))
         lost = b.thread.submit(guarded)
-        self.until(BLOCKED, b.pid)
+        self.wait_for_query(BLOCKED, b.pid)
         gate.opened.set()
         self.assertRaisesRegex(LeaseLost, "current epoch: 2", lost.result, LIMIT)
 
-    def test_a_claim_that_waited_for_a_completing_block_is_refused(self) -> None:
-        table, b = self.enter(LeaseTable(self.lease)), self.actor(HeldTable, self.lease)
+    def test_claim_that_waited_for_a_completing_block_is_refused(self) -> None:
+        table, b = (
+            self.enter_context(LeaseTable(self.lease_schema)),
+            self.actor(GatedTable, self.lease_schema),
+        )
         lease: Any = table.claim("report", "A", now=0, ttl=10)
         with table.guard(lease, now=9):
             table.complete(lease, "done", now=9)
-            answer = b.call("claim", "report", "B", now=10, ttl=10)
-            self.until(BLOCKED, b.pid)
-        self.assertIsNone(answer.result(LIMIT))
+            future = b.call("claim", "report", "B", now=10, ttl=10)
+            self.wait_for_query(BLOCKED, b.pid)
+        self.assertIsNone(future.result(LIMIT))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 10, "done")])

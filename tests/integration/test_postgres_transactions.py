@@ -17,32 +17,32 @@ from leasekit.postgres import FencedSink, LeaseTable
 from leases import Fenced, OutcomeUnknown, SinkRow
 from tests.integration.postgres_support import (
     BLOCKED,
-    DOCUMENT,
+    CREATE_DOCUMENT,
     GONE,
-    INSERT,
+    INSERT_DOCUMENT,
     LIMIT,
     TERMINATE,
-    Postgres,
-    losing_the_reply_to_commit,
+    PostgresTestCase,
+    commit_reply_proxy,
 )
 
 
-class Blocks(Postgres):
-    """What a block may do to its own transaction, and what is found out."""
+class SinkTransactionTest(PostgresTestCase):
+    """Use and misuse of the connection inside `FencedSink.transaction`."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.store = self.enter(FencedSink(self.sink))
+        self.store = self.enter_context(FencedSink(self.sink_schema))
         with self.store.transaction("report", 1) as connection:
-            connection.execute(DOCUMENT)
+            connection.execute(CREATE_DOCUMENT)
 
     def run_block(self, epoch: int, *statements: str) -> None:
         with self.store.transaction("report", epoch) as connection:
             for statement in statements:
                 connection.execute(statement)
 
-    def test_the_end_of_the_transaction_is_found_out(self) -> None:
-        for epoch, (ending, kept, fence) in enumerate(
+    def test_ending_the_transaction_in_sql_is_detected(self) -> None:
+        for epoch, (ending, committed_rows, fence) in enumerate(
             [
                 ("COMMIT", 1, 2),
                 ("COMMIT; BEGIN", 1, 3),
@@ -54,29 +54,29 @@ class Blocks(Postgres):
             start=2,
         ):
             with self.subTest(ending):
-                before = len(self.documents(self.sink))
+                before = len(self.documents(self.sink_schema))
                 with self.assertRaisesRegex(psycopg.ProgrammingError, "end its own transaction"):
-                    self.run_block(epoch, INSERT, ending, "SELECT 1")
-                self.assertEqual(len(self.documents(self.sink)), before + kept)
+                    self.run_block(epoch, INSERT_DOCUMENT, ending, "SELECT 1")
+                self.assertEqual(len(self.documents(self.sink_schema)), before + committed_rows)
                 self.assertEqual(self.store.get("report"), SinkRow("report", fence, 0, 0, None))
 
-    def test_what_follows_a_commit_is_not_kept(self) -> None:
-        insert = INSERT.replace("document", f'"{self.sink}".document')
+    def test_statements_after_an_explicit_commit_are_rolled_back(self) -> None:
+        insert = INSERT_DOCUMENT.replace("document", f'"{self.sink_schema}".document')
         with self.assertRaises(psycopg.ProgrammingError):
             self.run_block(2, insert, "COMMIT", insert, insert)
-        self.assertEqual(self.documents(self.sink), ["a"])
+        self.assertEqual(self.documents(self.sink_schema), ["a"])
 
-    def test_commit_and_rollback_are_refused_and_nothing_is_kept(self) -> None:
+    def test_commit_and_rollback_methods_abort_the_block(self) -> None:
         for method in ("commit", "rollback"):
             with self.assertRaises(psycopg.ProgrammingError):
                 with self.store.transaction("report", 2) as connection:
-                    connection.execute(INSERT)
+                    connection.execute(INSERT_DOCUMENT)
                     self.assertRaises(psycopg.ProgrammingError, getattr(connection, method))
-                    connection.execute(INSERT)
-            self.assertEqual(self.documents(self.sink), [])
+                    connection.execute(INSERT_DOCUMENT)
+            self.assertEqual(self.documents(self.sink_schema), [])
             self.assertEqual(self.store.get("report"), SinkRow("report", 1, 0, 0, None))
 
-    def test_what_is_set_behind_a_rollback_does_not_last(self) -> None:
+    def test_connection_settings_changed_after_a_rollback_are_reset(self) -> None:
         with self.assertRaises(KeyError):
             with self.store.transaction("report", 2) as connection:
                 connection.execute("ROLLBACK")
@@ -84,29 +84,29 @@ class Blocks(Postgres):
                 connection.autocommit = True
                 raise KeyError
         with self.store.transaction("report", 2) as connection:
-            shown = connection.execute("SHOW transaction_isolation").fetchone()
-        self.assertEqual(shown, ("read committed",))
-        self.run_block(3, INSERT)
+            isolation = connection.execute("SHOW transaction_isolation").fetchone()
+        self.assertEqual(isolation, ("read committed",))
+        self.run_block(3, INSERT_DOCUMENT)
         with self.assertRaises(ZeroDivisionError):
             with self.store.transaction("report", 4) as connection:
-                connection.execute(INSERT)
+                connection.execute(INSERT_DOCUMENT)
                 raise ZeroDivisionError
-        self.assertEqual(self.documents(self.sink), ["a"])
+        self.assertEqual(self.documents(self.sink_schema), ["a"])
         self.assertEqual(self.store.get("report"), SinkRow("report", 3, 0, 0, None))
 
-    def test_a_swallowed_error_fails_the_block_unless_in_a_savepoint(self) -> None:
+    def test_swallowed_error_fails_the_block_unless_in_a_savepoint(self) -> None:
         with self.assertRaises(psycopg.errors.InFailedSqlTransaction):
             with self.store.transaction("report", 2) as connection:
-                connection.execute(INSERT)
+                connection.execute(INSERT_DOCUMENT)
                 self.assertRaises(psycopg.Error, connection.execute, "SELECT 1 / 0")
-        self.assertEqual(self.documents(self.sink), [])
+        self.assertEqual(self.documents(self.sink_schema), [])
         with self.store.transaction("report", 2) as connection:
-            connection.execute(INSERT)
+            connection.execute(INSERT_DOCUMENT)
             with self.assertRaises(psycopg.Error), connection.transaction():
                 connection.execute("SELECT 1 / 0")
-        self.assertEqual(self.documents(self.sink), ["a"])
+        self.assertEqual(self.documents(self.sink_schema), ["a"])
 
-    def test_a_constraint_that_fails_at_commit_changes_nothing(self) -> None:
+    def test_constraint_that_fails_at_commit_changes_nothing(self) -> None:
         self.run_block(
             1,
             "CREATE TABLE parent (id int PRIMARY KEY)",
@@ -116,17 +116,17 @@ class Blocks(Postgres):
             self.run_block(2, "INSERT INTO child VALUES (1)")
         self.assertEqual(self.store.write("report", 1, "v"), "written")
 
-    def test_a_block_that_is_fenced_does_not_run(self) -> None:
+    def test_fenced_block_does_not_run(self) -> None:
         self.store.seal("report", 5)
         with self.assertRaises(Fenced):
-            self.run_block(4, INSERT)
-        self.assertEqual(self.documents(self.sink), [])
+            self.run_block(4, INSERT_DOCUMENT)
+        self.assertEqual(self.documents(self.sink_schema), [])
 
-    def test_other_calls_inside_a_block_are_refused_and_do_it_no_harm(self) -> None:
+    def test_nested_calls_are_rejected_without_aborting_the_block(self) -> None:
         rows = self.store.rows()
         next(rows)
         with self.store.transaction("report", 2) as connection:
-            connection.execute(INSERT)
+            connection.execute(INSERT_DOCUMENT)
             for call in (
                 lambda: self.store.get("report"),
                 lambda: self.store.write("report", 3, "v"),
@@ -136,7 +136,7 @@ class Blocks(Postgres):
                 lambda: self.store.transaction("report", 9).__enter__(),
             ):
                 self.assertRaises(RuntimeError, call)
-        self.assertEqual(self.documents(self.sink), ["a"])
+        self.assertEqual(self.documents(self.sink_schema), ["a"])
 
     def test_another_thread_is_refused(self) -> None:
         with ThreadPoolExecutor(1) as thread:
@@ -144,8 +144,8 @@ class Blocks(Postgres):
             self.assertRaises(RuntimeError, call.result, LIMIT)
 
     @unittest.skipUnless(hasattr(os, "fork"), "needs fork")
-    def test_a_forked_process_is_refused_and_does_no_harm(self) -> None:
-        def in_a_child(work: Callable[[], object]) -> int:
+    def test_use_after_fork_is_rejected_without_affecting_the_parent(self) -> None:
+        def run_in_child(work: Callable[[], object]) -> int:
             child = os.fork()
             if child == 0:
                 status = 1
@@ -159,34 +159,34 @@ class Blocks(Postgres):
 
         def block() -> None:
             with self.store.transaction("report", 2) as connection:
-                connection.execute(INSERT)
+                connection.execute(INSERT_DOCUMENT)
                 if (child := os.fork()) == 0:
                     return
                 self.assertEqual(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), 7)
 
-        here = os.getpid()
-        self.assertEqual(in_a_child(lambda: self.store.get("report")), 7)
-        self.assertEqual(in_a_child(self.store.close), 1)
+        parent_pid = os.getpid()
+        self.assertEqual(run_in_child(lambda: self.store.get("report")), 7)
+        self.assertEqual(run_in_child(self.store.close), 1)
         try:
             block()
         except RuntimeError:
-            if os.getpid() != here:
+            if os.getpid() != parent_pid:
                 os._exit(7)
             raise
-        self.assertEqual(self.documents(self.sink), ["a"])
+        self.assertEqual(self.documents(self.sink_schema), ["a"])
         self.assertEqual(self.store.get("report"), SinkRow("report", 2, 0, 0, None))
 
-    def test_a_closed_object_says_so(self) -> None:
+    def test_use_after_close_raises(self) -> None:
         self.store.close()
         self.store.close()
         self.assertRaisesRegex(psycopg.Error, "closed", self.store.get, "report")
 
-    def test_an_interrupt_while_a_lock_is_awaited_changes_nothing(self) -> None:
-        waiting = self.enter(FencedSink(self.sink, timeout=LIMIT))
+    def test_interrupt_during_a_lock_wait_changes_nothing(self) -> None:
+        waiting = self.enter_context(FencedSink(self.sink_schema, timeout=LIMIT))
         pid = waiting._manager.connection.info.backend_pid
 
         def interrupt() -> None:
-            self.until(BLOCKED, pid)
+            self.wait_for_query(BLOCKED, pid)
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
         with ThreadPoolExecutor(1) as thread, self.store.transaction("report", 2):
@@ -196,109 +196,109 @@ class Blocks(Postgres):
         self.assertEqual(waiting.write("report", 2, "v"), "written")
 
 
-class CompletingBlocks(Postgres):
-    """A guard's block that records the result itself, and what it may do around that."""
+class CompleteInGuardTest(PostgresTestCase):
+    """Calling `complete` inside a `guard` block."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.table = self.enter(LeaseTable(self.lease))
+        self.table = self.enter_context(LeaseTable(self.lease_schema))
         with psycopg.connect(autocommit=True) as connection:
-            connection.execute("SELECT set_config('search_path', %s, false)", (self.lease,))
-            connection.execute(DOCUMENT)
+            connection.execute("SELECT set_config('search_path', %s, false)", (self.lease_schema,))
+            connection.execute(CREATE_DOCUMENT)
         self.held: Any = self.table.claim("report", "A", now=0, ttl=10)
 
-    def kept(self) -> tuple[list[str | None], list[Any]]:
+    def committed_state(self) -> tuple[list[str | None], list[Any]]:
         """Read the result and the documents through other connections."""
-        return [row.result for row in self.lease_rows()], self.documents(self.lease)
+        return [row.result for row in self.lease_rows()], self.documents(self.lease_schema)
 
     def complete(self) -> bool:
         return self.table.complete(self.held, "done", now=9)
 
-    def test_behind_the_end_of_its_transaction_nothing_is_completed(self) -> None:
+    def test_complete_fails_after_the_transaction_has_ended(self) -> None:
         for ending in ("COMMIT", "COMMIT; BEGIN", "ROLLBACK", "ROLLBACK AND CHAIN"):
             with self.subTest(ending):
                 with self.assertRaisesRegex(psycopg.ProgrammingError, "end its own transaction"):
                     with self.table.guard(self.held, now=0) as connection:
                         connection.execute(ending)
                         self.assertRaises(psycopg.ProgrammingError, self.complete)
-                        connection.execute(ending)  # it keeps whatever stands there by now
-                self.assertEqual(self.kept(), ([None], []))
+                        connection.execute(ending)  # a COMMIT would persist any stray write
+                self.assertEqual(self.committed_state(), ([None], []))
 
-    def test_behind_its_commit_method_nothing_is_completed(self) -> None:
+    def test_complete_fails_after_a_call_to_commit(self) -> None:
         with self.assertRaises(psycopg.ProgrammingError):
             with self.table.guard(self.held, now=0) as connection:
                 self.assertRaises(psycopg.ProgrammingError, connection.commit)
                 self.assertRaises(psycopg.ProgrammingError, self.complete)
                 connection.execute("COMMIT")
-        self.assertEqual(self.kept(), ([None], []))
+        self.assertEqual(self.committed_state(), ([None], []))
 
-    def test_a_blocks_own_search_path_hides_no_lease(self) -> None:
+    def test_changed_search_path_does_not_shadow_the_lease_table(self) -> None:
         with self.table.guard(self.held, now=0) as connection:
             connection.execute("CREATE TEMPORARY TABLE lease AS SELECT * FROM lease")
             connection.execute("SET search_path TO pg_temp")
             self.assertEqual([self.complete(), self.complete()], [True, True])
-        self.assertEqual(self.kept(), (["done"], []))
+        self.assertEqual(self.committed_state(), (["done"], []))
 
-    def test_a_savepoint_takes_its_completion_back_with_it(self) -> None:
+    def test_savepoint_rollback_undoes_the_completion(self) -> None:
         with self.table.guard(self.held, now=0) as connection:
-            connection.execute(INSERT)
+            connection.execute(INSERT_DOCUMENT)
             with self.assertRaises(KeyError), connection.transaction():
                 self.complete()
                 raise KeyError
-        self.assertEqual(self.kept(), ([None], ["a"]))
+        self.assertEqual(self.committed_state(), ([None], ["a"]))
 
-    def test_a_block_that_loses_its_connection_keeps_neither(self) -> None:
+    def test_lost_connection_rolls_back_the_write_and_the_completion(self) -> None:
         with self.assertRaises(psycopg.OperationalError):
             with self.table.guard(self.held, now=0) as connection:
-                connection.execute(INSERT)
+                connection.execute(INSERT_DOCUMENT)
                 self.complete()
                 pid = connection.info.backend_pid
-                self.ask(TERMINATE, pid)
-                self.until(GONE, pid)
+                self.query_value(TERMINATE, pid)
+                self.wait_for_query(GONE, pid)
                 self.complete()
-        self.assertEqual(self.kept(), ([None], []))
+        self.assertEqual(self.committed_state(), ([None], []))
 
-    def test_a_lost_reply_leaves_both_unknown_until_asked(self) -> None:
-        with losing_the_reply_to_commit(self.observer.info) as (variables, lose):
-            with mock.patch.dict(os.environ, variables), LeaseTable(self.lease) as table:
+    def test_complete_can_be_retried_after_a_lost_commit_reply(self) -> None:
+        with commit_reply_proxy(self.observer.info) as (variables, lose_reply):
+            with mock.patch.dict(os.environ, variables), LeaseTable(self.lease_schema) as table:
                 with self.assertRaises(OutcomeUnknown):
                     with table.guard(self.held, now=0) as connection:
-                        connection.execute(INSERT)
+                        connection.execute(INSERT_DOCUMENT)
                         table.complete(self.held, "done", now=0)
-                        lose.set()
-                self.assertEqual(self.kept(), (["done"], ["a"]))
+                        lose_reply.set()
+                self.assertEqual(self.committed_state(), (["done"], ["a"]))
                 self.assertIs(table.complete(self.held, "done", now=99), True)
 
-    def test_another_thread_completes_nothing_in_the_block(self) -> None:
+    def test_complete_from_another_thread_is_rejected(self) -> None:
         with ThreadPoolExecutor(1) as thread, self.table.guard(self.held, now=0):
             self.assertRaises(RuntimeError, thread.submit(self.complete).result, LIMIT)
-        self.assertEqual(self.kept(), ([None], []))
+        self.assertEqual(self.committed_state(), ([None], []))
 
-    def in_a_role(self, name: str, *statements: str) -> None:
-        """Run a block, as a role that may only write documents, or as ourselves."""
-        schema = f'"{self.lease}"'
+    def run_as_role(self, name: str, *statements: str) -> None:
+        """Run a guard block as a role that can only insert documents, unless `name` is empty."""
+        schema = f'"{self.lease_schema}"'
         with self.table.guard(self.held, now=0) as connection:
             if name:
                 connection.execute(f"CREATE ROLE {name}")
                 connection.execute(f"GRANT USAGE ON SCHEMA {schema} TO {name}")
                 connection.execute(f"GRANT INSERT ON document TO {name}")
                 connection.execute(f"SET LOCAL ROLE {name}")
-            for statement in (INSERT, *statements):
+            for statement in (INSERT_DOCUMENT, *statements):
                 connection.execute(statement)
             if name:
                 connection.execute("RESET ROLE")
                 connection.execute(f"DROP OWNED BY {name}; DROP ROLE {name}")
             self.complete()
 
-    def test_a_role_without_the_privilege_leaves_the_lease_alone(self) -> None:
-        name = f"{self.lease}_block"  # made and dropped in the block, so that none stays behind
+    def test_restricted_role_cannot_delete_the_lease(self) -> None:
+        name = f"{self.lease_schema}_block"  # created and dropped inside the transaction
         for statement in ("DELETE FROM lease", "DROP TABLE lease", "TRUNCATE lease"):
             with self.assertRaises(psycopg.errors.InsufficientPrivilege):
-                self.in_a_role(name, statement)
-            self.assertEqual(self.kept(), ([None], []))
-        self.in_a_role(name)
-        self.assertEqual(self.kept(), (["done"], ["a"]))
+                self.run_as_role(name, statement)
+            self.assertEqual(self.committed_state(), ([None], []))
+        self.run_as_role(name)
+        self.assertEqual(self.committed_state(), (["done"], ["a"]))
 
-    def test_without_such_a_role_the_lease_can_be_deleted(self) -> None:
-        self.in_a_role("", "DELETE FROM lease")
-        self.assertEqual(self.kept(), ([], ["a"]))
+    def test_unrestricted_role_can_delete_the_lease(self) -> None:
+        self.run_as_role("", "DELETE FROM lease")
+        self.assertEqual(self.committed_state(), ([], ["a"]))

@@ -13,7 +13,6 @@ from unittest import mock
 from urllib.parse import quote
 
 import psycopg
-import serve
 from psycopg import sql
 
 import leasekit
@@ -25,6 +24,7 @@ from leasekit.postgres.driver import Refused, Unanswered, parse
 from leasekit.postgres.urls import to_libpq
 from leases import LeasesError
 from tests.support.commands import CommandTest
+from tools import servers
 
 SECRET = "s3cret"
 PASSWORD = f"{SECRET}@:/?#&=% +'\"\\é{SECRET}"
@@ -94,7 +94,7 @@ class PasswordTest(CommandTest):
     def setUpClass(cls):
         stack = ExitStack()
         cls.addClassCleanup(stack.close)
-        cls.server = stack.enter_context(serve.postgres())
+        cls.server = stack.enter_context(servers.postgres())
         stack.enter_context(mock.patch.dict(os.environ, cls.server.environment))
         with psycopg.connect() as admin:
             admin.execute(sql.SQL("CREATE ROLE app LOGIN PASSWORD {}").format(PASSWORD))

@@ -1,6 +1,6 @@
 """Test one queue on three simulated machines: each job's completion is recorded once.
 
-Requires the `postgres` server of examples/serve.py.
+Requires the `postgres` server of tools/servers.
 
     python3 -m unittest tests.integration.test_queue_machines
 """
@@ -11,11 +11,11 @@ import os
 import signal
 from typing import Final
 
-from tests.integration.test_three_machines import MACHINES, MachinesTest
+from tests.integration.test_three_machines import MACHINES, MachinesTestCase
 from tests.support.commands import Process
 
 JOBS: Final = [f"report/{number}" for number in range(12)]
-# Say that it has begun, wait until it may end, and write a file for each job.
+# Log the start, wait for the file `go`, then write the job's output.
 WORK: Final = """
 echo "$LEASE_NAME $LEASE_EPOCH $$ ${PWD##*/}" >> ../begun
 until [ -e ../go ]; do sleep 0.05; done
@@ -23,28 +23,28 @@ echo "$LEASE_EPOCH" > "$LEASE_OUTPUT"
 """
 
 
-class QueueTest(MachinesTest):
-    """Workers on all of them."""
+class SharedQueueTest(MachinesTestCase):
+    """One queue worker on each machine."""
 
-    def work(self, ttl: str) -> dict[str, Process]:
+    def start_workers(self, ttl: str) -> dict[str, Process]:
         """Start a worker on each machine."""
-        words = "work", "--ttl", ttl, "--output", "{name}.md", "--", "sh", "-c", WORK
-        return {machine: self.start(*words, cwd=self.folder / machine) for machine in MACHINES}
+        args = "work", "--ttl", ttl, "--output", "{name}.md", "--", "sh", "-c", WORK
+        return {machine: self.start(*args, cwd=self.folder / machine) for machine in MACHINES}
 
-    def first(self) -> dict[str, tuple[str, int]]:
-        """Wait until each machine has begun a job; return that, and its command's process."""
+    def wait_for_first_jobs(self) -> dict[str, tuple[str, int]]:
+        """Wait until every machine has started a job. Return its name and PID by machine."""
         path = self.folder / "begun"
 
-        def found() -> dict[str, tuple[str, int]]:
+        def started_jobs() -> dict[str, tuple[str, int]]:
             lines = path.read_text().splitlines() if path.exists() else []
             rows = [line.split() for line in lines]
-            return {machine: (name, int(process)) for name, _, process, machine in rows}
+            return {machine: (name, int(pid)) for name, _, pid, machine in rows}
 
-        self.until(lambda: len(found()) == len(MACHINES), "each machine has begun")
-        return found()
+        self.until(lambda: len(started_jobs()) == len(MACHINES), "each machine has started a job")
+        return started_jobs()
 
     def assert_each_done(self) -> None:
-        """Each job is recorded, and its file is there once: that of its newest worker."""
+        """Assert that every job is done and that only its latest attempt published a file."""
         rows = self.stored("SELECT name, state, owner FROM leases_job ORDER BY number")
         self.assertEqual(rows, [(name, "done", None) for name in JOBS])
         rows = self.stored("SELECT resource, epoch FROM lease WHERE result = 'done'")
@@ -53,52 +53,53 @@ class QueueTest(MachinesTest):
             files = [self.folder / machine / f"{name}.md" for machine in MACHINES]
             self.assertEqual([f.read_text() for f in files if f.exists()], [f"{epoch}\n"], name)
 
-    def test_all_is_done_though_one_dies_and_one_sleeps(self) -> None:
-        with self.served():
+    def test_all_jobs_complete_with_one_worker_killed_and_one_paused(self) -> None:
+        with self.running_server():
             self.assertEqual(self.leases("add", *JOBS), (0, "", ""))
-            workers, first = self.work("4s"), self.first()
-            self.assertEqual(len({name for name, _ in first.values()}), 3)
+            workers = self.start_workers("4s")
+            first_jobs = self.wait_for_first_jobs()
+            self.assertEqual(len({name for name, _ in first_jobs.values()}), 3)
             workers["one"].kill()
-            os.killpg(first["one"][1], signal.SIGKILL)
-            for sleeping in (workers["two"].pid, first["two"][1]):
-                os.killpg(sleeping, signal.SIGSTOP)
+            os.killpg(first_jobs["one"][1], signal.SIGKILL)
+            for pid in (workers["two"].pid, first_jobs["two"][1]):
+                os.killpg(pid, signal.SIGSTOP)
             (self.folder / "go").touch()
-            self.assertEqual(self.ended([workers["three"]]), [0])
+            self.assertEqual(self.exit_statuses([workers["three"]]), [0])
             self.assert_each_done()
-            for sleeping in (first["two"][1], workers["two"].pid):
-                os.killpg(sleeping, signal.SIGCONT)
-            self.assertEqual(self.ended([workers["two"]]), [0])
+            for pid in (first_jobs["two"][1], workers["two"].pid):
+                os.killpg(pid, signal.SIGCONT)
+            self.assertEqual(self.exit_statuses([workers["two"]]), [0])
             self.assert_each_done()
             attempts = dict(self.stored("SELECT name, attempts FROM leases_job"))
-            lost = {first[machine][0] for machine in ("one", "two")}
-            self.assertEqual(attempts, {name: 1 + (name in lost) for name in JOBS})
+            lost = {first_jobs[machine][0] for machine in ("one", "two")}
+            self.assertEqual(attempts, {name: 2 if name in lost else 1 for name in JOBS})
 
-    def test_a_job_is_cancelled_from_another_machine(self) -> None:
-        with self.served():
+    def test_job_is_cancelled_from_another_machine(self) -> None:
+        with self.running_server():
             self.leases("add", *JOBS)
-            workers, first = self.work("2s"), self.first()
-            ended, _ = first["one"]
-            self.assertEqual(self.leases("cancel", ended, cwd=self.folder / "two"), (0, "", ""))
-            self.read_complaint(workers["one"], ended)
+            workers = self.start_workers("2s")
+            first_jobs = self.wait_for_first_jobs()
+            cancelled, _ = first_jobs["one"]
+            self.assertEqual(self.leases("cancel", cancelled, cwd=self.folder / "two"), (0, "", ""))
+            self.assert_reports_cancellation(workers["one"], cancelled)
             (self.folder / "go").touch()
-            self.assertEqual(self.ended([*workers.values()]), [0, 0, 0])
+            self.assertEqual(self.exit_statuses([*workers.values()]), [0, 0, 0])
             rows = self.stored("SELECT name FROM leases_job WHERE state = 'cancelled'")
-            self.assertEqual(rows, [(ended,)])
-            self.assertEqual([*self.folder.rglob(f"{ended}.md")], [])
+            self.assertEqual(rows, [(cancelled,)])
+            self.assertEqual([*self.folder.rglob(f"{cancelled}.md")], [])
             self.assertEqual(len([*self.folder.rglob("*.md")]), len(JOBS) - 1)
 
-    def read_complaint(self, worker: Process, name: str) -> None:
-        """Wait until a worker says that it has lost a job."""
+    def assert_reports_cancellation(self, worker: Process, name: str) -> None:
         assert worker.stderr
         self.assertEqual(worker.stderr.readline(), f"leases: {name!r} was cancelled\n")
 
-    def test_a_server_that_is_killed_and_started_costs_no_job(self) -> None:
-        with self.served() as server:
+    def test_server_crash_loses_no_jobs(self) -> None:
+        with self.running_server() as server:
             self.leases("add", *JOBS)
-            workers = self.work("30s")
-            self.first()
+            workers = self.start_workers("30s")
+            self.wait_for_first_jobs()
             server.kill()
             server.start()
             (self.folder / "go").touch()
-            self.assertEqual(self.ended([*workers.values()]), [0, 0, 0])
+            self.assertEqual(self.exit_statuses([*workers.values()]), [0, 0, 0])
             self.assert_each_done()

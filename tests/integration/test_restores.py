@@ -12,15 +12,14 @@ from pathlib import Path
 from typing import ClassVar, Final, NamedTuple
 from unittest import mock
 
-import serve
-
 from leases import FencedSink, Finding, Lease, LeaseRow, LeaseTable, SinkRow, reconcile, take_over
+from tools import servers
 
 RESOURCES: Final = ["receipt", "report"]  # with the same history
 
 
-class Restored(NamedTuple):
-    """What became of old leases after a backup was put back, and which epoch came next."""
+class RestoreOutcome(NamedTuple):
+    """How old leases behave after a restore, and which epoch is granted next."""
 
     findings: list[Finding]
     stale_write: str  # of B's epoch, which C had taken over before the restore
@@ -29,22 +28,22 @@ class Restored(NamedTuple):
     epoch: int  # of the next claim of "report"
 
 
-class RestoreTest(unittest.TestCase):
-    """A backup of an old state, really put back, with and without `reconcile`.
+class RestoreTestCase(unittest.TestCase):
+    """Restores an outdated backup, with and without `reconcile`.
 
     A takes over in epoch 1 and writes; the backup is made; B takes over in epoch 2 and writes;
-    C takes over in epoch 3 and writes. Then the backup is put back under their open connections.
+    C takes over in epoch 3 and writes. Then the backup is restored under their open connections.
     """
 
-    def play(
+    def run_scenario(
         self,
         module: str,
         *,
         save: Callable[[str, str], None],
         restore: Callable[[], None],
-        put_right: bool,
-    ) -> Restored:
-        """Play it on a store; without `put_right` nobody calls `reconcile`."""
+        run_reconcile: bool,
+    ) -> RestoreOutcome:
+        """Run the scenario on the store in `module`."""
         store = importlib.import_module(module)
         with (
             store.fresh() as locations,
@@ -53,18 +52,18 @@ class RestoreTest(unittest.TestCase):
         ):
             finished = self.take_over_and_write(leases, sink, "finished", "A", 0)
             self.assertTrue(leases.complete(finished, "by A", now=1))
-            held = [self.take_over_and_write(leases, sink, each, "A", 0) for each in RESOURCES]
+            held = [self.take_over_and_write(leases, sink, name, "A", 0) for name in RESOURCES]
             save(*locations)
             for tick, owner in ((10, "B"), (20, "C")):
-                for each in RESOURCES:
-                    held.append(self.take_over_and_write(leases, sink, each, owner, tick))
+                for name in RESOURCES:
+                    held.append(self.take_over_and_write(leases, sink, name, owner, tick))
             self.assertEqual([lease.epoch for lease in held], [1, 1, 2, 2, 3, 3])
             self.assertEqual(sink.write("report", 2, "late", seq=1), "stale")
             restore()
-            findings = reconcile(leases, sink) if put_right else []
+            findings = reconcile(leases, sink) if run_reconcile else []
             stale_write = sink.write("report", 2, "late", seq=1)
             # A's lease ran until tick 10, and C's until 30.
-            old = {each: [lease for lease in held if lease.resource == each] for each in RESOURCES}
+            old = {name: [lease for lease in held if lease.resource == name] for name in RESOURCES}
             renewed = [
                 leases.renew(lease, now=t, ttl=10) for lease in old["report"] for t in (9, 29)
             ]
@@ -76,14 +75,13 @@ class RestoreTest(unittest.TestCase):
             new = leases.claim("report", "D", now=40, ttl=10)
             self.assertEqual(leases.get("finished"), LeaseRow("finished", "A", 1, 10, "by A"))
             self.assertEqual(sink.get("finished"), SinkRow("finished", 1, 1, 0, "by A"))
-            if put_right:
+            if run_reconcile:
                 self.assertEqual(sink.write("report", new.epoch, "by D"), "written")
-            return Restored(findings, stale_write, any(renewed), any(completed), new.epoch)
+            return RestoreOutcome(findings, stale_write, any(renewed), any(completed), new.epoch)
 
     def take_over_and_write(
         self, leases: LeaseTable, sink: FencedSink, resource: str, owner: str, tick: int
     ) -> Lease:
-        """Do what a worker does that is alone."""
         lease = take_over(leases, sink, resource, owner, now=tick, ttl=10)
         if lease is None:
             self.fail(f"{owner} could not take over {resource}")
@@ -91,78 +89,77 @@ class RestoreTest(unittest.TestCase):
         return lease
 
 
-class PostgresRestores(RestoreTest):
-    """pg_dump of the lease table's schema, the sink's or both, restored over what came later."""
+class PostgresRestoreTest(RestoreTestCase):
+    """A pg_dump of the lease schema, the sink schema or both replaces newer data."""
 
-    server: ClassVar[serve.Postgres]
+    server: ClassVar[servers.Postgres]
 
     @classmethod
     def setUpClass(cls) -> None:
         stack = ExitStack()
         cls.addClassCleanup(stack.close)
-        cls.server = stack.enter_context(serve.postgres())
+        cls.server = stack.enter_context(servers.postgres())
         stack.enter_context(mock.patch.dict(os.environ, cls.server.environment))
 
-    def restored(self, *kept: int, put_right: bool) -> Restored:
-        """Back up the lease table (0), the sink (1) or both, and put that back."""
+    def back_up_and_restore(self, *indexes: int, run_reconcile: bool) -> RestoreOutcome:
+        """Back up and restore the lease table (0), the sink (1) or both."""
         with tempfile.TemporaryDirectory() as folder:
             backup = Path(folder) / "backup.sql"
-            return self.play(
+            return self.run_scenario(
                 "leasekit.postgres",
-                save=lambda *schemas: self.server.save(backup, *(schemas[n] for n in kept)),
+                save=lambda *schemas: self.server.save(backup, *(schemas[n] for n in indexes)),
                 restore=lambda: self.server.restore(backup),
-                put_right=put_right,
+                run_reconcile=run_reconcile,
             )
 
-    def test_a_restored_lease_table_hands_out_an_epoch_twice(self) -> None:
-        restored = self.restored(0, put_right=False)
-        self.assertEqual(restored, Restored([], "stale", True, True, 2))
+    def test_restored_lease_table_grants_an_epoch_twice(self) -> None:
+        outcome = self.back_up_and_restore(0, run_reconcile=False)
+        self.assertEqual(outcome, RestoreOutcome([], "stale", True, True, 2))
 
-    def test_a_restored_sink_accepts_a_stale_write(self) -> None:
-        restored = self.restored(1, put_right=False)
-        self.assertEqual(restored, Restored([], "written", True, True, 4))
+    def test_restored_sink_accepts_a_stale_write(self) -> None:
+        outcome = self.back_up_and_restore(1, run_reconcile=False)
+        self.assertEqual(outcome, RestoreOutcome([], "written", True, True, 4))
 
-    def test_both_restored_do_both(self) -> None:
-        restored = self.restored(0, 1, put_right=False)
-        self.assertEqual(restored, Restored([], "written", True, True, 2))
+    def test_restoring_both_reuses_an_epoch_and_accepts_a_stale_write(self) -> None:
+        outcome = self.back_up_and_restore(0, 1, run_reconcile=False)
+        self.assertEqual(outcome, RestoreOutcome([], "written", True, True, 2))
 
-    def test_reconcile_puts_a_restored_lease_table_right(self) -> None:
-        restored = self.restored(0, put_right=True)
-        findings = [Finding(each, "lease", 1, 1003) for each in RESOURCES]
-        self.assertEqual(restored, Restored(findings, "stale", False, False, 1004))
+    def test_reconcile_repairs_a_restored_lease_table(self) -> None:
+        outcome = self.back_up_and_restore(0, run_reconcile=True)
+        findings = [Finding(name, "lease", 1, 1003) for name in RESOURCES]
+        self.assertEqual(outcome, RestoreOutcome(findings, "stale", False, False, 1004))
 
-    def test_reconcile_puts_a_restored_sink_right(self) -> None:
-        restored = self.restored(1, put_right=True)
-        findings = [Finding(each, "fence", 1, 1003) for each in RESOURCES]
-        self.assertEqual(restored, Restored(findings, "stale", False, False, 1004))
+    def test_reconcile_repairs_a_restored_sink(self) -> None:
+        outcome = self.back_up_and_restore(1, run_reconcile=True)
+        findings = [Finding(name, "fence", 1, 1003) for name in RESOURCES]
+        self.assertEqual(outcome, RestoreOutcome(findings, "stale", False, False, 1004))
 
-    def test_reconcile_puts_both_right(self) -> None:
-        restored = self.restored(0, 1, put_right=True)
-        self.assertEqual(restored, Restored([], "stale", False, False, 1002))
+    def test_reconcile_repairs_both_restored_tables(self) -> None:
+        outcome = self.back_up_and_restore(0, 1, run_reconcile=True)
+        self.assertEqual(outcome, RestoreOutcome([], "stale", False, False, 1002))
 
 
-class EtcdRestores(RestoreTest):
-    """A snapshot restored into a new member, lease table and sink alike."""
+class EtcdRestoreTest(RestoreTestCase):
+    """A snapshot of both the lease table and the sink is restored into a new member."""
 
-    def restored(self, *, put_right: bool) -> Restored:
-        """Save a snapshot and put it back."""
+    def back_up_and_restore(self, *, run_reconcile: bool) -> RestoreOutcome:
         with (
-            serve.etcd() as server,
+            servers.etcd() as server,
             mock.patch.dict(os.environ, server.environment),
             tempfile.TemporaryDirectory() as folder,
         ):
             backup = Path(folder) / "backup.db"
-            return self.play(
+            return self.run_scenario(
                 "leasekit.etcd",
                 save=lambda *_: server.save(backup),
                 restore=lambda: server.restore(backup),
-                put_right=put_right,
+                run_reconcile=run_reconcile,
             )
 
-    def test_a_restored_snapshot_breaks_what_was_promised(self) -> None:
-        restored = self.restored(put_right=False)
-        self.assertEqual(restored, Restored([], "written", True, True, 2))
+    def test_restored_snapshot_reuses_an_epoch_and_accepts_a_stale_write(self) -> None:
+        outcome = self.back_up_and_restore(run_reconcile=False)
+        self.assertEqual(outcome, RestoreOutcome([], "written", True, True, 2))
 
-    def test_reconcile_puts_a_restored_snapshot_right(self) -> None:
-        restored = self.restored(put_right=True)
-        self.assertEqual(restored, Restored([], "stale", False, False, 1002))
+    def test_reconcile_repairs_a_restored_snapshot(self) -> None:
+        outcome = self.back_up_and_restore(run_reconcile=True)
+        self.assertEqual(outcome, RestoreOutcome([], "stale", False, False, 1002))

@@ -1,6 +1,6 @@
 """Chaos tests in which the server is killed and restarted.
 
-Requires the `postgres` server of examples/serve.py.
+Requires the `postgres` server of tools/servers.
 
     python3 -m unittest tests.integration.test_server_crash
 """
@@ -12,29 +12,29 @@ from contextlib import contextmanager
 from typing import Any
 
 import psycopg
-import serve
 
 from tests.integration import chaos_support
+from tools import servers
 
 
-class KilledTest(chaos_support.OutageTest):
-    """It is gone at once, and its clients with it."""
+class ServerCrashTest(chaos_support.OutageTestCase):
+    """The server is killed, which drops every connection."""
 
     def setUp(self) -> None:
         super().setUp()
-        started = serve.postgres()
-        self.server = started.__enter__()
-        self.addCleanup(started.__exit__, None, None, None)
+        context = servers.postgres()
+        self.server = context.__enter__()
+        self.addCleanup(context.__exit__, None, None, None)
         port = self.server.environment["PGPORT"]
-        self.address = f"postgresql://leases@{serve.LOOPBACK}:{port}/postgres"
-        self.environment["LEASES_DB"] = self.address
+        self.url = f"postgresql://leases@{servers.LOOPBACK}:{port}/postgres"
+        self.environment["LEASES_DB"] = self.url
 
     @contextmanager
-    def away(self) -> Iterator[None]:
+    def outage(self) -> Iterator[None]:
         self.server.kill()
         yield
         self.server.start()
 
     def stored(self, sql: str) -> list[tuple[Any, ...]]:
-        with psycopg.connect(self.address) as plain:
-            return plain.execute(sql.encode()).fetchall()
+        with psycopg.connect(self.url) as connection:
+            return connection.execute(sql.encode()).fetchall()

@@ -36,8 +36,8 @@ from tests.support.commands import ROOT, CommandTest
 from tests.support.holds import HoldTest, enter, later, write
 
 SECRET = "s3cret"
-# What servers say, in the languages that they speak, and a pooler; at the end, whether it passes.
-FATAL = (
+# (message, is transient) for errors from servers in several locales and from a pooler.
+CONNECTION_ERRORS = (
     ('FATAL:  password authentication failed for user "app"', False),
     ("FATAL:  Passwort-Authentifizierung für Benutzer »app« fehlgeschlagen", False),
     ("FATAL:  la base de données « jobs » n'existe pas", False),
@@ -53,8 +53,8 @@ FATAL = (
     ("Connection refused\n\tIs the server running on that host?", True),
     ("server is in hot standby mode", True),
 )
-# Errors of a server that is away, a standby, in use, full or ill; and of one that stays as it is.
-PASSING = (
+# The server is unavailable, a standby, busy, full or failing.
+TRANSIENT_ERRORS = (
     errors.ConnectionFailure,
     errors.FeatureNotSupported,
     errors.ReadOnlySqlTransaction,
@@ -65,9 +65,9 @@ PASSING = (
     errors.AdminShutdown,
     errors.IoError,
 )
-LASTING = errors.InvalidPassword, errors.InsufficientPrivilege, errors.UndefinedTable
-# Spellings of a schema that the server reads in its own way.
-SPELLED = (
+PERMANENT_ERRORS = errors.InvalidPassword, errors.InsufficientPrivilege, errors.UndefinedTable
+# Ways to set search_path that the backend must parse exactly as the server does.
+SEARCH_PATH_OPTIONS = (
     "-csearch_path=jobs",
     "-c search_path=JOBS",
     "--search_path=jobs",
@@ -79,150 +79,159 @@ SPELLED = (
     r'-c search_path="a\ ""b"""',
     "-c search_path=Über",
 )
-FILE = re.compile(r"LEASES_DB|self\.db\b")  # what a test names that needs one
+SQLITE_ONLY = re.compile(r"LEASES_DB|self\.db\b")  # matches the source of tests that need a file
 CONNECTIONS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leases'"
 
 
-class Addressed(unittest.TestCase):
-    """A test with $LEASES_DB, which names a schema of its own; libpq's variables say the rest."""
+class PostgresMixin(unittest.TestCase):
+    """Points LEASES_DB at a new schema on the shared server.
+
+    Tests whose source matches SQLITE_ONLY are skipped.
+    """
 
     def setUp(self) -> None:
-        if FILE.search(inspect.getsource(getattr(self, self._testMethodName))):
+        if SQLITE_ONLY.search(inspect.getsource(getattr(self, self._testMethodName))):
             self.skipTest("applies only to SQLite")
         stack = ExitStack()
         self.addCleanup(stack.close)
         stack.enter_context(mock.patch.dict(os.environ, server().environment))
         self.schema, _ = stack.enter_context(fresh())
-        self.address = f"postgresql:///postgres?options=-csearch_path%3D{self.schema}"
+        self.url = f"postgresql:///postgres?options=-csearch_path%3D{self.schema}"
         super().setUp()
-        stack.enter_context(mock.patch.dict(os.environ, LEASES_DB=self.address))
+        stack.enter_context(mock.patch.dict(os.environ, LEASES_DB=self.url))
         self.environment = {**os.environ, "PYTHONPATH": str(ROOT)}
 
     def stored(self, sql: str) -> list[tuple[Any, ...]]:
-        """Ask through a plain connection."""
-        with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
-            return plain.execute(sql.encode()).fetchall()
+        """Run a query on a separate connection."""
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+            return connection.execute(sql.encode()).fetchall()
 
 
-class GivenTest(Addressed, test_run.GivenTest):
-    """What COMMAND is given."""
+class GivenTest(PostgresMixin, test_run.GivenTest):
+    pass
 
 
-class EndTest(Addressed, test_run.EndTest):
-    """What becomes of the file, and the exit status."""
+class EndTest(PostgresMixin, test_run.EndTest):
+    pass
 
 
-class RivalTest(Addressed, test_run.RivalTest):
-    """Two who want the same."""
+class RivalTest(PostgresMixin, test_run.RivalTest):
+    pass
 
 
-class AddressTest(CommandTest):
-    """Addresses, without any server: at each port that is named here, nobody but us could be."""
+class ConnectionErrorTest(CommandTest):
+    """Invalid URLs and failed connections. These tests need no server."""
 
     def setUp(self) -> None:
         super().setUp()
-        silent = socket.socket()
-        self.addCleanup(silent.close)
-        silent.bind(("127.0.0.1", 0))  # and doesn't listen
-        self.port = silent.getsockname()[1]
+        reserved = socket.socket()
+        self.addCleanup(reserved.close)
+        reserved.bind(("127.0.0.1", 0))  # not listening, so connections are refused
+        self.port = reserved.getsockname()[1]
 
-    def test_a_password_on_the_command_line_is_refused_and_never_shown(self) -> None:
+    def test_password_on_the_command_line_is_refused_and_never_shown(self) -> None:
         host = f"127.0.0.1:{self.port}"
-        for address in (
+        for url in (
             f"postgresql://me:{SECRET}@{host}/jobs",
             f"postgres://me:{SECRET}@{host}/jobs",
             f"postgresql://me@{host}/jobs?password={SECRET}",
             f"postgresql://{host}/jobs?sslpassword={SECRET}",
         ):
-            status, stdout, stderr = self.leases("run", "a", "--db", address, "true")
+            status, stdout, stderr = self.leases("run", "a", "--db", url, "true")
             self.assertEqual((status, stdout, stderr.count("\n")), (2, "", 1), stderr)
             self.assertIn("PGPASSWORD", stderr)
             self.assertNotIn(SECRET, stderr)
 
-    def test_a_malformed_url_is_refused_and_its_password_never_shown(self) -> None:
+    def test_malformed_url_is_refused_and_its_password_never_shown(self) -> None:
         host = f"127.0.0.1:{self.port}"
-        for address in (
-            f"postgresql://127.0.0.1:{SECRET}/x@{host}/jobs",  # which libpq reads as a host's port
+        for url in (
+            f"postgresql://127.0.0.1:{SECRET}/x@{host}/jobs",  # libpq parses it as a port
             f"postgresql://{host}/{SECRET}@{host}/jobs",
-            f"postgresql://me:{SECRET}@[::1/jobs",  # which libpq would repeat as it is
+            f"postgresql://me:{SECRET}@[::1/jobs",  # libpq's error would quote it
             f"postgresql:/me:{SECRET}@{host}/jobs",
         ):
-            for words, named in ((("--db", address), ""), ((), address)):
-                self.environment["LEASES_DB"] = named
-                status, told, complained = self.leases("run", "a", *words, "true")
-                self.assertEqual((status, told, complained.count("\n")), (2, "", 1), complained)
-                self.assertRegex(complained, "PGPASSWORD|libpq can read")
-                self.assertNotIn(SECRET, complained)
+            for args, env_url in ((("--db", url), ""), ((), url)):
+                self.environment["LEASES_DB"] = env_url
+                status, stdout, stderr = self.leases("run", "a", *args, "true")
+                self.assertEqual((status, stdout, stderr.count("\n")), (2, "", 1), stderr)
+                self.assertRegex(stderr, "PGPASSWORD|libpq can read")
+                self.assertNotIn(SECRET, stderr)
 
-    def test_a_server_that_is_not_there_is_named_in_one_line(self) -> None:
-        address = f"postgresql://me@127.0.0.1:{self.port}/jobs"
-        status, _, complained = self.leases("run", "a", "--db", address, "true")
-        self.assertEqual((status, complained.count("\n")), (125, 1), complained)
-        self.assertIn(f"host 127.0.0.1, port {self.port}, database jobs", complained)
+    def test_unreachable_server_is_reported_in_one_line(self) -> None:
+        url = f"postgresql://me@127.0.0.1:{self.port}/jobs"
+        status, _, stderr = self.leases("run", "a", "--db", url, "true")
+        self.assertEqual((status, stderr.count("\n")), (125, 1), stderr)
+        self.assertIn(f"host 127.0.0.1, port {self.port}, database jobs", stderr)
 
     def test_backend_makes_one_connection_attempt_with_the_call_timeout(self) -> None:
         backend = locate(f"postgresql://127.0.0.1:{self.port}/jobs")
-        with mock.patch("leasekit.postgres.connection.connect", side_effect=PASSING[0]) as connects:
+        with mock.patch(
+            "leasekit.postgres.connection.connect", side_effect=TRANSIENT_ERRORS[0]
+        ) as mock_connect:
             self.assertRaises(ServerError, backend.exists)
             self.assertRaises(ServerError, backend.session, 3.5)
             self.assertRaises(ServerError, backend.session, 0.1)
-        self.assertEqual([call.args[1] for call in connects.mock_calls], [5, 4, 2])
+        self.assertEqual([call.args[1] for call in mock_connect.mock_calls], [5, 4, 2])
 
-    def test_an_error_passes_by_its_code(self) -> None:
-        passes = {kind for kind in PASSING + LASTING if is_transient(to_server_error(kind("")))}
-        self.assertEqual(passes, {*PASSING})
+    def test_errors_are_classified_by_sqlstate(self) -> None:
+        transient = {
+            error_type
+            for error_type in TRANSIENT_ERRORS + PERMANENT_ERRORS
+            if is_transient(to_server_error(error_type("")))
+        }
+        self.assertEqual(transient, {*TRANSIENT_ERRORS})
 
-    def told(self, fails: str) -> Exception:
-        """Return our error for a connection that fails with one of libpq's."""
-        text = f'connection failed: connection to server at "::1", port 5432 failed: {fails}'
+    def connection_error(self, message: str) -> Exception:
+        """Return the ServerError raised when libpq fails to connect with `message`."""
+        text = f'connection failed: connection to server at "::1", port 5432 failed: {message}'
         with mock.patch.object(Connection, "connect", side_effect=psycopg.OperationalError(text)):
-            with self.assertRaises(ServerError) as told:
+            with self.assertRaises(ServerError) as caught:
                 locate("postgresql://h/d").exists()
-        return told.exception
+        return caught.exception
 
-    def test_what_is_refused_for_good_is_known_in_any_language(self) -> None:
-        for fails, passes in FATAL:
-            self.assertEqual(is_transient(self.told(fails)), passes, fails)
+    def test_connection_errors_are_classified_in_any_locale(self) -> None:
+        for message, transient in CONNECTION_ERRORS:
+            self.assertEqual(is_transient(self.connection_error(message)), transient, message)
 
-    def test_a_pooler_is_told_with_what_mends_it(self) -> None:
-        for fails, mends in (
+    def test_pooler_errors_include_a_hint(self) -> None:
+        for message, hint in (
             ("FATAL:  unsupported startup parameter: options", "ignore_startup_parameters"),
             ("FATAL:  query_wait_timeout", "default_pool_size"),
         ):
-            self.assertIn(mends, str(self.told(fails)))
+            self.assertIn(hint, str(self.connection_error(message)))
 
-    def test_a_missing_driver_is_named_in_one_line(self) -> None:
-        hidden = "import sys; sys.modules['psycopg'] = None; import leasekit.__main__ as m; "
-        script = f"{hidden} sys.exit(m.main(['run', 'a', '--db', 'postgresql://h/d', 'true']))"
-        ended = subprocess.run(
+    def test_missing_driver_is_reported_in_one_line(self) -> None:
+        setup = "import sys; sys.modules['psycopg'] = None; import leasekit.__main__ as m; "
+        script = f"{setup} sys.exit(m.main(['run', 'a', '--db', 'postgresql://h/d', 'true']))"
+        result = subprocess.run(
             [sys.executable, "-c", script], capture_output=True, text=True, cwd=ROOT, timeout=LIMIT
         )
-        self.assertEqual((ended.returncode, ended.stderr.count("\n")), (125, 1), ended.stderr)
-        self.assertIn("pip install 'psycopg", ended.stderr)
+        self.assertEqual((result.returncode, result.stderr.count("\n")), (125, 1), result.stderr)
+        self.assertIn("pip install 'psycopg", result.stderr)
 
-    def test_the_address_names_one_schema_or_none(self) -> None:
+    def test_search_path_must_be_a_single_schema(self) -> None:
         for options in ("-csearch_path%3Da,b", "-csearch_path%3D"):
             with self.assertRaisesRegex(ValueError, "one schema"):
                 locate(f"postgresql://h/d?options={options}")
 
 
-class ServedTest(Addressed, HoldTest):
-    """What a server adds to a hold: machines, their clocks, and connections that are few."""
+class PostgresHoldTest(PostgresMixin, HoldTest):
+    """Server-specific behaviour of `hold`: host names, clock skew and connection use."""
 
     def run_sql(self, sql: str) -> None:
-        """Change something through a plain connection of the server's owner."""
-        with psycopg.connect(user="leases") as plain:
-            plain.execute(sql.encode())
+        """Execute a statement as the superuser."""
+        with psycopg.connect(user="leases") as connection:
+            connection.execute(sql.encode())
 
     def wait_for_connections(self, count: int) -> None:
         self.wait_until(lambda: self.stored(CONNECTIONS) == [(count,)])
 
     def wait_for_renewal(self) -> None:
         latest = "SELECT max(deadline) FROM lease"
-        begun = self.stored(latest)
-        self.wait_until(lambda: self.stored(latest) > begun)
+        before = self.stored(latest)
+        self.wait_until(lambda: self.stored(latest) > before)
 
-    def test_a_file_is_that_of_its_machine(self) -> None:
+    def test_file_resource_includes_the_host_name(self) -> None:
         for machine in ("one", "two"):
             with mock.patch("socket.gethostname", return_value=machine):
                 with hold(f"job on {machine}", output=self.file) as held:
@@ -230,18 +239,18 @@ class ServedTest(Addressed, HoldTest):
         names = self.stored("SELECT resource FROM lease WHERE resource LIKE 'file%' ORDER BY 1")
         self.assertEqual(names, [(f"file://{each}{self.file}",) for each in ("one", "two")])
 
-    def test_a_machine_whose_clock_is_wrong_takes_nothing_over(self) -> None:
+    def test_clock_skew_does_not_allow_a_takeover(self) -> None:
         with hold("job", ttl=60):
-            with later(hours=0), self.assertRaises(Taken) as right:
+            with later(hours=0), self.assertRaises(Taken) as accurate:
                 enter(hold("job"))
             for hours in (-1, 1):
-                with later(hours=hours), self.assertRaises(Taken) as wrong:
+                with later(hours=hours), self.assertRaises(Taken) as skewed:
                     enter(hold("job"))
-                away = wrong.exception.until - right.exception.until  # by its own clock
-                self.assertAlmostEqual(away.total_seconds(), 3600 * hours, delta=LIMIT)
+                skew = skewed.exception.until - accurate.exception.until  # `until` is local time
+                self.assertAlmostEqual(skew.total_seconds(), 3600 * hours, delta=LIMIT)
         self.assertEqual(self.stored("SELECT epoch, deadline FROM lease"), [(1, 0)])
 
-    def test_a_machine_whose_clock_is_wrong_holds_and_finishes(self) -> None:
+    def test_lease_is_renewed_and_completed_despite_clock_skew(self) -> None:
         for hours in (-1, 1):
             # The lease must outlast a stall of the test machine, or the epoch rises.
             with later(hours=hours, for_all=True), hold(f"run {hours}", ttl=6, once=True) as held:
@@ -253,7 +262,7 @@ class ServedTest(Addressed, HoldTest):
         with closing(locate().session(1)) as session:
             self.assertEqual(reconcile(session.leases, session.sink), [])
 
-    def test_a_hold_has_one_connection_a_thread(self) -> None:
+    def test_holds_use_one_connection_per_thread(self) -> None:
         with hold("job", output=self.file, ttl=0.3) as held:
             self.wait_for_connections(2)  # this thread's and the renewal thread's
             enter(hold("another"))
@@ -262,32 +271,33 @@ class ServedTest(Addressed, HoldTest):
         self.wait_for_connections(0)
 
     def test_many_coroutines_share_few_connections(self) -> None:
-        begun, free = [], asyncio.Event()
+        started = []
+        finish = asyncio.Event()
 
         async def work(number: int) -> None:
             async with coroutines.hold(f"job {number}"):
-                begun.append(number)
-                await free.wait()
+                started.append(number)
+                await finish.wait()
 
         async def main() -> None:
             working = asyncio.gather(*map(work, range(20)))
-            while len(begun) < 20:
+            while len(started) < 20:
                 await asyncio.wait([working], timeout=0.05)
-            self.wait_for_connections(coroutines.HOLD_THREADS)  # the heartbeats have not begun
-            free.set()
+            self.wait_for_connections(coroutines.HOLD_THREADS)  # no renewal is due yet
+            finish.set()
             await working
 
         asyncio.run(main())
         self.assertEqual(self.stored("SELECT DISTINCT epoch, deadline FROM lease"), [(1, 0)])
         self.wait_for_connections(0)
 
-    def test_a_loss_is_told(self) -> None:
+    def test_superseded_hold_raises_lease_lost(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", ttl=0.5) as held:
             with closing(locate().session(1)) as session:
                 session.leases.advance("job", 9)
             self.assertTrue(held.lost.wait(LIMIT))
 
-    def test_a_server_that_restarts_is_waited_for(self) -> None:
+    def test_hold_waits_for_a_restarting_server(self) -> None:
         errors = [psycopg.OperationalError("starting up")] * 2
 
         def connect_later(server: str, seconds: int) -> Connection:
@@ -300,36 +310,36 @@ class ServedTest(Addressed, HoldTest):
         self.assertEqual(errors, [])
         self.assertEqual(self.stored("SELECT epoch, deadline FROM lease"), [(1, 0)])
 
-    def test_the_schema_is_the_one_that_a_plain_connection_takes(self) -> None:
+    def test_search_path_is_parsed_as_the_server_parses_it(self) -> None:
         for schema in ("jobs", '"Jobs"', "other", '"a ""b"""', '"Über"'):
             self.run_sql(f"CREATE SCHEMA {schema}")
             self.addCleanup(self.run_sql, f"DROP SCHEMA {schema}")
-        for options in SPELLED:
-            address = f"postgresql:///postgres?options={quote(options)}"
-            with psycopg.connect(address) as plain:
-                taken = plain.execute("SELECT current_schema()").fetchone()
-            asked = locate(address).read(("SELECT current_schema()", {})).results
-            self.assertEqual(asked, [[taken]], options)
+        for options in SEARCH_PATH_OPTIONS:
+            url = f"postgresql:///postgres?options={quote(options)}"
+            with psycopg.connect(url) as connection:
+                expected = connection.execute("SELECT current_schema()").fetchone()
+            results = locate(url).read(("SELECT current_schema()", {})).results
+            self.assertEqual(results, [[expected]], options)
 
-    def test_the_schema_is_no_option_which_a_pooler_would_refuse(self) -> None:
-        address = f"{self.address}%20-cwork_mem%3D1MB"
-        for db, left in ((self.address, ""), (address, "-cwork_mem=1MB")):
+    def test_search_path_is_not_sent_as_a_startup_option(self) -> None:
+        url = f"{self.url}%20-cwork_mem%3D1MB"
+        for db, expected in ((self.url, ""), (url, "-cwork_mem=1MB")):
             with closing(locate(db).session(1)) as session:
-                told = session.leases._manager.connection.info.options  # type: ignore[attr-defined]
-                self.assertEqual(told, left)
+                options = session.leases._manager.connection.info.options  # type: ignore[attr-defined]
+                self.assertEqual(options, expected)
         self.assertEqual(self.stored("SELECT * FROM lease"), [])
 
-    def test_a_driver_of_version_3_1_is_enough(self) -> None:
-        quotes = psycopg.sql.Identifier.as_bytes
+    def test_identifiers_are_quoted_compatibly_with_psycopg_3_1(self) -> None:
+        as_bytes = psycopg.sql.Identifier.as_bytes
 
-        def as_then(name: psycopg.sql.Identifier, context: Any = None) -> bytes:
-            """Need a connection."""
-            return quotes(name, context or self.fail("a connection is necessary"))
+        def as_bytes_3_1(name: psycopg.sql.Identifier, context: Any = None) -> bytes:
+            """Require a connection, as psycopg 3.1 does."""
+            return as_bytes(name, context or self.fail("a connection is necessary"))
 
-        with mock.patch.object(psycopg.sql.Identifier, "as_bytes", as_then):
+        with mock.patch.object(psycopg.sql.Identifier, "as_bytes", as_bytes_3_1):
             enter(hold("job"))
 
-    def test_who_may_make_no_table_is_told_what_to_grant(self) -> None:
+    def test_permission_errors_suggest_the_missing_grant(self) -> None:
         role = f"{self.schema}_app"
         self.run_sql(f"CREATE ROLE {role} LOGIN")
         self.addCleanup(self.run_sql, f"DROP OWNED BY {role}; DROP ROLE {role}")
@@ -342,21 +352,21 @@ class ServedTest(Addressed, HoldTest):
             with self.assertRaisesRegex(ServerError, "GRANT SELECT, INSERT, UPDATE, DELETE"):
                 enter(hold("job"))
 
-    def test_a_name_that_no_index_takes_is_a_wrong_one(self) -> None:
+    def test_name_too_long_for_the_index_raises_value_error(self) -> None:
         enter(hold(os.urandom(1346).hex()))  # 2,692 bytes, the documented limit
         for size in 1347, 4000, 5000:  # above 8,191 bytes, the server's message differs
             with self.assertRaisesRegex(ValueError, "the name is too long"):
                 enter(hold(os.urandom(size).hex()))
 
-    def test_the_server_has_a_second_to_say_that_time_is_up(self) -> None:
-        own = "SELECT extract(epoch FROM current_setting('statement_timeout')::interval)::int"
+    def test_client_timeout_is_one_second_longer_than_the_statement_timeout(self) -> None:
+        query = "SELECT extract(epoch FROM current_setting('statement_timeout')::interval)::int"
         for timeout, limit in (0.1, 2), (3, 4):
-            with closing(PostgresBackend(self.address).session(timeout)) as session:
-                self.assertEqual(session.read((own, {})).results, [[(limit - 1,)]])
+            with closing(PostgresBackend(self.url).session(timeout)) as session:
+                self.assertEqual(session.read((query, {})).results, [[(limit - 1,)]])
                 self.assertEqual(session.leases._manager.connection.limit, limit)
 
-    def test_a_refusal_of_the_server_is_one_line(self) -> None:
-        address = "postgresql:///postgres?options=-csearch_path%3Dmissing"
+    def test_server_error_is_reported_in_one_line(self) -> None:
+        url = "postgresql:///postgres?options=-csearch_path%3Dmissing"
         with self.assertRaisesRegex(ServerError, '^schema "missing" does not exist$'):
-            enter(hold("job", db=address))
+            enter(hold("job", db=url))
         self.wait_for_connections(0)

@@ -10,34 +10,31 @@ from unittest import mock
 import psycopg
 
 from tests.cli.test_check import OK
-from tests.integration.test_server_hold import Addressed
+from tests.integration.test_server_hold import PostgresMixin
 from tests.support.commands import CommandTest
 
 
-class UpkeepTest(Addressed, CommandTest):
-    """A server's database that was put back."""
-
-    def epoch(self) -> int:
-        """Run a command, and return the epoch that it was given."""
+class MaintenanceTest(PostgresMixin, CommandTest):
+    def run_and_get_epoch(self) -> int:
         return int(self.leases("run", "a", "--", "sh", "-c", 'echo "$LEASE_EPOCH"')[1])
 
     def test_no_epoch_is_granted_twice_after_a_restore(self) -> None:
-        lost = [self.epoch() for _ in range(3)]
-        with psycopg.connect(options=f"-csearch_path={self.schema}") as plain:
-            plain.execute("UPDATE lease SET epoch = 1")
-            plain.execute("UPDATE sink SET fence = 1")
-        status, told, complained = self.leases("reconcile")
-        self.assertEqual((status, complained), (0, ""))
-        self.assertIn("Make a new backup", told)
-        self.assertGreater(self.epoch(), max(lost))
+        lost = [self.run_and_get_epoch() for _ in range(3)]
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+            connection.execute("UPDATE lease SET epoch = 1")
+            connection.execute("UPDATE sink SET fence = 1")
+        status, stdout, stderr = self.leases("reconcile")
+        self.assertEqual((status, stderr), (0, ""))
+        self.assertIn("Make a new backup", stdout)
+        self.assertGreater(self.run_and_get_epoch(), max(lost))
 
     def execute(self, sql: str) -> None:
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             connection.execute(sql)
 
     def test_check_reports_lost_claims_until_reconciled(self) -> None:
-        self.epoch()
-        self.epoch()
+        self.run_and_get_epoch()
+        self.run_and_get_epoch()
         self.here("add", "job")
         self.here("work", "--attempts", "1", "false")
         self.assertEqual(self.here("check"), OK)
@@ -54,7 +51,7 @@ class UpkeepTest(Addressed, CommandTest):
         tables = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
         self.assertEqual(self.here("check")[:2], (125, ""))
         self.assertEqual(self.stored(tables), [])
-        self.epoch()
+        self.run_and_get_epoch()
         self.execute("DROP TABLE sink")
         self.assertEqual(self.here("check"), OK)
         self.assertEqual(self.stored(tables), [("lease",)])
@@ -69,8 +66,8 @@ class UpkeepTest(Addressed, CommandTest):
         self.assertEqual(status, 125)
         self.assertIn("only a SQLite database", errors)
 
-    def test_a_server_is_not_copied(self) -> None:
-        status, _, complained = self.leases("backup", "copy.db")
-        self.assertEqual((status, complained.count("\n")), (125, 1))
-        self.assertIn("pg_dump", complained)
+    def test_backup_is_refused_with_a_pg_dump_hint(self) -> None:
+        status, _, stderr = self.leases("backup", "copy.db")
+        self.assertEqual((status, stderr.count("\n")), (125, 1))
+        self.assertIn("pg_dump", stderr)
         self.assertEqual([*self.folder.iterdir()], [])

@@ -13,8 +13,8 @@ from leasekit.errors import ServerBusy
 from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
 from leases import OutcomeUnknown
-from tests.integration.postgres_support import GONE, TERMINATE, losing_the_reply_to_commit, server
-from tests.integration.test_server_hold import Addressed
+from tests.integration.postgres_support import GONE, TERMINATE, commit_reply_proxy, server
+from tests.integration.test_server_hold import PostgresMixin
 from tests.support.holds import LIMIT, HoldTest, enter
 
 SERVER_PID = ("SELECT pg_backend_pid()", {})
@@ -27,7 +27,7 @@ def server_pid(snapshot):
     return pid
 
 
-class SessionTest(Addressed, HoldTest):
+class SessionTest(PostgresMixin, HoldTest):
     def open_session(self, timeout_seconds=LIMIT):
         session = locate().session(timeout_seconds)
         self.addCleanup(session.close)
@@ -83,7 +83,7 @@ class SessionTest(Addressed, HoldTest):
     def test_lost_reply_to_commit_raises_outcome_unknown(self):
         with (
             psycopg.connect() as direct,
-            losing_the_reply_to_commit(direct.info) as (variables, lose_reply),
+            commit_reply_proxy(direct.info) as (variables, lose_reply),
             mock.patch.dict(os.environ, variables),
         ):
             session = self.open_session()
@@ -107,7 +107,7 @@ class SessionTest(Addressed, HoldTest):
         self.assertEqual(server_pid(session.read(SERVER_PID)), pid)
 
 
-class RestartTest(Addressed, HoldTest):
+class RestartTest(PostgresMixin, HoldTest):
     def test_public_calls_wait_for_a_restarting_server(self):
         add("cancelled", "waiting")
         ttl = 2 * LIMIT

@@ -11,7 +11,7 @@ import psycopg
 from leasekit import add, coroutines, hold
 from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
-from tests.integration.test_server_hold import CONNECTIONS, Addressed
+from tests.integration.test_server_hold import CONNECTIONS, PostgresMixin
 from tests.lease import test_renewal
 from tests.support.holds import LIMIT, HoldTest
 
@@ -23,7 +23,7 @@ SELECT resource FROM lease WHERE epoch = 1 AND deadline > extract(epoch FROM now
 """
 
 
-class RenewalTest(Addressed, HoldTest):
+class RenewalTest(PostgresMixin, HoldTest):
     def connect(self):
         return psycopg.connect(options=f"-csearch_path={self.schema}")
 
@@ -33,7 +33,7 @@ class RenewalTest(Addressed, HoldTest):
         self.assertEqual(set(names) - held, set())
 
 
-class ReclaimTest(Addressed, test_renewal.ReclaimTest):
+class ReclaimTest(PostgresMixin, test_renewal.ReclaimTest):
     """The same tests as on SQLite."""
 
 

@@ -2,7 +2,7 @@
 
     python3 -m unittest tests.integration.test_sqlite_chaos
 
-Set NIGHT_SEED to reproduce the timing of the pauses.
+Set CHAOS_SEED to reproduce the timing of the pauses.
 """
 
 from __future__ import annotations
@@ -19,33 +19,34 @@ from typing import Final
 
 from tests.integration import chaos_support
 
-NIGHT: Final = 60.0  # seconds
+CHAOS_SECONDS: Final = 60.0
 
 
-class LockedTest(chaos_support.OutageTest):
-    """Somebody else has a transaction open on it."""
+class LockedDatabaseTest(chaos_support.OutageTestCase):
+    """Another connection holds the write lock."""
 
     @contextmanager
-    def away(self) -> Iterator[None]:
+    def outage(self) -> Iterator[None]:
         with closing(sqlite3.connect(self.db, timeout=60, isolation_level=None)) as other:
             other.execute("BEGIN IMMEDIATE")
             yield
 
 
-class StoppedTest(chaos_support.NightTest):
-    """Its workers are stopped, in the midst of a transaction too, and go on later."""
+class PausedWorkersTest(chaos_support.ChaosTestCase):
+    """Workers are paused and resumed at random, including during transactions."""
 
-    def test_nothing_is_lost_and_all_end(self) -> None:
-        seed = int(os.environ.get("NIGHT_SEED") or random.randrange(10**6))
-        print(f"NIGHT_SEED={seed}", file=sys.stderr)
-        dice, morning = random.Random(seed), time.monotonic() + NIGHT
-        self.add(150)
-        self.work(attempts=99)
-        while time.monotonic() < morning:
+    def test_all_jobs_complete_and_all_workers_exit(self) -> None:
+        seed = int(os.environ.get("CHAOS_SEED") or random.randrange(10**6))
+        print(f"CHAOS_SEED={seed}", file=sys.stderr)
+        rng = random.Random(seed)
+        deadline = time.monotonic() + CHAOS_SECONDS
+        self.add_jobs(150)
+        self.start_workers(attempts=99)
+        while time.monotonic() < deadline:
             time.sleep(0.1)
-            chosen = dice.choice((signal.SIGSTOP, signal.SIGCONT, signal.SIGCONT))
-            dice.choice([*self.workers]).send_signal(chosen)
+            signum = rng.choice((signal.SIGSTOP, signal.SIGCONT, signal.SIGCONT))
+            rng.choice([*self.workers]).send_signal(signum)
         for worker in self.workers:
             worker.send_signal(signal.SIGCONT)
-        self.assert_ended(0, 76)  # others have come, and it says so
+        self.assert_workers_exit(0, 76)  # 76: the lease was taken over
         self.assert_all_done()

@@ -16,23 +16,23 @@ from typing import Any, Final
 from unittest import mock
 
 import psycopg
-import serve
 
 from tests.support.commands import CommandTest, Process
+from tools import servers
 
 MACHINES: Final = "one", "two", "three"
-DUE: Final = [f"report/2026-12-18T12:{minute:02}" for minute in range(0, 25, 5)]
-# Say that it has begun, wait until it may end, and write the report.
+SCHEDULED_JOBS: Final = [f"report/2026-12-18T12:{minute:02}" for minute in range(0, 25, 5)]
+# Log the start, wait for the file `go`, then write the report.
 WORK: Final = """
 echo "$LEASE_NAME $LEASE_EPOCH $$ ${PWD##*/}" >> ../begun
 until [ -e ../go ]; do sleep 0.05; done
 echo "$LEASE_NAME" > "$LEASE_OUTPUT"
 """
-PAIR: Final = "ALTER SYSTEM SET synchronous_standby_names = '*'"  # an answer is on both disks
+REQUIRE_SYNCHRONOUS_STANDBY: Final = "ALTER SYSTEM SET synchronous_standby_names = '*'"
 
 
-class MachinesTest(CommandTest):
-    """Three folders, and a scheduler in each."""
+class MachinesTestCase(CommandTest):
+    """Simulates three machines with one directory each."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -41,46 +41,45 @@ class MachinesTest(CommandTest):
         self.go = self.folder / "go"
 
     @contextmanager
-    def served(self, members: int = 1) -> Iterator[serve.Postgres]:
-        """Start a server, and name it as people do."""
+    def running_server(self, members: int = 1) -> Iterator[servers.Postgres]:
+        """Start a server and point LEASES_DB at it."""
         with ExitStack() as stack:
-            server = stack.enter_context(serve.postgres(members))
+            server = stack.enter_context(servers.postgres(members))
             hosts, ports = (server.environment[name].split(",") for name in ("PGHOST", "PGPORT"))
-            places = ",".join(map(":".join, zip(hosts, ports, strict=True)))
-            address = f"postgresql://leases@{places}/postgres"
-            stack.enter_context(mock.patch.dict(os.environ, LEASES_DB=address))
-            self.environment["LEASES_DB"] = address
+            endpoints = ",".join(map(":".join, zip(hosts, ports, strict=True)))
+            url = f"postgresql://leases@{endpoints}/postgres"
+            stack.enter_context(mock.patch.dict(os.environ, LEASES_DB=url))
+            self.environment["LEASES_DB"] = url
             yield server
 
     def schedule(
         self, name: str, machines: tuple[str, ...] = MACHINES, ttl: str = "30s"
     ) -> list[Process]:
         """Start a job on all machines at once."""
-        words = "run", name, "--once", "--wait", "1m", "--ttl", ttl, "--output", "report.md"
+        args = "run", name, "--once", "--wait", "1m", "--ttl", ttl, "--output", "report.md"
         command = "--", "sh", "-c", WORK
-        return [self.start(*words, *command, cwd=self.folder / each) for each in machines]
+        return [self.start(*args, *command, cwd=self.folder / machine) for machine in machines]
 
-    def ended(self, processes: list[Process]) -> list[int]:
-        """Wait for them, and return their statuses."""
+    def exit_statuses(self, processes: list[Process]) -> list[int]:
+        """Wait for the processes and return their exit statuses."""
         for process in processes:
             process.communicate(timeout=60)
         return [process.returncode for process in processes]
 
-    def begun(self, name: str, times: int = 1) -> list[tuple[int, int, str]]:
-        """Wait until a job was begun so often; return epoch, process and machine of each."""
+    def wait_for_starts(self, name: str, times: int = 1) -> list[tuple[int, int, str]]:
+        """Wait until a job has started `times` times. Return (epoch, PID, machine) for each."""
         path = self.folder / "begun"
 
-        def found() -> list[list[str]]:
+        def starts() -> list[list[str]]:
             lines = path.read_text().splitlines() if path.exists() else []
             return [line.split() for line in lines if line.startswith(f"{name} ")]
 
-        self.until(lambda: len(found()) >= times, f"{name} was begun {times} times")
-        return [(int(epoch), int(process), place) for _, epoch, process, place in found()]
+        self.until(lambda: len(starts()) >= times, f"{name} has started {times} times")
+        return [(int(epoch), int(pid), machine) for _, epoch, pid, machine in starts()]
 
     def stored(self, sql: str) -> list[tuple[Any, ...]]:
-        """Ask the server through a plain connection."""
-        with psycopg.connect(os.environ["LEASES_DB"]) as plain:
-            return plain.execute(sql.encode()).fetchall()
+        with psycopg.connect(os.environ["LEASES_DB"]) as connection:
+            return connection.execute(sql.encode()).fetchall()
 
     def reports(self) -> dict[str, str]:
         """Read the report of each machine that has one."""
@@ -88,101 +87,97 @@ class MachinesTest(CommandTest):
         return {path.parent.name: path.read_text().strip() for path in paths if path.exists()}
 
     def assert_done_once(self, name: str) -> None:
-        """It is recorded in the newest epoch, which was one machine's."""
-        *_, (epoch, _, machine) = sorted(self.begun(name))
+        """Assert that the latest attempt completed the job and published the report."""
+        *_, (epoch, _, machine) = sorted(self.wait_for_starts(name))
         rows = self.stored(f"SELECT epoch, result FROM lease WHERE resource = '{name}'")
         self.assertEqual(rows, [(epoch, "done")])
         self.assertEqual(self.reports()[machine], name)
 
 
-class WorkersTest(MachinesTest):
-    """The machines' own troubles."""
-
-    def test_a_job_due_every_five_minutes_is_done_once(self) -> None:
+class WorkerFailureTest(MachinesTestCase):
+    def test_job_due_every_five_minutes_is_done_once(self) -> None:
         self.go.touch()
-        with self.served():
-            for name in DUE:
-                self.assertEqual(self.ended(self.schedule(name)), [0, 0, 0])
-                self.assertEqual(len(self.begun(name)), 1)
+        with self.running_server():
+            for name in SCHEDULED_JOBS:
+                self.assertEqual(self.exit_statuses(self.schedule(name)), [0, 0, 0])
+                self.assertEqual(len(self.wait_for_starts(name)), 1)
                 self.assert_done_once(name)
 
-    def test_the_job_of_a_machine_that_dies_is_done_by_another(self) -> None:
-        with self.served():
+    def test_another_machine_takes_over_from_a_killed_worker(self) -> None:
+        with self.running_server():
             processes = self.schedule("report", ttl="4s")
-            ((_, worker, machine),) = self.begun("report")
+            ((_, worker, machine),) = self.wait_for_starts("report")
             processes[MACHINES.index(machine)].kill()
             os.killpg(worker, signal.SIGKILL)
-            self.begun("report", 2)
+            self.wait_for_starts("report", 2)
             self.go.touch()
-            self.assertEqual(sorted(self.ended(processes)), [-signal.SIGKILL, 0, 0])
-            self.assertEqual(len(self.begun("report")), 2)
+            self.assertEqual(sorted(self.exit_statuses(processes)), [-signal.SIGKILL, 0, 0])
+            self.assertEqual(len(self.wait_for_starts("report")), 2)
             self.assertEqual(len(self.reports()), 1)
             self.assert_done_once("report")
 
-    def test_a_machine_that_slept_publishes_nothing(self) -> None:
-        with self.served():
+    def test_superseded_worker_publishes_nothing_after_resuming(self) -> None:
+        with self.running_server():
             processes = self.schedule("report", ttl="4s")
-            ((_, worker, machine),) = self.begun("report")
-            sleeper = processes[MACHINES.index(machine)]
-            for sleeping in (sleeper.pid, worker):
-                os.killpg(sleeping, signal.SIGSTOP)
-            others = [process for process in processes if process is not sleeper]
-            self.begun("report", 2)
+            ((_, worker, machine),) = self.wait_for_starts("report")
+            paused = processes[MACHINES.index(machine)]
+            for pid in (paused.pid, worker):
+                os.killpg(pid, signal.SIGSTOP)
+            others = [process for process in processes if process is not paused]
+            self.wait_for_starts("report", 2)
             self.go.touch()
-            self.assertEqual(self.ended(others), [0, 0])
-            for sleeping in (worker, sleeper.pid):
-                os.killpg(sleeping, signal.SIGCONT)
-            self.assertEqual(self.ended([sleeper]), [76])
+            self.assertEqual(self.exit_statuses(others), [0, 0])
+            for pid in (worker, paused.pid):
+                os.killpg(pid, signal.SIGCONT)
+            self.assertEqual(self.exit_statuses([paused]), [76])
             self.assertNotIn(machine, self.reports())
             self.assert_done_once("report")
 
 
-class ServerTest(MachinesTest):
-    """The server's troubles."""
-
-    def assert_held_out(self, processes: list[Process]) -> None:
-        """Who worked has finished; who only waited may have given up on the server, and says so."""
-        ((_, _, machine),) = self.begun("report")
+class ServerFailureTest(MachinesTestCase):
+    def assert_holder_finishes(self, processes: list[Process]) -> None:
+        """Assert that the holder succeeds. Waiting processes may fail with status 125."""
+        ((_, _, machine),) = self.wait_for_starts("report")
         self.go.touch()
-        statuses = dict(zip(MACHINES, self.ended(processes), strict=True))
+        statuses = dict(zip(MACHINES, self.exit_statuses(processes), strict=True))
         self.assertEqual(statuses.pop(machine), 0)
         self.assertLessEqual({*statuses.values()}, {0, 125})
-        self.assertEqual(len(self.begun("report")), 1)
+        self.assertEqual(len(self.wait_for_starts("report")), 1)
         self.assert_done_once("report")
 
-    def test_a_server_that_is_killed_and_started_costs_nothing(self) -> None:
-        with self.served() as server:
+    def test_holder_survives_a_server_crash(self) -> None:
+        with self.running_server() as server:
             processes = self.schedule("report")
-            self.begun("report")
+            self.wait_for_starts("report")
             server.kill()
             server.start()
-            self.assert_held_out(processes)
+            self.assert_holder_finishes(processes)
 
-    def test_a_standby_takes_the_place_of_a_server(self) -> None:
-        with self.served(2) as server:
-            server.ask(PAIR)
+    def test_holder_survives_failover_to_a_standby(self) -> None:
+        with self.running_server(2) as server:
+            server.ask(REQUIRE_SYNCHRONOUS_STANDBY)
             server.ask("SELECT pg_reload_conf()")
             processes = self.schedule("report")
-            self.begun("report")
+            self.wait_for_starts("report")
             server.kill(0)
             server.promote(1)
-            self.assert_held_out(processes)
+            self.assert_holder_finishes(processes)
 
-    def test_after_a_restored_dump_and_reconcile_nothing_old_counts(self) -> None:
-        with self.served() as server:
+    def test_reconcile_after_a_restore_fences_off_the_old_holder(self) -> None:
+        with self.running_server() as server:
             self.go.touch()
-            self.ended(self.schedule("earlier", ("one",)))
+            self.exit_statuses(self.schedule("earlier", ("one",)))
             server.save(backup := self.folder / "dump.sql", "public")
             self.go.unlink()
             processes = self.schedule("report", ("one",))
-            self.begun("report")
+            self.wait_for_starts("report")
             server.restore(backup)
             self.assertEqual(self.leases("reconcile", "-q"), (0, "", ""))
             later = self.schedule("report", ("two", "three"))
-            self.begun("report", 2)
+            self.wait_for_starts("report", 2)
             self.go.touch()
-            self.assertEqual(self.ended(processes), [76])
-            self.assertEqual(self.ended(later), [0, 0])
+            self.assertEqual(self.exit_statuses(processes), [76])
+            self.assertEqual(self.exit_statuses(later), [0, 0])
             self.assertEqual(len(self.reports()), 2)
             self.assert_done_once("earlier")
             self.assert_done_once("report")

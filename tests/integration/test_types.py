@@ -15,22 +15,22 @@ from unittest import mock
 from leases import Lease, Leases, Sink, heartbeat, reconcile, take_over
 from tests.integration import etcd_support, postgres_support
 
-import etcd_leases  # isort: skip  # tests.integration makes these to be found
+import etcd_leases  # isort: skip  # tests.integration adds examples/ to sys.path
 import mixed_leases  # isort: skip
 import postgres_leases  # isort: skip
 
 
 class TypesTest(unittest.TestCase):
-    """The three functions, over each store; the machines' clocks are of no concern here."""
+    """Call the three functions on each store, with a fixed clock."""
 
     def setUp(self) -> None:
         servers = (postgres_support.server(), etcd_support.server())
         for server in servers:
-            named = mock.patch.dict(os.environ, server.environment)
-            named.start()
-            self.addCleanup(named.stop)
+            patch = mock.patch.dict(os.environ, server.environment)
+            patch.start()
+            self.addCleanup(patch.stop)
 
-    def put_to_use(self, open_leases: Callable[[], Leases], leases: Leases, sink: Sink) -> None:
+    def exercise(self, open_leases: Callable[[], Leases], leases: Leases, sink: Sink) -> None:
         lease = take_over(leases, sink, "r", "A", now=0, ttl=9)
         if lease is None:
             raise self.failureException("the first takeover was refused")
@@ -40,19 +40,19 @@ class TypesTest(unittest.TestCase):
         self.assertEqual(reconcile(leases, sink), [])
 
     def test_postgres_stores_fit_the_protocols(self) -> None:
-        with postgres_leases.fresh() as (place, other):
-            opens = partial(postgres_leases.LeaseTable, place)
-            with opens() as leases, postgres_leases.FencedSink(other) as sink:
-                self.put_to_use(opens, leases, sink)
+        with postgres_leases.fresh() as (lease_location, sink_location):
+            open_leases = partial(postgres_leases.LeaseTable, lease_location)
+            with open_leases() as leases, postgres_leases.FencedSink(sink_location) as sink:
+                self.exercise(open_leases, leases, sink)
 
     def test_etcd_stores_fit_the_protocols(self) -> None:
-        with etcd_leases.fresh() as (place, other):
-            opens = partial(etcd_leases.LeaseTable, place)
-            with opens() as leases, etcd_leases.FencedSink(other) as sink:
-                self.put_to_use(opens, leases, sink)
+        with etcd_leases.fresh() as (lease_location, sink_location):
+            open_leases = partial(etcd_leases.LeaseTable, lease_location)
+            with open_leases() as leases, etcd_leases.FencedSink(sink_location) as sink:
+                self.exercise(open_leases, leases, sink)
 
     def test_mixed_stores_fit_the_protocols(self) -> None:
-        with mixed_leases.fresh() as (place, other):
-            opens = partial(mixed_leases.LeaseTable, place)
-            with opens() as leases, mixed_leases.FencedSink(other) as sink:
-                self.put_to_use(opens, leases, sink)
+        with mixed_leases.fresh() as (lease_location, sink_location):
+            open_leases = partial(mixed_leases.LeaseTable, lease_location)
+            with open_leases() as leases, mixed_leases.FencedSink(sink_location) as sink:
+                self.exercise(open_leases, leases, sink)
