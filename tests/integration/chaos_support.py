@@ -74,7 +74,7 @@ class ChaosTestCase(CommandTest):
             self.start_worker("work", "--attempts", f"{attempts}", ttl=ttl)
         for name in ONCE_NAMES * 2:
             self.start_worker("run", name, "--once", "--wait", "5m", ttl=ttl)
-        self.until(
+        self.wait_until(
             lambda: len(self.started_attempts()) > before + WORKERS + len(ONCE_NAMES),
             "the workers are busy",
         )
@@ -114,17 +114,17 @@ class ChaosTestCase(CommandTest):
 
     def assert_all_done(self) -> None:
         """Assert that all jobs are done and published in epoch order, ending with the latest."""
-        rows = self.stored("SELECT name, state, epoch FROM leases_job")
+        rows = self.query("SELECT name, state, epoch FROM leases_job")
         self.assertEqual({state for _, state, _ in rows}, {"done"}, self.log.read_text())
         newest = {name: epoch for name, _, epoch in rows}
         newest |= {
             name: epoch for name, epoch in sorted(self.started_attempts()) if name in ONCE_NAMES
         }
-        results = self.stored("SELECT resource, result FROM lease WHERE resource NOT LIKE 'file:%'")
+        results = self.query("SELECT resource, result FROM lease WHERE resource NOT LIKE 'file:%'")
         self.assertEqual(dict(results), dict.fromkeys(newest, "done"))
         files = {path.name: int(path.read_text()) for path in self.done.glob(OUTPUT_GLOB)}
         self.assertEqual(files, newest)
-        self.until(
+        self.wait_until(
             lambda: {n: e[-1] for n, e in self.published.items()} == files,
             "the watcher has seen every file",
         )
@@ -152,7 +152,7 @@ class OutageTestCase(ChaosTestCase):
         self.add_jobs(30)
         for _ in range(3):  # a longer TTL keeps these commands running until SIGTERM
             self.start_worker("work", command=FINISH_ON_SIGTERM, ttl=10)
-        self.until(lambda: len(self.started_attempts()) == 3, "the workers are busy")
+        self.wait_until(lambda: len(self.started_attempts()) == 3, "the workers are busy")
         self.start_workers(attempts=9, ttl=1)
         with self.outage():
             time.sleep(10)

@@ -24,7 +24,7 @@ from leasekit.postgres.connection import COMMIT
 from leases import LeaseRow, SinkRow
 from tools import servers
 
-LIMIT = 20.0  # for each wait
+TIMEOUT_SECONDS = 20.0  # for each wait
 SPAWN = multiprocessing.get_context("spawn")
 BLOCKED = "SELECT cardinality(pg_blocking_pids(%s)) > 0"
 GONE = "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = %s)"
@@ -67,7 +67,7 @@ class Gate:
 
     def pass_through(self) -> None:
         self.reached.set()
-        if not self.opened.wait(LIMIT):
+        if not self.opened.wait(TIMEOUT_SECONDS):
             raise TimeoutError("the gate was never opened")
 
 
@@ -84,7 +84,9 @@ class Actor:
 
     def __init__(self, store_class: Callable[..., Any], location: str) -> None:
         self.thread = ThreadPoolExecutor(1)
-        self.store = self.thread.submit(store_class, location, timeout=LIMIT).result(LIMIT)
+        self.store = self.thread.submit(store_class, location, timeout=TIMEOUT_SECONDS).result(
+            TIMEOUT_SECONDS
+        )
         self.pid = self.store._manager.connection.info.backend_pid
 
     def call(self, method: str, *args: Any, **options: Any) -> Future[Any]:
@@ -113,10 +115,10 @@ class PostgresTestCase(unittest.TestCase):
     def wait_for_query(
         self, query: str, *values: object, unless: Future[Any] | None = None
     ) -> None:
-        deadline = time.monotonic() + LIMIT
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not (unless is not None and unless.done()) and not self.query_value(query, *values):
             if time.monotonic() > deadline:
-                self.fail(f"still false after {LIMIT} s: {query} {values}")
+                self.fail(f"still false after {TIMEOUT_SECONDS} s: {query} {values}")
             time.sleep(0.002)
 
     def sink_rows(self) -> list[SinkRow]:
@@ -150,12 +152,12 @@ class PostgresTestCase(unittest.TestCase):
         a.store.gate = gate = Gate(before)
         try:
             future_a = a.call(first[0], *first[1:-1], **first[-1])
-            self.assertTrue(gate.reached.wait(LIMIT), f"A did not reach {before}")
+            self.assertTrue(gate.reached.wait(TIMEOUT_SECONDS), f"A did not reach {before}")
             future_b = b.call(second[0], *second[1:-1], **second[-1])
             self.wait_for_query(BLOCKED, b.pid, unless=future_b)
         finally:
             gate.opened.set()
-        return future_a.result(LIMIT), future_b.result(LIMIT)
+        return future_a.result(TIMEOUT_SECONDS), future_b.result(TIMEOUT_SECONDS)
 
 
 def spawn(count: int, work: Callable[..., None], barrier: Barrier, *args: str) -> list[Any]:
@@ -175,7 +177,7 @@ def spawn(count: int, work: Callable[..., None], barrier: Barrier, *args: str) -
                 raise TimeoutError(f"process {number} sent nothing")
             reports.append(reader.recv())
         for child in children:
-            child.join(LIMIT)
+            child.join(TIMEOUT_SECONDS)
             if child.exitcode != 0:
                 raise RuntimeError(f"a process exited with status {child.exitcode}")
         return reports

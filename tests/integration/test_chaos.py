@@ -45,19 +45,19 @@ class ChaosTest(test_queue_chaos.ChaosTest):
         with psycopg.connect(**self.direct_parameters()) as connection:
             return connection.execute(sql.encode()).fetchall()
 
-    def end(self, worker: subprocess.Popen[str]) -> None:
+    def wait_for_exit(self, worker: subprocess.Popen[str]) -> None:
         """Wait for a worker. Older releases may fail if a reply is lost during startup."""
         if str(ROOT) in str(worker.args):
-            super().end(worker)
+            super().wait_for_exit(worker)
         else:
-            worker.communicate(timeout=test_queue_chaos.SLOW)
+            worker.communicate(timeout=test_queue_chaos.RUN_TIMEOUT_SECONDS)
 
-    def disturb(self, event: int) -> None:
+    def inject_database_fault(self, event: int) -> None:
         """Replace failed workers and drop a reply. Halfway through, also restart the server."""
         for index, worker in enumerate(self.workers):
             if worker.poll() not in (None, 0):
-                self.end(worker)
-                self.workers[index] = self.start()
+                self.wait_for_exit(worker)
+                self.workers[index] = self.start_worker()
         self.lose_reply.set()
         if event == test_queue_chaos.EVENTS // 2:
             self.server.kill()

@@ -28,7 +28,7 @@ from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect
 from leases import OutcomeUnknown
-from tests.support.holds import LIMIT, SHORT, enter
+from tests.support.holds import SHORT_TTL_SECONDS, TIMEOUT_SECONDS, run_empty_block
 from tools import servers
 
 URL = "postgresql:///postgres"
@@ -73,12 +73,14 @@ class ServerTestCase(unittest.TestCase):
     def pending_claim(self, **variables: str) -> Iterator[None]:
         """Assert that a claim keeps waiting until the block has repaired the server."""
         with mock.patch.dict(os.environ, variables), ThreadPoolExecutor() as pool:
-            future = pool.submit(enter, hold("job", db=URL, ttl=SHORT, wait=LIMIT))
+            future = pool.submit(
+                run_empty_block, hold("job", db=URL, ttl=SHORT_TTL_SECONDS, wait=TIMEOUT_SECONDS)
+            )
             try:
-                self.assertRaises(StillRunning, future.result, 4 * SHORT)
+                self.assertRaises(StillRunning, future.result, 4 * SHORT_TTL_SECONDS)
             finally:
                 yield
-            self.assertGreater(future.result(LIMIT).epoch, 0)
+            self.assertGreater(future.result(TIMEOUT_SECONDS).epoch, 0)
             self.assertEqual(self.admin_query(COUNT_CONNECTIONS), 0)
 
     def connection_error(self, **variables: str) -> Exception:
@@ -103,7 +105,7 @@ class TransientErrorTest(ServerTestCase):
             self.admin_query("ALTER ROLE app CONNECTION LIMIT -1")
 
     def test_claim_waits_for_disk_space(self) -> None:
-        enter(hold("first", db=URL))
+        run_empty_block(hold("first", db=URL))
         self.admin_query(SIMULATE_FULL_DISK)
         with self.pending_claim():
             self.admin_query("DROP FUNCTION fill CASCADE")
@@ -113,7 +115,7 @@ class TransientErrorTest(ServerTestCase):
         self.assertTrue(is_transient(self.connection_error(**variables)))
 
     def test_call_to_a_hung_server_times_out(self) -> None:
-        with closing(locate(URL).session(SHORT)) as session:
+        with closing(locate(URL).session(SHORT_TTL_SECONDS)) as session:
             leases = session.leases
             pid = leases._manager.connection.info.backend_pid  # type: ignore[attr-defined]
             os.kill(pid, signal.SIGSTOP)
@@ -126,7 +128,7 @@ class TransientErrorTest(ServerTestCase):
             self.assertIsNone(leases.get("job"))
 
     def test_hung_commit_raises_outcome_unknown(self) -> None:
-        with closing(PostgresBackend(URL).session(LIMIT)) as session:
+        with closing(PostgresBackend(URL).session(TIMEOUT_SECONDS)) as session:
             leases = session.leases
             pid, commit = leases._manager.connection.info.backend_pid, leases._manager.commit
 
@@ -148,7 +150,7 @@ class TransientErrorTest(ServerTestCase):
         with closing(connect("", 9)) as connection:
             with socket.socket(fileno=os.dup(connection.fileno())) as sock:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
-            connection.limit = LIMIT / 5
+            connection.limit = TIMEOUT_SECONDS / 5
             row = connection.execute(f"SELECT length('{'x' * 10**6}')".encode()).fetchone()
             self.assertEqual(row, (10**6,))
 
@@ -156,7 +158,9 @@ class TransientErrorTest(ServerTestCase):
         slow: list[Query] = [("SELECT pg_sleep(0.9)", {})] * 5
         began = time.monotonic()
         with (
-            mock.patch("leasekit.backends.postgres.backend.BUSY_TIMEOUT_SECONDS", SHORT),
+            mock.patch(
+                "leasekit.backends.postgres.backend.BUSY_TIMEOUT_SECONDS", SHORT_TTL_SECONDS
+            ),
             self.assertRaises(ServerError),
         ):
             locate(URL).read(*slow)
@@ -169,7 +173,7 @@ class PermanentErrorTest(ServerTestCase):
     def test_wrong_password_is_sent_once(self) -> None:
         with mock.patch.dict(os.environ, PGUSER="app", PGPASSWORD="wrong"):
             with self.assertRaisesRegex(ServerError, "password authentication failed"):
-                enter(hold("job", db=URL, wait=LIMIT))
+                run_empty_block(hold("job", db=URL, wait=TIMEOUT_SECONDS))
         log = (self.folder / "log0").read_text()
         self.assertEqual(log.count("FATAL:  password authentication failed"), 1)
 

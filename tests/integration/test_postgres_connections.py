@@ -19,8 +19,8 @@ from tests.integration.postgres_support import (
     BLOCKED,
     CREATE_DOCUMENT,
     GONE,
-    LIMIT,
     TERMINATE,
+    TIMEOUT_SECONDS,
     PostgresTestCase,
     commit_reply_proxy,
 )
@@ -40,7 +40,7 @@ class BlockedHeartbeatTest(PostgresTestCase):
 
     def start_heartbeat(self) -> Any:
         def open_table() -> LeaseTable:
-            table = LeaseTable(self.lease_schema, timeout=LIMIT)
+            table = LeaseTable(self.lease_schema, timeout=TIMEOUT_SECONDS)
             close = table.close
 
             def close_and_notify() -> None:
@@ -56,14 +56,14 @@ class BlockedHeartbeatTest(PostgresTestCase):
 
     def trigger_blocked_renewal(self) -> None:
         self.now = 3
-        self.wait_for_query(BLOCKED, self.opened.result(LIMIT))
+        self.wait_for_query(BLOCKED, self.opened.result(TIMEOUT_SECONDS))
 
     def test_renewal_blocked_by_completion_does_not_report_a_loss(self) -> None:
         with self.start_heartbeat() as beat:
             with self.table.guard(self.held, now=1):
                 self.table.complete(self.held, "done", now=1)
                 self.trigger_blocked_renewal()
-            self.assertTrue(self.closed.wait(LIMIT))
+            self.assertTrue(self.closed.wait(TIMEOUT_SECONDS))
             self.assertEqual((beat.held(), beat.lost.is_set()), (False, False))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 9, "done")])
 
@@ -73,7 +73,7 @@ class BlockedHeartbeatTest(PostgresTestCase):
                 self.trigger_blocked_renewal()
                 self.now = 12
                 self.assertEqual((beat.held(), beat.lost.is_set()), (False, False))
-            self.assertTrue(beat.lost.wait(LIMIT))
+            self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 12, None)])
 
     def test_heartbeat_reconnects_after_its_backend_is_terminated(self) -> None:
@@ -82,9 +82,9 @@ class BlockedHeartbeatTest(PostgresTestCase):
                 self.trigger_blocked_renewal()
                 pid, self.opened = self.opened.result(), Future()
                 self.query_value(TERMINATE, pid)
-                self.assertTrue(self.closed.wait(LIMIT))
+                self.assertTrue(self.closed.wait(TIMEOUT_SECONDS))
                 self.now = 4
-                self.wait_for_query(BLOCKED, self.opened.result(LIMIT))
+                self.wait_for_query(BLOCKED, self.opened.result(TIMEOUT_SECONDS))
                 self.assertEqual((beat.held(), beat.lost.is_set()), (True, False))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 13, None)])
 
@@ -140,8 +140,8 @@ class LostConnectionTest(PostgresTestCase):
             future = b.call("write", "report", 3, "w")
             self.wait_for_query(BLOCKED, b.pid)
             self.query_value(TERMINATE, b.pid)
-            self.assertRaises(psycopg.OperationalError, future.result, LIMIT)
-        self.assertEqual(b.call("write", "report", 2, "w").result(LIMIT), "written")
+            self.assertRaises(psycopg.OperationalError, future.result, TIMEOUT_SECONDS)
+        self.assertEqual(b.call("write", "report", 2, "w").result(TIMEOUT_SECONDS), "written")
 
     def test_disconnect_during_commit_raises_outcome_unknown(self) -> None:
         with self.store.transaction("report", 1) as connection:
@@ -158,10 +158,10 @@ class LostConnectionTest(PostgresTestCase):
         future = b.call("write", "report", 2, "w")
         self.wait_for_query(BLOCKED, b.pid)
         self.query_value(TERMINATE, b.pid)
-        self.assertRaises(OutcomeUnknown, future.result, LIMIT)
+        self.assertRaises(OutcomeUnknown, future.result, TIMEOUT_SECONDS)
         self.query_value("SELECT pg_advisory_unlock(7)")
         self.assertEqual(self.store.get("report"), SinkRow("report", 1, 1, 0, "v"))
-        self.assertEqual(b.call("write", "report", 2, "w").result(LIMIT), "written")
+        self.assertEqual(b.call("write", "report", 2, "w").result(TIMEOUT_SECONDS), "written")
 
     def test_lost_commit_reply_raises_outcome_unknown(self) -> None:
         with commit_reply_proxy(self.observer.info) as (variables, lose_reply):
@@ -213,7 +213,7 @@ class StandbyTest(unittest.TestCase):
             with self.assertRaises(futures.TimeoutError):
                 future.result(2)  # the write must keep waiting beyond the sink's timeout
             self.server.ask("SELECT pg_wal_replay_resume()", 1)
-            self.assertEqual(future.result(LIMIT), ("written", ("v",)))
+            self.assertEqual(future.result(TIMEOUT_SECONDS), ("written", ("v",)))
 
     def write_and_read(self, schema: str) -> tuple[str, Any]:
         """Write to the primary, then immediately read from the standby."""

@@ -21,9 +21,9 @@ from leases import Lease, LeaseRow, LeasesError, SinkRow, reconcile, take_over
 from tests.integration import GUIDES
 from tests.integration.postgres_support import (
     BLOCKED,
-    LIMIT,
     SPAWN,
     STATE,
+    TIMEOUT_SECONDS,
     GatedTable,
     PostgresTestCase,
     spawn,
@@ -46,13 +46,15 @@ class OpenTest(PostgresTestCase):
             first.execute(LOCK_FOR_CREATE)
             schema = psycopg.sql.Identifier(self.lease_schema)
             first.execute(psycopg.sql.SQL(tables.CREATE_LEASE).format(schema=schema))
-            opened = thread.submit(lambda: store_class(self.lease_schema, timeout=LIMIT).close())
+            opened = thread.submit(
+                lambda: store_class(self.lease_schema, timeout=TIMEOUT_SECONDS).close()
+            )
             self.wait_for_query(
                 "SELECT EXISTS (SELECT FROM pg_locks WHERE %s = ANY (pg_blocking_pids(pid)))",
                 first.info.backend_pid,
             )
             first.commit()
-            opened.result(LIMIT)
+            opened.result(TIMEOUT_SECONDS)
 
     def test_open_waits_for_concurrent_table_creation(self) -> None:
         self.open_during_table_creation(LeaseTable)
@@ -321,9 +323,9 @@ class LockTimeoutTest(PostgresTestCase):
                 held = thread.submit(
                     self.hold_table_then_row_lock, store._manager.schema, store._table_name, pid
                 )
-                self.assertTrue(self.holding.wait(LIMIT))
+                self.assertTrue(self.holding.wait(TIMEOUT_SECONDS))
                 self.assertRaises(psycopg.errors.LockNotAvailable, call)
-                held.result(LIMIT)
+                held.result(TIMEOUT_SECONDS)
 
 
 class ContentionTest(PostgresTestCase):

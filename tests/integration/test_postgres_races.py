@@ -17,8 +17,8 @@ from tests.integration.postgres_support import (
     BLOCKED,
     CREATE_DOCUMENT,
     INSERT_DOCUMENT,
-    LIMIT,
     TERMINATE,
+    TIMEOUT_SECONDS,
     Gate,
     GatedSink,
     GatedTable,
@@ -161,14 +161,14 @@ class SinkRaceTest(PostgresTestCase):
         a, b = self.actor(GatedSink, self.sink_schema), self.actor(GatedSink, self.sink_schema)
         a.store.gate = gate = Gate()
         lost = a.call("write", "report", 2, "new")
-        self.assertTrue(gate.reached.wait(LIMIT))
+        self.assertTrue(gate.reached.wait(TIMEOUT_SECONDS))
         future = b.call("write", "report", 1, "old")
         self.wait_for_query(BLOCKED, b.pid)
         self.query_value(TERMINATE, a.pid)
-        self.assertEqual(future.result(LIMIT), "written")
+        self.assertEqual(future.result(TIMEOUT_SECONDS), "written")
         gate.opened.set()
         # A commits on a dead connection and cannot know that the server never received it.
-        self.assertRaises(OutcomeUnknown, lost.result, LIMIT)
+        self.assertRaises(OutcomeUnknown, lost.result, TIMEOUT_SECONDS)
         self.assertEqual(self.sink_rows(), [SinkRow("report", 1, 1, 0, "old")])
 
 
@@ -247,7 +247,7 @@ class LeaseRaceTest(PostgresTestCase):
             future = b.call("claim", "report", "B", now=10, ttl=10)
             self.wait_for_query(BLOCKED, b.pid)
             connection.execute(CREATE_DOCUMENT)
-        self.assertEqual(future.result(LIMIT), Lease("report", "B", 2, 20))
+        self.assertEqual(future.result(TIMEOUT_SECONDS), Lease("report", "B", 2, 20))
 
     def test_guard_without_a_lock_commits_a_stale_write(self) -> None:
         table, b = (
@@ -257,14 +257,14 @@ class LeaseRaceTest(PostgresTestCase):
         lease: Any = table.claim("report", "A", now=0, ttl=10)
         with table.guard(lease, now=9) as connection:
             future = b.call("claim", "report", "B", now=10, ttl=10)
-            self.assertEqual(future.result(LIMIT), Lease("report", "B", 2, 20))
+            self.assertEqual(future.result(TIMEOUT_SECONDS), Lease("report", "B", 2, 20))
             connection.execute(CREATE_DOCUMENT)
             connection.execute(INSERT_DOCUMENT)  # commits although the lease was superseded
         self.assertEqual(self.documents(self.lease_schema), ["a"])
 
     def test_guard_that_waited_for_a_claim_is_refused(self) -> None:
         a, b = self.actor(GatedTable, self.lease_schema), self.actor(GatedTable, self.lease_schema)
-        lease = a.call("claim", "report", "A", now=0, ttl=10).result(LIMIT)
+        lease = a.call("claim", "report", "A", now=0, ttl=10).result(TIMEOUT_SECONDS)
         a.store.gate = gate = Gate()
 
         def guarded() -> None:
@@ -272,11 +272,11 @@ class LeaseRaceTest(PostgresTestCase):
                 raise AssertionError("the block ran")
 
         a.call("claim", "report", "B", now=10, ttl=10)
-        self.assertTrue(gate.reached.wait(LIMIT))
+        self.assertTrue(gate.reached.wait(TIMEOUT_SECONDS))
         lost = b.thread.submit(guarded)
         self.wait_for_query(BLOCKED, b.pid)
         gate.opened.set()
-        self.assertRaisesRegex(LeaseLost, "current epoch: 2", lost.result, LIMIT)
+        self.assertRaisesRegex(LeaseLost, "current epoch: 2", lost.result, TIMEOUT_SECONDS)
 
     def test_claim_that_waited_for_a_completing_block_is_refused(self) -> None:
         table, b = (
@@ -288,5 +288,5 @@ class LeaseRaceTest(PostgresTestCase):
             table.complete(lease, "done", now=9)
             future = b.call("claim", "report", "B", now=10, ttl=10)
             self.wait_for_query(BLOCKED, b.pid)
-        self.assertIsNone(future.result(LIMIT))
+        self.assertIsNone(future.result(TIMEOUT_SECONDS))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 10, "done")])

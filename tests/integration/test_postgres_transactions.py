@@ -20,8 +20,8 @@ from tests.integration.postgres_support import (
     CREATE_DOCUMENT,
     GONE,
     INSERT_DOCUMENT,
-    LIMIT,
     TERMINATE,
+    TIMEOUT_SECONDS,
     PostgresTestCase,
     commit_reply_proxy,
 )
@@ -141,7 +141,7 @@ class SinkTransactionTest(PostgresTestCase):
     def test_another_thread_is_refused(self) -> None:
         with ThreadPoolExecutor(1) as thread:
             call = thread.submit(self.store.get, "report")
-            self.assertRaises(RuntimeError, call.result, LIMIT)
+            self.assertRaises(RuntimeError, call.result, TIMEOUT_SECONDS)
 
     @unittest.skipUnless(hasattr(os, "fork"), "needs fork")
     def test_use_after_fork_is_rejected_without_affecting_the_parent(self) -> None:
@@ -182,7 +182,7 @@ class SinkTransactionTest(PostgresTestCase):
         self.assertRaisesRegex(psycopg.Error, "closed", self.store.get, "report")
 
     def test_interrupt_during_a_lock_wait_changes_nothing(self) -> None:
-        waiting = self.enter_context(FencedSink(self.sink_schema, timeout=LIMIT))
+        waiting = self.enter_context(FencedSink(self.sink_schema, timeout=TIMEOUT_SECONDS))
         pid = waiting._manager.connection.info.backend_pid
 
         def interrupt() -> None:
@@ -192,7 +192,7 @@ class SinkTransactionTest(PostgresTestCase):
         with ThreadPoolExecutor(1) as thread, self.store.transaction("report", 2):
             interrupted = thread.submit(interrupt)
             self.assertRaises(KeyboardInterrupt, waiting.write, "report", 3, "v")
-            interrupted.result(LIMIT)
+            interrupted.result(TIMEOUT_SECONDS)
         self.assertEqual(waiting.write("report", 2, "v"), "written")
 
 
@@ -271,7 +271,7 @@ class CompleteInGuardTest(PostgresTestCase):
 
     def test_complete_from_another_thread_is_rejected(self) -> None:
         with ThreadPoolExecutor(1) as thread, self.table.guard(self.held, now=0):
-            self.assertRaises(RuntimeError, thread.submit(self.complete).result, LIMIT)
+            self.assertRaises(RuntimeError, thread.submit(self.complete).result, TIMEOUT_SECONDS)
         self.assertEqual(self.committed_state(), ([None], []))
 
     def run_as_role(self, name: str, *statements: str) -> None:

@@ -40,14 +40,16 @@ class SharedQueueTest(MachinesTestCase):
             rows = [line.split() for line in lines]
             return {machine: (name, int(pid)) for name, _, pid, machine in rows}
 
-        self.until(lambda: len(started_jobs()) == len(MACHINES), "each machine has started a job")
+        self.wait_until(
+            lambda: len(started_jobs()) == len(MACHINES), "each machine has started a job"
+        )
         return started_jobs()
 
     def assert_each_done(self) -> None:
         """Assert that every job is done and that only its latest attempt published a file."""
-        rows = self.stored("SELECT name, state, owner FROM leases_job ORDER BY number")
+        rows = self.query("SELECT name, state, owner FROM leases_job ORDER BY number")
         self.assertEqual(rows, [(name, "done", None) for name in JOBS])
-        rows = self.stored("SELECT resource, epoch FROM lease WHERE result = 'done'")
+        rows = self.query("SELECT resource, epoch FROM lease WHERE result = 'done'")
         self.assertEqual({name for name, _ in rows}, {*JOBS})
         for name, epoch in rows:
             files = [self.folder / machine / f"{name}.md" for machine in MACHINES]
@@ -70,7 +72,7 @@ class SharedQueueTest(MachinesTestCase):
                 os.killpg(pid, signal.SIGCONT)
             self.assertEqual(self.exit_statuses([workers["two"]]), [0])
             self.assert_each_done()
-            attempts = dict(self.stored("SELECT name, attempts FROM leases_job"))
+            attempts = dict(self.query("SELECT name, attempts FROM leases_job"))
             lost = {first_jobs[machine][0] for machine in ("one", "two")}
             self.assertEqual(attempts, {name: 2 if name in lost else 1 for name in JOBS})
 
@@ -84,7 +86,7 @@ class SharedQueueTest(MachinesTestCase):
             self.assert_reports_cancellation(workers["one"], cancelled)
             (self.folder / "go").touch()
             self.assertEqual(self.exit_statuses([*workers.values()]), [0, 0, 0])
-            rows = self.stored("SELECT name FROM leases_job WHERE state = 'cancelled'")
+            rows = self.query("SELECT name FROM leases_job WHERE state = 'cancelled'")
             self.assertEqual(rows, [(cancelled,)])
             self.assertEqual([*self.folder.rglob(f"{cancelled}.md")], [])
             self.assertEqual(len([*self.folder.rglob("*.md")]), len(JOBS) - 1)

@@ -35,6 +35,6 @@ class ServerCrashTest(chaos_support.OutageTestCase):
         yield
         self.server.start()
 
-    def stored(self, sql: str) -> list[tuple[Any, ...]]:
+    def query(self, sql: str) -> list[tuple[Any, ...]]:
         with psycopg.connect(self.url) as connection:
             return connection.execute(sql.encode()).fetchall()

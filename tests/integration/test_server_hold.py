@@ -31,9 +31,9 @@ from leasekit.postgres import fresh
 from leasekit.postgres.driver import Connection, connect
 from leases import LeaseLost, reconcile
 from tests.cli import test_run
-from tests.integration.postgres_support import LIMIT, server
+from tests.integration.postgres_support import TIMEOUT_SECONDS, server
 from tests.support.commands import ROOT, CommandTest
-from tests.support.holds import HoldTest, enter, later, write
+from tests.support.holds import HoldTestCase, clock_ahead, run_empty_block, write_output
 
 SECRET = "s3cret"
 # (message, is transient) for errors from servers in several locales and from a pooler.
@@ -101,21 +101,21 @@ class PostgresMixin(unittest.TestCase):
         stack.enter_context(mock.patch.dict(os.environ, LEASES_DB=self.url))
         self.environment = {**os.environ, "PYTHONPATH": str(ROOT)}
 
-    def stored(self, sql: str) -> list[tuple[Any, ...]]:
+    def query(self, sql: str) -> list[tuple[Any, ...]]:
         """Run a query on a separate connection."""
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             return connection.execute(sql.encode()).fetchall()
 
 
-class GivenTest(PostgresMixin, test_run.GivenTest):
+class InvocationTest(PostgresMixin, test_run.InvocationTest):
     pass
 
 
-class EndTest(PostgresMixin, test_run.EndTest):
+class OutcomeTest(PostgresMixin, test_run.OutcomeTest):
     pass
 
 
-class RivalTest(PostgresMixin, test_run.RivalTest):
+class ContentionTest(PostgresMixin, test_run.ContentionTest):
     pass
 
 
@@ -204,7 +204,11 @@ class ConnectionErrorTest(CommandTest):
         setup = "import sys; sys.modules['psycopg'] = None; import leasekit.__main__ as m; "
         script = f"{setup} sys.exit(m.main(['run', 'a', '--db', 'postgresql://h/d', 'true']))"
         result = subprocess.run(
-            [sys.executable, "-c", script], capture_output=True, text=True, cwd=ROOT, timeout=LIMIT
+            [sys.executable, "-c", script],
+            capture_output=True,
+            text=True,
+            cwd=ROOT,
+            timeout=TIMEOUT_SECONDS,
         )
         self.assertEqual((result.returncode, result.stderr.count("\n")), (125, 1), result.stderr)
         self.assertIn("pip install 'psycopg", result.stderr)
@@ -215,7 +219,7 @@ class ConnectionErrorTest(CommandTest):
                 locate(f"postgresql://h/d?options={options}")
 
 
-class PostgresHoldTest(PostgresMixin, HoldTest):
+class PostgresHoldTest(PostgresMixin, HoldTestCase):
     """Server-specific behaviour of `hold`: host names, clock skew and connection use."""
 
     def run_sql(self, sql: str) -> None:
@@ -224,50 +228,53 @@ class PostgresHoldTest(PostgresMixin, HoldTest):
             connection.execute(sql.encode())
 
     def wait_for_connections(self, count: int) -> None:
-        self.wait_until(lambda: self.stored(CONNECTIONS) == [(count,)])
+        self.wait_until(lambda: self.query(CONNECTIONS) == [(count,)])
 
     def wait_for_renewal(self) -> None:
         latest = "SELECT max(deadline) FROM lease"
-        before = self.stored(latest)
-        self.wait_until(lambda: self.stored(latest) > before)
+        before = self.query(latest)
+        self.wait_until(lambda: self.query(latest) > before)
 
     def test_file_resource_includes_the_host_name(self) -> None:
         for machine in ("one", "two"):
             with mock.patch("socket.gethostname", return_value=machine):
                 with hold(f"job on {machine}", output=self.file) as held:
-                    write(held, machine)
-        names = self.stored("SELECT resource FROM lease WHERE resource LIKE 'file%' ORDER BY 1")
+                    write_output(held, machine)
+        names = self.query("SELECT resource FROM lease WHERE resource LIKE 'file%' ORDER BY 1")
         self.assertEqual(names, [(f"file://{each}{self.file}",) for each in ("one", "two")])
 
     def test_clock_skew_does_not_allow_a_takeover(self) -> None:
         with hold("job", ttl=60):
-            with later(hours=0), self.assertRaises(Taken) as accurate:
-                enter(hold("job"))
+            with clock_ahead(hours=0), self.assertRaises(Taken) as accurate:
+                run_empty_block(hold("job"))
             for hours in (-1, 1):
-                with later(hours=hours), self.assertRaises(Taken) as skewed:
-                    enter(hold("job"))
+                with clock_ahead(hours=hours), self.assertRaises(Taken) as skewed:
+                    run_empty_block(hold("job"))
                 skew = skewed.exception.until - accurate.exception.until  # `until` is local time
-                self.assertAlmostEqual(skew.total_seconds(), 3600 * hours, delta=LIMIT)
-        self.assertEqual(self.stored("SELECT epoch, deadline FROM lease"), [(1, 0)])
+                self.assertAlmostEqual(skew.total_seconds(), 3600 * hours, delta=TIMEOUT_SECONDS)
+        self.assertEqual(self.query("SELECT epoch, deadline FROM lease"), [(1, 0)])
 
     def test_lease_is_renewed_and_completed_despite_clock_skew(self) -> None:
         for hours in (-1, 1):
             # The lease must outlast a stall of the test machine, or the epoch rises.
-            with later(hours=hours, for_all=True), hold(f"run {hours}", ttl=6, once=True) as held:
+            with (
+                clock_ahead(hours=hours, all_threads=True),
+                hold(f"run {hours}", ttl=6, once=True) as held,
+            ):
                 self.wait_for_renewal()
-                self.assertRaises(Taken, enter, hold(held.name))
+                self.assertRaises(Taken, run_empty_block, hold(held.name))
                 self.assertFalse(held.lost.is_set())
-            self.assertRaises(Done, enter, hold(held.name, once=True))
-        self.assertEqual(self.stored("SELECT epoch, result FROM lease"), [(1, "done")] * 2)
+            self.assertRaises(Done, run_empty_block, hold(held.name, once=True))
+        self.assertEqual(self.query("SELECT epoch, result FROM lease"), [(1, "done")] * 2)
         with closing(locate().session(1)) as session:
             self.assertEqual(reconcile(session.leases, session.sink), [])
 
     def test_holds_use_one_connection_per_thread(self) -> None:
         with hold("job", output=self.file, ttl=0.3) as held:
             self.wait_for_connections(2)  # this thread's and the renewal thread's
-            enter(hold("another"))
+            run_empty_block(hold("another"))
             self.wait_for_connections(2)
-            write(held, "new")
+            write_output(held, "new")
         self.wait_for_connections(0)
 
     def test_many_coroutines_share_few_connections(self) -> None:
@@ -288,14 +295,14 @@ class PostgresHoldTest(PostgresMixin, HoldTest):
             await working
 
         asyncio.run(main())
-        self.assertEqual(self.stored("SELECT DISTINCT epoch, deadline FROM lease"), [(1, 0)])
+        self.assertEqual(self.query("SELECT DISTINCT epoch, deadline FROM lease"), [(1, 0)])
         self.wait_for_connections(0)
 
     def test_superseded_hold_raises_lease_lost(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", ttl=0.5) as held:
             with closing(locate().session(1)) as session:
                 session.leases.advance("job", 9)
-            self.assertTrue(held.lost.wait(LIMIT))
+            self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
 
     def test_hold_waits_for_a_restarting_server(self) -> None:
         errors = [psycopg.OperationalError("starting up")] * 2
@@ -306,9 +313,9 @@ class PostgresHoldTest(PostgresMixin, HoldTest):
             return connect(server, seconds)
 
         with mock.patch("leasekit.postgres.connection.connect", connect_later):
-            enter(hold("job"))
+            run_empty_block(hold("job"))
         self.assertEqual(errors, [])
-        self.assertEqual(self.stored("SELECT epoch, deadline FROM lease"), [(1, 0)])
+        self.assertEqual(self.query("SELECT epoch, deadline FROM lease"), [(1, 0)])
 
     def test_search_path_is_parsed_as_the_server_parses_it(self) -> None:
         for schema in ("jobs", '"Jobs"', "other", '"a ""b"""', '"Über"'):
@@ -327,7 +334,7 @@ class PostgresHoldTest(PostgresMixin, HoldTest):
             with closing(locate(db).session(1)) as session:
                 options = session.leases._manager.connection.info.options  # type: ignore[attr-defined]
                 self.assertEqual(options, expected)
-        self.assertEqual(self.stored("SELECT * FROM lease"), [])
+        self.assertEqual(self.query("SELECT * FROM lease"), [])
 
     def test_identifiers_are_quoted_compatibly_with_psycopg_3_1(self) -> None:
         as_bytes = psycopg.sql.Identifier.as_bytes
@@ -337,7 +344,7 @@ class PostgresHoldTest(PostgresMixin, HoldTest):
             return as_bytes(name, context or self.fail("a connection is necessary"))
 
         with mock.patch.object(psycopg.sql.Identifier, "as_bytes", as_bytes_3_1):
-            enter(hold("job"))
+            run_empty_block(hold("job"))
 
     def test_permission_errors_suggest_the_missing_grant(self) -> None:
         role = f"{self.schema}_app"
@@ -345,18 +352,18 @@ class PostgresHoldTest(PostgresMixin, HoldTest):
         self.addCleanup(self.run_sql, f"DROP OWNED BY {role}; DROP ROLE {role}")
         with mock.patch.dict(os.environ, PGUSER=role):
             with self.assertRaisesRegex(ServerError, "GRANT USAGE, CREATE ON SCHEMA"):
-                enter(hold("job"))
+                run_empty_block(hold("job"))
             self.run_sql(f"GRANT USAGE, CREATE ON SCHEMA {self.schema} TO {role}")
-            enter(hold("job"))
+            run_empty_block(hold("job"))
             self.run_sql(f"REVOKE UPDATE ON {self.schema}.lease FROM {role}")
             with self.assertRaisesRegex(ServerError, "GRANT SELECT, INSERT, UPDATE, DELETE"):
-                enter(hold("job"))
+                run_empty_block(hold("job"))
 
     def test_name_too_long_for_the_index_raises_value_error(self) -> None:
-        enter(hold(os.urandom(1346).hex()))  # 2,692 bytes, the documented limit
+        run_empty_block(hold(os.urandom(1346).hex()))  # 2,692 bytes, the documented limit
         for size in 1347, 4000, 5000:  # above 8,191 bytes, the server's message differs
             with self.assertRaisesRegex(ValueError, "the name is too long"):
-                enter(hold(os.urandom(size).hex()))
+                run_empty_block(hold(os.urandom(size).hex()))
 
     def test_client_timeout_is_one_second_longer_than_the_statement_timeout(self) -> None:
         query = "SELECT extract(epoch FROM current_setting('statement_timeout')::interval)::int"
@@ -368,5 +375,5 @@ class PostgresHoldTest(PostgresMixin, HoldTest):
     def test_server_error_is_reported_in_one_line(self) -> None:
         url = "postgresql:///postgres?options=-csearch_path%3Dmissing"
         with self.assertRaisesRegex(ServerError, '^schema "missing" does not exist$'):
-            enter(hold("job", db=url))
+            run_empty_block(hold("job", db=url))
         self.wait_for_connections(0)

@@ -35,34 +35,36 @@ class MaintenanceTest(PostgresMixin, CommandTest):
     def test_check_reports_lost_claims_until_reconciled(self) -> None:
         self.run_and_get_epoch()
         self.run_and_get_epoch()
-        self.here("add", "job")
-        self.here("work", "--attempts", "1", "false")
-        self.assertEqual(self.here("check"), OK)
+        self.run_in_process("add", "job")
+        self.run_in_process("work", "--attempts", "1", "false")
+        self.assertEqual(self.run_in_process("check"), OK)
         self.execute("UPDATE lease SET epoch = 1; DELETE FROM sink WHERE resource = 'job'")
         self.execute("DELETE FROM lease WHERE resource = 'job'")
-        status, output, _ = self.here("check")
+        status, output, _ = self.run_in_process("check")
         self.assertEqual(status, 1)
         self.assertIn("'a': fence 2, lease epoch 1", output)
         self.assertIn("'job': attempt epoch 1", output)
-        self.here("reconcile")
-        self.assertEqual(self.here("check"), OK)
+        self.run_in_process("reconcile")
+        self.assertEqual(self.run_in_process("check"), OK)
 
     def test_check_creates_no_tables(self) -> None:
         tables = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
-        self.assertEqual(self.here("check")[:2], (125, ""))
-        self.assertEqual(self.stored(tables), [])
+        self.assertEqual(self.run_in_process("check")[:2], (125, ""))
+        self.assertEqual(self.query(tables), [])
         self.run_and_get_epoch()
         self.execute("DROP TABLE sink")
-        self.assertEqual(self.here("check"), OK)
-        self.assertEqual(self.stored(tables), [("lease",)])
+        self.assertEqual(self.run_in_process("check"), OK)
+        self.assertEqual(self.query(tables), [("lease",)])
 
     def test_unreachable_server_is_not_reported_as_damaged(self) -> None:
         with mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0):
-            result = self.here("check", "--db", f"postgresql:///postgres?host={self.folder}")
+            result = self.run_in_process(
+                "check", "--db", f"postgresql:///postgres?host={self.folder}"
+            )
         self.assertEqual(result[:2], (125, ""))
 
     def test_salvage_requires_sqlite(self) -> None:
-        status, _, errors = self.here("salvage", "new.db")
+        status, _, errors = self.run_in_process("salvage", "new.db")
         self.assertEqual(status, 125)
         self.assertIn("only a SQLite database", errors)
 

@@ -40,8 +40,8 @@ from tests.queue import (
     test_worker,
 )
 from tests.support.commands import CommandTest
-from tests.support.holds import LIMIT, enter, later
-from tests.support.queues import QueueTest
+from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
+from tests.support.queues import QueueTestCase
 
 INSERT_MANY_JOBS: Final = """
 INSERT INTO leases_job (name, state, due) SELECT i::text, 'open', 0 FROM generate_series(1, 3000) i
@@ -51,7 +51,7 @@ COUNT_LOCK_WAITERS: Final = f"SELECT count(*) {FROM_CLIENTS} AND wait_event_type
 TERMINATE_CLIENTS: Final = f"SELECT pg_terminate_backend(pid) {FROM_CLIENTS}"
 
 
-class PostgresQueueTestCase(PostgresMixin, QueueTest):
+class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
     """Runs a queue test on PostgreSQL, and fast-forwards the server's clock too."""
 
     def setUp(self) -> None:
@@ -65,7 +65,7 @@ class PostgresQueueTestCase(PostgresMixin, QueueTest):
             rendered = render_sql(statement)
             for expression in clocks:
                 rendered = rendered.replace(
-                    expression, f"({self.frozen or expression} + {self.clock.away // 10**6})"
+                    expression, f"({self.frozen or expression} + {self.clock.offset_ns // 10**6})"
                 )
             return rendered
 
@@ -83,7 +83,7 @@ class PostgresQueueTestCase(PostgresMixin, QueueTest):
     def rows(self, sql: str, *values: str) -> list[tuple[Any, ...]]:
         for value in values:
             sql = sql.replace("?", f"'{value}'", 1)
-        return self.stored(sql)
+        return self.query(sql)
 
 
 class AddTest(PostgresQueueTestCase, test_worker.AddTest):
@@ -102,7 +102,7 @@ class OutputTest(PostgresQueueTestCase, test_worker.OutputTest):
     pass
 
 
-class TogetherTest(PostgresQueueTestCase, test_async_worker.TogetherTest):
+class ConcurrencyTest(PostgresQueueTestCase, test_async_worker.ConcurrencyTest):
     pass
 
 
@@ -126,7 +126,7 @@ class StoppedProcessTest(PostgresMixin, test_stalled_workers.StoppedProcessTest)
     pass
 
 
-class FindTest(PostgresMixin, test_job_names.FindTest):
+class DirectoryTreeTest(PostgresMixin, test_job_names.DirectoryTreeTest):
     pass
 
 
@@ -177,12 +177,12 @@ class PostgresQueueTest(PostgresQueueTestCase):
         for call in (lambda: cancel("a"), lambda: retry("a"), status):
             self.assertRaisesRegex(FileNotFoundError, "database has no lease tables", call)
         self.assertEqual(
-            self.stored("SELECT to_regclass('lease'), to_regclass('leases_job')"), [(None, None)]
+            self.query("SELECT to_regclass('lease'), to_regclass('leases_job')"), [(None, None)]
         )
 
     def wait_for_locks(self, count: int) -> None:
         """Wait until `count` client connections are blocked on a lock."""
-        self.wait_until(lambda: self.stored(COUNT_LOCK_WAITERS) == [(count,)])
+        self.wait_until(lambda: self.query(COUNT_LOCK_WAITERS) == [(count,)])
 
     def test_concurrent_adds_of_the_same_names_do_not_deadlock(self) -> None:
         add("first")
@@ -195,13 +195,15 @@ class PostgresQueueTest(PostgresQueueTestCase):
                 self.wait_for_locks(1)
                 second = pool.submit(add, "b", "a")
                 self.wait_for_locks(2)
-            self.assertEqual((first.result(LIMIT), second.result(LIMIT)), (2, 0))
+            self.assertEqual(
+                (first.result(TIMEOUT_SECONDS), second.result(TIMEOUT_SECONDS)), (2, 0)
+            )
 
     def claim_next(self) -> JobRecord | None:
         transition = partial(
             transitions.claim, worker="A", max_attempts=1, ttl_ms=60_000, staging_dir=None
         )
-        with closing(JobStore(locate().session(LIMIT))) as jobs:
+        with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as jobs:
             claim = jobs.complete_and_claim(None, transition).claim
         return claim.job if claim else None
 
@@ -218,13 +220,13 @@ class PostgresQueueTest(PostgresQueueTestCase):
 
         def commit_after_competing_claim(transaction: PostgresTransaction) -> None:
             """Simulate an older release, which claims the lease without locking the job."""
-            if not self.stored("SELECT 1 FROM lease"):
-                self.stored("INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING 1")
+            if not self.query("SELECT 1 FROM lease"):
+                self.query("INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING 1")
             commit(transaction)
 
         with mock.patch.object(PostgresTransaction, "commit", commit_after_competing_claim):
             self.assertIsNone(self.claim_next())
-        self.assertEqual(self.stored("SELECT owner, epoch FROM lease"), [("B", 1)])
+        self.assertEqual(self.query("SELECT owner, epoch FROM lease"), [("B", 1)])
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
     def test_worker_paused_in_a_transaction_loses_its_locks(self) -> None:
@@ -248,7 +250,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         for already_detected in False, True:
             with self.assertRaises((ServerError, OutcomeUnknown)):
                 with session.transaction(*job_queries("a")) as transaction:
-                    self.stored(TERMINATE_CLIENTS)
+                    self.query(TERMINATE_CLIENTS)
                     if already_detected:
                         self.assertRaises(psycopg.Error, session._manager.execute, "SELECT 1")
                     transaction.update_row(*change)
@@ -269,9 +271,9 @@ class PostgresQueueTest(PostgresQueueTestCase):
                     taken.extend(connection.execute(row).fetchall())
             commit(manager)
 
-        enter(hold("first"))
+        run_empty_block(hold("first"))
         with mock.patch.object(ConnectionManager, "commit", commit_after_competing_claim):
-            self.assertRaises(Taken, enter, hold("a", ttl=2))
+            self.assertRaises(Taken, run_empty_block, hold("a", ttl=2))
         self.assertEqual(taken, [("B",)])
 
     def test_job_takes_two_round_trips(self) -> None:
@@ -286,21 +288,21 @@ class PostgresQueueTest(PostgresQueueTestCase):
 
     def test_clock_skew_does_not_change_when_a_job_is_due(self) -> None:
         add("a")
-        self.stored(f"UPDATE leases_job SET due = {clock() + 60_000} RETURNING 1")
+        self.query(f"UPDATE leases_job SET due = {clock() + 60_000} RETURNING 1")
         for hours in (-1, 1):
-            with later(hours=hours, for_all=True):
+            with clock_ahead(hours=hours, all_threads=True):
                 self.assertIsNone(self.claim_next())
                 (job,) = status().jobs
                 self.assertTrue(job.seconds and 0 < job.seconds <= 60, job)
 
     def test_cancel_ignores_the_staging_directory_of_another_machine(self) -> None:
         add("a")
-        enter(hold("a"))
-        self.stored("UPDATE leases_job SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
+        run_empty_block(hold("a"))
+        self.query("UPDATE leases_job SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
         denied = PermissionError(errno.EACCES, "denied")
         with mock.patch("leasekit.files.publish.remove_staging_dir", side_effect=denied):
             cancel("a")
-            self.stored(f"UPDATE leases_job SET place = '{self.folder}/x' RETURNING 1")
+            self.query(f"UPDATE leases_job SET place = '{self.folder}/x' RETURNING 1")
             self.assertRaises(PermissionError, cancel, "a")
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
 
@@ -319,7 +321,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         def claim_during_outage(jobs: JobStore, *args: Any, **kwargs: Any) -> Any:
             if outages:
                 outages.pop()
-                self.stored(TERMINATE_CLIENTS)
+                self.query(TERMINATE_CLIENTS)
                 errors.extend([psycopg.OperationalError("starting up")] * 5)
             return complete_and_claim(jobs, *args, **kwargs)
 
@@ -327,7 +329,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
             mock.patch("leasekit.postgres.connection.connect", connect_later),
             mock.patch.object(JobStore, "complete_and_claim", claim_during_outage),
         ):
-            self.assertEqual(self.work(test_worker.nothing, attempts=1), [])
+            self.assertEqual(self.work(test_worker.succeed, attempts=1), [])
         self.assertEqual((outages, errors), ([], []))
         self.assertEqual(self.jobs(), [(name, "done", 1) for name in "abc"])
 
@@ -381,4 +383,4 @@ class WorkerStartupTest(PostgresMixin, CommandTest):
     def test_worker_waits_for_an_unavailable_server_at_startup(self) -> None:
         error = ServerBusy("the database system is starting up")
         with mock.patch.object(PostgresBackend, "exists", side_effect=[error, True]):
-            self.assertEqual(self.here("work", "false"), (0, "", ""))
+            self.assertEqual(self.run_in_process("work", "false"), (0, "", ""))

@@ -15,7 +15,7 @@ from leasekit.postgres.connection import ConnectionManager
 from leases import OutcomeUnknown
 from tests.integration.postgres_support import GONE, TERMINATE, commit_reply_proxy, server
 from tests.integration.test_server_hold import PostgresMixin
-from tests.support.holds import LIMIT, HoldTest, enter
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 
 SERVER_PID = ("SELECT pg_backend_pid()", {})
 INSERT_LEASE = "INSERT INTO lease VALUES ('job', 'A', 1, 0)"
@@ -27,18 +27,18 @@ def server_pid(snapshot):
     return pid
 
 
-class SessionTest(PostgresMixin, HoldTest):
-    def open_session(self, timeout_seconds=LIMIT):
+class SessionTest(PostgresMixin, HoldTestCase):
+    def open_session(self, timeout_seconds=TIMEOUT_SECONDS):
         session = locate().session(timeout_seconds)
         self.addCleanup(session.close)
         return session
 
     def wait_for_exit(self, pid):
-        self.wait_until(lambda: self.stored(GONE % pid) == [(True,)])
+        self.wait_until(lambda: self.query(GONE % pid) == [(True,)])
 
     def terminate(self, session):
         pid = server_pid(session.read(SERVER_PID))
-        self.stored(TERMINATE % pid)
+        self.query(TERMINATE % pid)
         self.wait_for_exit(pid)
 
     def test_begin_reconnects_if_the_connection_is_dead(self):
@@ -102,42 +102,42 @@ class SessionTest(PostgresMixin, HoldTest):
 
         child = multiprocessing.get_context("fork").Process(target=use_database, daemon=True)
         child.start()
-        child.join(LIMIT)
+        child.join(TIMEOUT_SECONDS)
         self.assertEqual(child.exitcode, 0)
         self.assertEqual(server_pid(session.read(SERVER_PID)), pid)
 
 
-class RestartTest(PostgresMixin, HoldTest):
+class RestartTest(PostgresMixin, HoldTestCase):
     def test_public_calls_wait_for_a_restarting_server(self):
         add("cancelled", "waiting")
-        ttl = 2 * LIMIT
+        ttl = 2 * TIMEOUT_SECONDS
         leaving = hold("leaving", ttl=ttl, once=True)
         with (
             # On a loaded machine, a restart can take longer than the default timeout.
-            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", LIMIT),
-            mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", LIMIT),
+            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
+            mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
             ThreadPoolExecutor(1) as holder,
             ThreadPoolExecutor(4) as pool,
         ):
-            holder.submit(leaving.__enter__).result(LIMIT)
+            holder.submit(leaving.__enter__).result(TIMEOUT_SECONDS)
             server().end()
             try:
                 calls = {
                     "add": pool.submit(add, "added"),
                     "status": pool.submit(status, "waiting"),
                     "cancel": pool.submit(cancel, "cancelled"),
-                    "enter": pool.submit(enter, hold("entering", ttl=ttl, once=True)),
+                    "enter": pool.submit(run_empty_block, hold("entering", ttl=ttl, once=True)),
                     "leave": holder.submit(leaving.__exit__, None, None, None),
                 }
                 wait(calls.values(), timeout=2)
                 self.assertEqual([name for name, call in calls.items() if call.done()], [])
             finally:
                 server().start()
-            results = {name: call.result(LIMIT) for name, call in calls.items()}
+            results = {name: call.result(TIMEOUT_SECONDS) for name, call in calls.items()}
         self.assertEqual([job.name for job in results["status"].jobs], ["waiting"])
         self.assertEqual(
-            dict(self.stored("SELECT name, state FROM leases_job")),
+            dict(self.query("SELECT name, state FROM leases_job")),
             {"added": "open", "cancelled": "cancelled", "waiting": "open"},
         )
-        completed = self.stored("SELECT resource, epoch FROM lease WHERE result = 'done'")
+        completed = self.query("SELECT resource, epoch FROM lease WHERE result = 'done'")
         self.assertEqual(dict(completed), {"entering": 1, "leaving": 1})

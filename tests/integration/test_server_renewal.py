@@ -13,7 +13,7 @@ from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
 from tests.integration.test_server_hold import CONNECTIONS, PostgresMixin
 from tests.lease import test_renewal
-from tests.support.holds import LIMIT, HoldTest
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
 TTL_SECONDS = 6  # a renewal can be four seconds late
 HOUR_MS = 3_600_000
@@ -23,13 +23,13 @@ SELECT resource FROM lease WHERE epoch = 1 AND deadline > extract(epoch FROM now
 """
 
 
-class RenewalTest(PostgresMixin, HoldTest):
+class RenewalTest(PostgresMixin, HoldTestCase):
     def connect(self):
         return psycopg.connect(options=f"-csearch_path={self.schema}")
 
     def assert_never_expired(self, names):
         """An expired lease is either still expired, or was claimed again in a higher epoch."""
-        held = {name for (name,) in self.stored(HELD_IN_FIRST_EPOCH)}
+        held = {name for (name,) in self.query(HELD_IN_FIRST_EPOCH)}
         self.assertEqual(set(names) - held, set())
 
 
@@ -58,7 +58,7 @@ class RenewalThreadTest(RenewalTest):
                 yield jobs
             finally:
                 finish.set()
-            self.assertEqual(given_up.result(LIMIT), [])
+            self.assertEqual(given_up.result(TIMEOUT_SECONDS), [])
 
     def test_blocked_leases_are_lost_without_starving_the_others(self):
         # Waiting for each blocked lease in turn would take longer than the TTL.
@@ -78,18 +78,20 @@ class RenewalThreadTest(RenewalTest):
                 self.assertLessEqual(lost, set(blocked))
                 if lost == set(blocked) and elapsed > 2 * TTL_SECONDS:
                     break
-                self.assertLess(elapsed, 2 * TTL_SECONDS + LIMIT, f"only {lost} were lost")
+                self.assertLess(
+                    elapsed, 2 * TTL_SECONDS + TIMEOUT_SECONDS, f"only {lost} were lost"
+                )
                 time.sleep(0.5)
-        self.assertEqual(self.stored("SELECT DISTINCT state FROM leases_job"), [("done",)])
-        epochs = dict(self.stored("SELECT resource, epoch FROM lease"))
+        self.assertEqual(self.query("SELECT DISTINCT state FROM leases_job"), [("done",)])
+        epochs = dict(self.query("SELECT resource, epoch FROM lease"))
         self.assertEqual({epochs[name] for name in unblocked}, {1})
 
     def test_worker_uses_two_connections_for_many_jobs(self):
         with self.running_jobs([f"job {number}" for number in range(20)]):
-            latest = self.stored("SELECT max(deadline) FROM lease")
-            self.wait_until(lambda: self.stored("SELECT min(deadline) FROM lease") > latest)
-            self.assertEqual(self.stored(CONNECTIONS), [(2,)])
-        self.wait_until(lambda: self.stored(CONNECTIONS) == [(0,)])
+            latest = self.query("SELECT max(deadline) FROM lease")
+            self.wait_until(lambda: self.query("SELECT min(deadline) FROM lease") > latest)
+            self.assertEqual(self.query(CONNECTIONS), [(2,)])
+        self.wait_until(lambda: self.query(CONNECTIONS) == [(0,)])
 
     def test_lease_locked_by_back_to_back_transactions_is_renewed(self):
         with hold("job", ttl=TTL_SECONDS) as held, self.connect() as locker:
@@ -105,7 +107,7 @@ class RenewalThreadTest(RenewalTest):
 class RenewUnlockedTest(RenewalTest):
     def setUp(self):
         super().setUp()
-        self.session = locate().session(LIMIT)
+        self.session = locate().session(TIMEOUT_SECONDS)
         self.addCleanup(self.session.close)
         self.table = self.session.leases
 
@@ -113,7 +115,7 @@ class RenewUnlockedTest(RenewalTest):
         return self.table.claim(name, "A", now=clock() - age_ms, ttl=HOUR_MS)
 
     def deadlines(self):
-        return dict(self.stored("SELECT resource, deadline FROM lease"))
+        return dict(self.query("SELECT resource, deadline FROM lease"))
 
     def assert_skipped(self, lease):
         """Renew `lease` together with a held lease, and check that only the latter is extended."""

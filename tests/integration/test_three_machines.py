@@ -74,10 +74,10 @@ class MachinesTestCase(CommandTest):
             lines = path.read_text().splitlines() if path.exists() else []
             return [line.split() for line in lines if line.startswith(f"{name} ")]
 
-        self.until(lambda: len(starts()) >= times, f"{name} has started {times} times")
+        self.wait_until(lambda: len(starts()) >= times, f"{name} has started {times} times")
         return [(int(epoch), int(pid), machine) for _, epoch, pid, machine in starts()]
 
-    def stored(self, sql: str) -> list[tuple[Any, ...]]:
+    def query(self, sql: str) -> list[tuple[Any, ...]]:
         with psycopg.connect(os.environ["LEASES_DB"]) as connection:
             return connection.execute(sql.encode()).fetchall()
 
@@ -89,7 +89,7 @@ class MachinesTestCase(CommandTest):
     def assert_done_once(self, name: str) -> None:
         """Assert that the latest attempt completed the job and published the report."""
         *_, (epoch, _, machine) = sorted(self.wait_for_starts(name))
-        rows = self.stored(f"SELECT epoch, result FROM lease WHERE resource = '{name}'")
+        rows = self.query(f"SELECT epoch, result FROM lease WHERE resource = '{name}'")
         self.assertEqual(rows, [(epoch, "done")])
         self.assertEqual(self.reports()[machine], name)
 
