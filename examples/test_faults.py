@@ -16,7 +16,7 @@ import os
 import sys
 from pathlib import Path
 
-TESTS = ("test_faults", "test_restores", "test_judging")
+TESTS = ("test_faults", "test_restores", "test_invariants")
 
 if __name__ == "__main__":
     options = sys.argv[1:]

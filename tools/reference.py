@@ -14,6 +14,7 @@ from collections.abc import Iterator
 import griffe
 
 from experiment.report.markdown import PROJECT, update_blocks
+from leasekit.__main__ import SUBCOMMANDS
 from tools.docstrings import IncompleteDocumentation, render, render_docstring, resolve
 
 PAGES = {
