@@ -11,7 +11,7 @@ from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS, RetryPolicy, Sleep, is_transient
 
 SILENT_OUTAGE_SECONDS: Final = 5.0  # a shorter outage is not reported
-# After an outage, other workers get this fraction of the TTL, plus a margin, to renew their leases.
+# After an outage, the grace period applies for this fraction of the TTL, plus a margin.
 RECOVERY_TTL_FRACTION: Final = 1 / 10
 RECOVERY_MARGIN_SECONDS: Final = 2.0
 
@@ -58,8 +58,9 @@ class OutagePolicy(RetryPolicy):
                 self.deadline = self._outage_start + MAX_OUTAGE_SECONDS
             raise
         if self._outage_start is not None:
-            self._last_outage_seconds = self._outage_seconds()
-            self._recovery_end = time.monotonic() + self._recovery_seconds
+            if self._outage_seconds() >= self._recent_outage_seconds():
+                self._last_outage_seconds = self._outage_seconds()
+                self._recovery_end = time.monotonic() + self._recovery_seconds
             self._outage_start = None
         return result
 
@@ -67,11 +68,13 @@ class OutagePolicy(RetryPolicy):
         """Return how long past its deadline another worker's lease should still be respected.
 
         No worker can renew during an outage. Taking over as soon as the database is back would
-        repeat jobs that are still running, and would use up their attempts.
+        repeat jobs that are still running, and would use up their attempts. The grace covers only
+        the part of an outage that this worker has observed.
         """
-        if self._outage_start is None and time.monotonic() < self._recovery_end:
-            return round(1000 * self._last_outage_seconds)
-        return round(1000 * self._outage_seconds())
+        return round(1000 * max(self._outage_seconds(), self._recent_outage_seconds()))
+
+    def _recent_outage_seconds(self) -> float:
+        return self._last_outage_seconds if time.monotonic() < self._recovery_end else 0.0
 
     def _outage_seconds(self) -> float:
         return 0.0 if self._outage_start is None else time.monotonic() - self._outage_start

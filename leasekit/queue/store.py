@@ -75,7 +75,8 @@ class JobStore:
         """Record a successful attempt, if any, and apply `claim_job` to the next free job.
 
         Both happen in one transaction, so that a job costs one commit. The call can be repeated
-        after any error. Leases that expired less than `grace_ms` ago still count as held.
+        after an error, although a lost reply then hides `given_up`. Leases that expired less than
+        `grace_ms` ago still count as held.
         """
         if claim := self._recover_pending_claim():
             return QueueStep(self.complete(succeeded) if succeeded else None, claim)
@@ -98,11 +99,19 @@ class JobStore:
 
         return self._transact([lock_next, *job_queries(name)], apply)
 
+    def requeue_pending_claim(self) -> None:
+        """Undo the pending claim, if it was committed."""
+        if claim := self._recover_pending_claim():
+            self.update_attempt(claim.lease, transitions.requeue)
+            self.pending_claim = None
+
     def _recover_pending_claim(self) -> Claim | None:
         """Return the pending claim if it was committed although its call failed, or discard it."""
         if claim := self.pending_claim:
             job = self.find(claim.job.name)
-            if job is None or not job.is_held_by(claim.lease):
+            # Compare the deadline too. After a rollback, another thread of this process can claim
+            # the job with the same owner name and epoch.
+            if job is None or job.lease != claim.job.lease:
                 self.pending_claim = None
         return self.pending_claim
 

@@ -259,9 +259,7 @@ class Worker:
             while attempt := self._find_succeeded():
                 completion = retry.call(partial(store.complete, attempt.final_claim()))
                 self._handle_completion(attempt, completion)
-            if claim := store.pending_claim:
-                retry.call(partial(store.update_attempt, claim.lease, transitions.requeue))
-                store.pending_claim = None
+            retry.call(store.requeue_pending_claim)
 
     def close(self) -> None:
         """Record or requeue every remaining attempt, stop renewal, and close the database."""

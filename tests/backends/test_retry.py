@@ -19,6 +19,7 @@ from leasekit import (
 from leasekit.__main__ import main
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
+from leasekit.queue.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 
@@ -143,6 +144,14 @@ class RetryTest(HoldTestCase):
             )
             with self.assertLogs("leasekit"):
                 self.assertEqual(self.seconds_until(UNAVAILABLE, work, self.fail), 3600)
+
+    def test_brief_error_during_recovery_keeps_the_grace_of_a_long_outage(self):
+        policy = OutagePolicy(30, self.time.sleep, warn=mock.Mock())
+        policy.call(mock.Mock(side_effect=[LOCKED] * 160 + [None]))
+        policy.call(mock.Mock(side_effect=[LOCKED, None]))
+        self.assertEqual(policy.lease_grace_ms(), 40_000)
+        self.time.sleep(5)
+        self.assertEqual(policy.lease_grace_ms(), 0)
 
     def test_hold_waits_for_its_ttl_on_leaving(self):
         with mock.patch.object(LeaseTable, "complete", side_effect=UNAVAILABLE):

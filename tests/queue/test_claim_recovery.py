@@ -1,0 +1,45 @@
+"""A worker whose claim failed at the commit must not mistake another worker's claim for its own."""
+
+from contextlib import contextmanager
+from functools import partial
+from unittest import mock
+
+from leasekit import OutcomeUnknown, add
+from leasekit.backends.urls import locate
+from leasekit.queue import transitions
+from leasekit.queue.store import JobStore
+from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.queues import QueueTestCase
+
+# Threads of one process share an owner name.
+CLAIM = partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_000)
+
+
+class FailedClaimTest(QueueTestCase):
+    def open_store(self):
+        store = JobStore(locate().session(TIMEOUT_SECONDS))
+        self.addCleanup(store.close)
+        return store
+
+    def setUp(self):
+        super().setUp()
+        add("job")
+        self.store = self.open_store()
+
+        @contextmanager
+        def rolled_back(*queries, begin=self.store.session.transaction):
+            with begin(*queries) as transaction:
+                yield transaction
+                raise OutcomeUnknown("the reply was lost")
+
+        with mock.patch.object(self.store.session, "transaction", rolled_back):
+            self.assertRaises(OutcomeUnknown, self.store.complete_and_claim, None, CLAIM)
+        self.clock.sleep(1)
+        self.assertIsNotNone(self.open_store().complete_and_claim(None, CLAIM).claim)
+
+    def test_retry_does_not_adopt_the_other_claim(self):
+        self.assertIsNone(self.store.complete_and_claim(None, CLAIM).claim)
+
+    def test_shutdown_does_not_requeue_the_other_claim(self):
+        self.store.requeue_pending_claim()
+        self.assertEqual(self.jobs("attempts, owner"), [(1, "host:1")])
