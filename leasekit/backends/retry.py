@@ -5,9 +5,10 @@ The backends never retry. Each caller waits until the deadline of one `RetryPoli
     Caller                              Timeout                         Module
     a queue worker                      MAX_OUTAGE_SECONDS per outage   queue.outage
     `hold`, on entering                 `wait`                          lease.hold
+    `hold(once=True)`, to read the job  BUSY_TIMEOUT_SECONDS            lease.hold
     `hold`, on leaving                  `ttl` per step                  lease.hold
     `leases run`, after the command     MAX_OUTAGE_SECONDS per step     cli.run
-    renewal                             `ttl` past the expiry           lease.renewal
+    renewal                             `ttl`, once the lease expired   lease.renewal
     `add`, `status`, cleanup, others    0                               see `retry_briefly`
 
 A call that is in progress at the deadline still gets its busy timeout, which is at most

@@ -27,8 +27,8 @@ class LeaseKeeper:
     exactly one higher, no other worker held it in between.
 
     Attributes:
-        lease: The current lease. Its epoch rises each time it is claimed again. The stored deadline
-            can be later than this one, because renewals do not update it.
+        lease: The current lease. Its epoch rises each time it is claimed again. Renewals extend
+            only the deadline in the database, which can therefore be later than this one.
         initial_epoch: The epoch that the work sees as `held.epoch`.
         cancellation: Stops the work if the lease is lost.
         busy_timeout_seconds: How long one call waits for the database.

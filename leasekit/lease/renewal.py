@@ -195,6 +195,7 @@ class RenewalScheduler:
         before they take over. That is too short to claim them one at a time.
         """
         with ExitStack() as locks:
+            # Of two attempts with the same name, one is left for the individual check.
             expired = {
                 renewal.keeper.lease.resource: renewal
                 for renewal in pending
