@@ -22,7 +22,6 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -33,7 +32,7 @@ from itertools import count
 from types import TracebackType
 from typing import Final, Generic, ParamSpec, Protocol, TypeVar
 
-from leasekit.backends.retry import POLL_SECONDS, RetryPolicy, poll_delay
+from leasekit.backends.retry import POLL_SECONDS, RetryPolicy
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
 from leasekit.lease.block import Held
@@ -111,12 +110,12 @@ class _AsyncHold(Generic[_Held]):
             try:
                 return await self._try_enter(thread, holding)
             except Taken as taken:
-                if isinstance(taken, Closed) or time.monotonic() >= retry.deadline:
+                if isinstance(taken, Closed) or retry.has_expired():
                     raise
             except Exception as error:
                 if not retry.should_retry(error):
                     raise
-            await asyncio.sleep(poll_delay(retry.deadline))
+            await asyncio.sleep(retry.next_delay())
 
     async def _try_enter(self, thread: ThreadPoolExecutor, holding: _BlockingHold[_Held]) -> _Held:
         def enter() -> _Held:

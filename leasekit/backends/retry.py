@@ -63,14 +63,22 @@ class RetryPolicy:
         sleep: Sleep | None = None,
         on_retry: Callable[[Exception], object] | None = None,
     ) -> None:
-        self.deadline = time.monotonic() + timeout_seconds
+        self._deadline = time.monotonic() + timeout_seconds
         self._busy_timeout_seconds = busy_timeout_seconds
         self._sleep = sleep or time.sleep
         self._on_retry = on_retry
 
+    def has_expired(self) -> bool:
+        """Return whether the deadline has passed."""
+        return time.monotonic() >= self._deadline
+
+    def next_delay(self) -> float:
+        """Return the seconds to sleep before the next try, without passing the deadline."""
+        return _poll_delay(self._deadline)
+
     def should_retry(self, error: Exception) -> bool:
         """Return whether `error` is transient and the deadline has not passed."""
-        return is_transient(error) and time.monotonic() < self.deadline
+        return is_transient(error) and not self.has_expired()
 
     def call(self, operation: Callable[[], _Result]) -> _Result:
         """Return the result of `operation`. On giving up, raise its last exception."""
@@ -80,17 +88,16 @@ class RetryPolicy:
                 return operation()
             except Exception as error:
                 if isinstance(error, ServerBusy) and time.monotonic() < busy_until:
-                    time.sleep(poll_delay(busy_until))
+                    time.sleep(_poll_delay(busy_until))
                     continue
                 if not self.should_retry(error):
                     raise
                 if self._on_retry:
                     self._on_retry(error)
-            self._sleep(poll_delay(self.deadline))
+            self._sleep(self.next_delay())
 
 
-def poll_delay(deadline: float) -> float:
-    """Return the seconds to sleep before the next try, without passing a monotonic `deadline`."""
+def _poll_delay(deadline: float) -> float:
     return max(0.0, min(POLL_SECONDS, deadline - time.monotonic()))
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
 from leasekit.backends.lock_holder import explain_error
-from leasekit.backends.retry import POLL_SECONDS, RetryPolicy, Sleep, is_transient, retry_briefly
+from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
 from leasekit.errors import Closed, Taken
 from leasekit.lease.block import Held, LeasedBlock, open_output
@@ -217,13 +217,13 @@ class Holding:
             try:
                 keeper = retry.call(try_acquire)
             except Taken as taken:
-                if time.monotonic() >= retry.deadline:
+                if retry.has_expired():
                     raise
                 self._report_wait(taken)
             else:
                 self._cleanup.callback(keeper.release)
                 return keeper
-            self.sleep(POLL_SECONDS)
+            self.sleep(retry.next_delay())
 
     def __exit__(
         self,

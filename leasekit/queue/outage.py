@@ -55,7 +55,7 @@ class OutagePolicy(RetryPolicy):
             if self._outage_start is None and is_transient(error):
                 self._outage_start = time.monotonic()
                 self._has_warned = False
-                self.deadline = self._outage_start + MAX_OUTAGE_SECONDS
+                self._deadline = self._outage_start + MAX_OUTAGE_SECONDS
             raise
         if self._outage_start is not None:
             if self._outage_seconds() >= self._recent_outage_seconds():

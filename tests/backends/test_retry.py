@@ -8,6 +8,7 @@ from leasekit import (
     OutcomeUnknown,
     ServerBusy,
     ServerError,
+    Taken,
     add,
     cancel,
     forget,
@@ -131,6 +132,11 @@ class RetryTest(HoldTestCase):
         self.assertEqual(policy.call(mock.Mock(side_effect=[UNAVAILABLE, "result"])), "result")
         self.assertRaises(ServerBusy, policy.call, mock.Mock(side_effect=UNAVAILABLE))
         self.assertEqual(self.time.now, 1.125)
+
+    def test_wait_for_another_holder_ends_at_the_deadline(self):
+        with hold("job"):
+            self.assertRaises(Taken, run_empty_block, hold("job", wait=0.625))
+        self.assertEqual(self.time.now, 0.625)
 
     def test_each_caller_waits_for_its_documented_timeout(self):
         add("job")

@@ -6,6 +6,7 @@ import asyncio
 import os
 import sqlite3
 import threading
+import time
 from unittest import mock
 
 from leasekit import Changed, Taken, add, cancel, coroutines, edit, hold, status
@@ -114,9 +115,11 @@ class EditLeaseTest(EditTestCase):
 
         def assert_times_out(error: type[Exception]) -> None:
             clock = FakeTime()  # advances only during sleeps, however long an attempt takes
+            clock.now = time.monotonic() + 3600  # ahead of the real clock, whatever the uptime
+            blocking_sleep = mock.Mock(side_effect=AssertionError("a shared thread must not sleep"))
             with (
-                mock.patch("leasekit.coroutines.time", clock),
                 mock.patch("leasekit.backends.retry.time", clock),
+                mock.patch("leasekit.lease.hold.time", wraps=time, sleep=blocking_sleep),
                 mock.patch("asyncio.sleep", side_effect=clock.sleep),
             ):
                 self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))
