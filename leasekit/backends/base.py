@@ -77,6 +77,8 @@ class Transaction(Protocol):
 class Session(Protocol):
     """One thread's connection to a database."""
 
+    busy_timeout_seconds: float  # how long each call waits for locks
+
     @property
     def backend(self) -> Backend:
         """The backend that opened this session."""

@@ -110,7 +110,7 @@ def retry_briefly(operation: Callable[[], _Result], seconds: float | None = None
     return RetryPolicy(0, busy_timeout_seconds=busy_timeout).call(operation)
 
 
-def retrying_tables(session: Session, seconds: float) -> tuple[Leases, Sink]:
+def retrying_tables(session: Session) -> tuple[Leases, Sink]:
     """Return the session's tables, with `retry_briefly` applied to each of their calls.
 
     On a server, `take_over` and `reconcile` commit several times, and should continue after a
@@ -118,8 +118,8 @@ def retrying_tables(session: Session, seconds: float) -> tuple[Leases, Sink]:
     """
     if not session.backend.is_server:
         return session.leases, session.sink
-    table = cast(Leases, _RetryingProxy(session.leases, seconds))
-    sink = cast(Sink, _RetryingProxy(session.sink, seconds))
+    table = cast(Leases, _RetryingProxy(session.leases, session.busy_timeout_seconds))
+    sink = cast(Sink, _RetryingProxy(session.sink, session.busy_timeout_seconds))
     return table, sink
 
 

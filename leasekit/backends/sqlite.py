@@ -118,6 +118,7 @@ class SQLiteSession:
 
     def __init__(self, backend: SQLiteBackend, timeout_seconds: float) -> None:
         self.backend = backend
+        self.busy_timeout_seconds = timeout_seconds
         self.leases = _SessionLeaseTable(backend.address, timeout=timeout_seconds)
         try:
             self.sink = FencedSink(self.leases)

@@ -66,7 +66,7 @@ def reconcile(argv: Sequence[str]) -> int:
         _refuse_corrupt_file(backend.address)
     session = retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))
     with closing(session), usage_errors():
-        table, sink = retrying_tables(session, BUSY_TIMEOUT_SECONDS)
+        table, sink = retrying_tables(session)
         # The library does not read the queue.
         for name, epoch in retry_briefly(lambda: lost_attempts(backend)):
             table.advance(name, epoch)

@@ -88,7 +88,8 @@ class StagedFile:
             for step in STAGING_STEPS:
                 step(self)
         except FileNotFoundError:
-            retry_briefly(self.raise_if_fenced)
+            if keeper:
+                retry_briefly(self.raise_if_fenced, keeper.busy_timeout_seconds)
             raise
 
     def create_staging_dir(self) -> None:

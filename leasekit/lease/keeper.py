@@ -40,7 +40,7 @@ class LeaseKeeper:
         self.lease = lease
         self.initial_epoch = lease.epoch
         self.cancellation = cancellation
-        self.busy_timeout_seconds = busy_timeout_seconds(ttl_ms)
+        self.busy_timeout_seconds = session.busy_timeout_seconds
         self._session = session
         self._ttl_ms = ttl_ms
         self._is_stopped = False
@@ -157,7 +157,7 @@ def acquire(
     session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
 ) -> LeaseKeeper:
     """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed."""
-    table, sink = retrying_tables(session, busy_timeout_seconds(ttl_ms))
+    table, sink = retrying_tables(session)
     while not (lease := take_over(table, sink, resource, worker_id(), now=clock(), ttl=ttl_ms)):
         if row := table.get(resource):  # unless it was deleted just after the refusal
             if row.result is not None:

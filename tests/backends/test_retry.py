@@ -18,6 +18,7 @@ from leasekit import (
     work,
 )
 from leasekit.__main__ import main
+from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.queue.outage import OutagePolicy
@@ -150,6 +151,41 @@ class RetryTest(HoldTestCase):
             )
             with self.assertLogs("leasekit"):
                 self.assertEqual(self.seconds_until(UNAVAILABLE, work, self.fail), 3600)
+
+    def test_stopping_worker_waits_one_second_to_release_its_output_file(self):
+        release = LeaseTable.release
+
+        def release_unless_file(table, lease, now):
+            if lease.resource.startswith(FILE_SCHEME):
+                raise UNAVAILABLE
+            return release(table, lease, now=now)
+
+        def interrupt(held):
+            raise KeyboardInterrupt
+
+        add("job")
+        with mock.patch.object(LeaseTable, "release", release_unless_file):
+            self.assertRaises(KeyboardInterrupt, work, interrupt, output=self.folder / "{name}")
+        self.assertEqual(self.time.now, 1)
+
+    def test_worker_requeues_its_job_after_waiting_one_second_for_the_output_file(self):
+        get = LeaseTable.get
+
+        def get_after_outage(table, resource):
+            if resource.startswith(FILE_SCHEME) and self.time.now < 1.5:
+                raise UNAVAILABLE
+            return get(table, resource)
+
+        add("job")
+        with (
+            mock.patch.object(SQLiteBackend, "is_server", True),
+            mock.patch.object(LeaseTable, "get", get_after_outage),
+        ):
+            work(lambda held: held.output.touch(), output=self.folder / "{name}")
+        # The job was claimed twice, but only the second attempt counts.
+        self.assertEqual(
+            self.rows("SELECT state, epoch, attempts FROM leases_job"), [("done", 2, 1)]
+        )
 
     def test_brief_error_during_recovery_keeps_the_grace_of_a_long_outage(self):
         policy = OutagePolicy(30, self.time.sleep, warn=mock.Mock())

@@ -70,8 +70,8 @@ class PostgresSession:
         self, backend: Backend, manager: ConnectionManager, timeout_seconds: float
     ) -> None:
         self.backend = backend
+        self.busy_timeout_seconds = timeout_seconds
         self._manager = manager
-        self._timeout_seconds = timeout_seconds
         self._thread_id = threading.get_ident()
         self.leases = ServerClockLeases(manager, timeout_seconds, translate_errors)
         try:
@@ -91,14 +91,14 @@ class PostgresSession:
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without locking any row."""
-        return read_snapshot(self._manager, queries, self._timeout_seconds)
+        return read_snapshot(self._manager, queries, self.busy_timeout_seconds)
 
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[PostgresTransaction]:
         """Begin a transaction and run `queries`. Commit its updates when the block ends."""
         with translate_errors():
             try:
-                snapshot = _begin(self._manager, BEGIN_WRITE, queries, self._timeout_seconds)
+                snapshot = _begin(self._manager, BEGIN_WRITE, queries, self.busy_timeout_seconds)
                 transaction = PostgresTransaction(self._manager, snapshot)
                 yield transaction
                 transaction.commit()
