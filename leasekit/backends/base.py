@@ -1,7 +1,8 @@
 """The interface that the SQLite and PostgreSQL backends implement.
 
-A backend does not retry. Each call waits for locks up to its session's timeout, and then raises an
-exception. The caller decides how long to keep trying, with a `leasekit.backends.retry.RetryPolicy`.
+A backend does not wait out an outage. Each call waits for locks up to its session's busy timeout,
+reconnects at most once, and then raises an exception. The caller decides how long to keep trying,
+with a `leasekit.backends.retry.RetryPolicy`.
 """
 
 from __future__ import annotations
@@ -107,7 +108,8 @@ class Session(Protocol):
     def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
         """Renew leases, and yield each renewed one with its new deadline.
 
-        Skip a lease that is no longer held, or whose row another transaction has locked.
+        Skip a lease that is no longer held, or whose row another transaction has locked. SQLite has
+        no row locks, so there the call waits for the lock on the whole database.
         """
 
     def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:

@@ -1,18 +1,22 @@
 """Decide which database errors are retried, and for how long.
 
-The backends never retry. Each caller waits until the deadline of one `RetryPolicy`:
+One try waits for locks for its session's *busy timeout*: at most 1 s in a queue worker or the
+renewal thread, and at most BUSY_TIMEOUT_SECONDS elsewhere. A PostgreSQL server also gets some time
+to accept a connection and to respond; see `leasekit.postgres.connection`.
 
-    Caller                              Timeout                         Module
-    a queue worker                      MAX_OUTAGE_SECONDS per outage   queue.outage
-    `hold`, on entering                 `wait`                          lease.hold
-    `hold(once=True)`, to read the job  BUSY_TIMEOUT_SECONDS            lease.hold
-    `hold`, on leaving                  `ttl` per step                  lease.hold
-    `leases run`, after the command     MAX_OUTAGE_SECONDS per step     cli.run
-    renewal                             `ttl`, once the lease expired   lease.renewal
-    `add`, `status`, cleanup, others    0                               see `retry_briefly`
+After a transient error, the caller tries again until the deadline of one `RetryPolicy`. The last
+try starts no later than that deadline, and runs to its end.
 
-A call that is in progress at the deadline still gets its busy timeout, which is at most
-BUSY_TIMEOUT_SECONDS. It spends that time waiting for a lock, or for a server that is restarting.
+    Caller                                  Deadline                        Module
+    a queue worker                          MAX_OUTAGE_SECONDS per outage   queue.outage
+    `hold`, to acquire its leases           `wait`                          lease.hold
+    `hold(once=True)`, to read the job      BUSY_TIMEOUT_SECONDS            lease.hold
+    `hold`, on leaving                      `ttl` per step                  lease.hold
+    `leases run`, after the command         MAX_OUTAGE_SECONDS per step     cli.run
+    renewal                                 `ttl`, once the lease expired   lease.renewal
+
+All other callers use `retry_briefly`, which gives up after the busy timeout. They include `add`,
+`status`, the setup of an output file, and cleanup.
 """
 
 from __future__ import annotations
@@ -48,9 +52,10 @@ class RetryPolicy:
 
     Args:
         timeout_seconds: Time from now until the deadline.
-        busy_timeout_seconds: For this long, each call waits for a busy server as SQLite waits for a
-            lock: whatever the deadline, and without `sleep` or `on_retry`. A restart therefore
-            prints nothing, and does not discard the finished work of a process that is stopping.
+        busy_timeout_seconds: For this long from its start, `call` waits for a busy server as SQLite
+            waits for a lock: whatever the deadline, and without `sleep` or `on_retry`. A restart
+            therefore prints nothing, and does not discard the finished work of a process that is
+            stopping.
         sleep: Replaces `time.sleep`.
         on_retry: Called with the error before each wait. It can raise an exception to give up.
     """

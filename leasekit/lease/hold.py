@@ -60,9 +60,10 @@ def hold(
     the exception propagates. The one special case is `FileNotFoundError`, which becomes `LeaseLost`
     if a newer holder has removed the directory of `held.output`.
 
-    If the database is locked or unavailable, `hold` retries for `wait` on entering and for `ttl` on
-    leaving, and then raises the database's error. If an outage during the block lasts for `ttl`
-    beyond the lease's expiry, `held.lost` is set, and leaving the block raises that error.
+    If the database is locked or unavailable, `hold` retries for `wait` to acquire its leases, and
+    for `ttl` at each step of leaving unless `limit` passes first. It then raises the database's
+    error. If an outage during the block lasts for `ttl` beyond the lease's expiry, `held.lost` is
+    set, and leaving the block raises that error.
 
     Args:
         name: Name of the lease. It must not be empty, contain NUL or start with `file://`.
@@ -293,8 +294,9 @@ class Holding:
             return result
 
         def on_retry(error: Exception) -> None:
-            # Give up when the renewal thread does, unless the caller set `patience`. The lease can
-            # still be claimed again after a long outage, if no other worker has taken it.
+            # Give up once the renewal thread or `limit` has cancelled the work, unless the caller
+            # set `patience`. The lease can still be claimed again after a long outage, if no other
+            # worker has taken it.
             if cancellation.reason and not self.patience:
                 raise error
             self._report_wait(error)

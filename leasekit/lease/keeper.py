@@ -186,7 +186,7 @@ def loss_error(lease: Lease, row: LeaseRow | None) -> LeaseLost:
 
 
 def busy_timeout_seconds(ttl_ms: int) -> float:
-    """Return a lock timeout that leaves a claimed lease at least half of its duration."""
+    """Return a lock timeout with which one blocked call uses at most half of a lease's TTL."""
     ttl_seconds = ttl_ms / 1000
     return min(BUSY_TIMEOUT_SECONDS, ttl_seconds / 2)
 

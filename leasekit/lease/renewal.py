@@ -6,7 +6,9 @@ Each lease is renewed every third of its TTL. When a renewal does not succeed:
 - If it merely expired, for example during a pause, it is claimed again and the work continues.
 - If the database fails, the renewal is retried until the lease expires. A transient error is then
   retried for one more TTL. After that, the work is cancelled with the database's error. Leases
-  whose rows are locked take turns, and each can delay this by up to two lock timeouts.
+  whose rows are locked are tried in turn, so with several of them the cancellation comes later.
+- If the reply to claiming it again is lost, the thread cannot tell its own new epoch from a
+  takeover, and cancels the work with `LeaseLost`.
 - If the thread itself fails, the work of every lease is cancelled with that exception.
 
 Cancelling sets `held.lost`; see `Cancellation`.

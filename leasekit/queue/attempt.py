@@ -184,7 +184,7 @@ class Attempt:
         requeue_later = partial(transitions.requeue, delay_ms=REQUEUE_DELAY_MS)
         if isinstance(error, (Taken, LeaseLost)):
             return self._record_unless_lost(requeue_later, AttemptOutcome(OutcomeKind.REQUEUED))
-        if is_transient(error):
+        if is_transient(error):  # if it is an outage, recording this waits for its end
             return self._record_unless_lost(
                 transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED)
             )
