@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from glob import glob
 from typing import Final
 
 from leasekit.backends.retry import is_transient
@@ -88,6 +87,8 @@ def _write_lock_locations(path: str) -> Iterator[str]:
 
 def _owns_lock(pid: str, lock: str) -> bool:
     """Return whether a line of /proc/locks belongs to one of a process's descriptors."""
+    from glob import glob  # slow to import, and needed only after an error
+
     _, _, description = lock.partition(" ")
     return any(description in _read_proc(file) for file in glob(f"/proc/{pid}/fdinfo/*"))
 

@@ -22,7 +22,6 @@ from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.lease.keeper import LeaseKeeper, acquire, busy_timeout_seconds
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.queue import sql
 from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
@@ -320,6 +319,8 @@ class Holding:
 
 def _check_job_is_open(session: Session, name: str) -> None:
     """Raise Closed if `name` is a queue job that was cancelled or given up."""
+    from leasekit.queue import sql  # only `once` needs it, so other holds start faster
+
     (has_queue,) = session.read((sql.HAS_QUEUE, {})).results
     if has_queue:
         (rows,) = session.read((sql.GET_CLOSED_STATE, {"name": name})).results
