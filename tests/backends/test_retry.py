@@ -1,5 +1,6 @@
 """Which errors are retried, and how long each caller waits for an unavailable database."""
 
+import os
 import sqlite3
 from contextlib import nullcontext
 from unittest import mock
@@ -21,6 +22,7 @@ from leasekit.__main__ import main
 from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
+from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
@@ -169,23 +171,37 @@ class RetryTest(HoldTestCase):
         self.assertEqual(self.time.now, 1)
 
     def test_worker_requeues_its_job_after_waiting_one_second_for_the_output_file(self):
-        get = LeaseTable.get
+        for owner, name in (LeaseTable, "claim"), (FencedSink, "seal"), (LeaseTable, "get"):
+            method = getattr(owner, name)
+            outage_end = self.time.now + 1.5
 
-        def get_after_outage(table, resource):
-            if resource.startswith(FILE_SCHEME) and self.time.now < 1.5:
-                raise UNAVAILABLE
-            return get(table, resource)
+            def call(table, resource, *arguments, method=method, end=outage_end, **options):
+                if resource.startswith(FILE_SCHEME) and self.time.now < end:
+                    raise UNAVAILABLE
+                return method(table, resource, *arguments, **options)
 
-        add("job")
+            add(name)
+            with (
+                self.subTest(name),
+                mock.patch.object(SQLiteBackend, "is_server", True),
+                mock.patch.object(owner, name, call),
+            ):
+                work(lambda held: held.output.touch(), output=self.folder / "{name}")
+                # The job was claimed twice, but only the second attempt counts.
+                jobs = self.rows("SELECT state, epoch, attempts FROM leases_job ORDER BY number")
+                self.assertEqual(jobs[-1], ("done", 2, 1))
+
+    def test_hold_fenced_off_during_setup_waits_one_busy_timeout_to_describe_the_loss(self):
+        def remove_staging_dir(directory, file):
+            os.rmdir(directory)
+            raise FileNotFoundError(directory)
+
         with (
-            mock.patch.object(SQLiteBackend, "is_server", True),
-            mock.patch.object(LeaseTable, "get", get_after_outage),
+            mock.patch("leasekit.files.publish.copy_permissions", remove_staging_dir),
+            mock.patch.object(LeaseKeeper, "describe_loss", side_effect=UNAVAILABLE),
         ):
-            work(lambda held: held.output.touch(), output=self.folder / "{name}")
-        # The job was claimed twice, but only the second attempt counts.
-        self.assertEqual(
-            self.rows("SELECT state, epoch, attempts FROM leases_job"), [("done", 2, 1)]
-        )
+            holding = hold("job", output=self.file, ttl=6)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, holding), 3)
 
     def test_brief_error_during_recovery_keeps_the_grace_of_a_long_outage(self):
         policy = OutagePolicy(30, self.time.sleep, warn=mock.Mock())

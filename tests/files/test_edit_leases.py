@@ -53,6 +53,11 @@ class EditLeaseTest(EditTestCase):
             write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")
 
+    def test_edit_without_a_database_reports_a_directory_removed_during_setup(self) -> None:
+        del os.environ["LEASES_DB"]
+        with mock.patch("leasekit.files.publish.copy_permissions", side_effect=FileNotFoundError):
+            self.assertRaises(FileNotFoundError, run_empty_block, edit(self.file))
+
     def test_edit_fences_off_an_expired_hold(self) -> None:
         with self.assertRaises(LeaseLost), hold("job", output=self.file) as stale:
             write_output(stale, "late")
