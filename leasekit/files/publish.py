@@ -23,6 +23,7 @@ from leasekit.backends.base import FILE_SCHEME, Backend
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import database_files
 from leasekit.files.durability import syncing
+from leasekit.files.listing import STAGING_KIND, StagingIndex
 from leasekit.files.paths import check_directory, resolve_target
 from leasekit.files.permissions import copy_permissions
 from leasekit.lease.keeper import LeaseKeeper
@@ -46,12 +47,13 @@ class StagedFile:
         file: Real path of the target.
         resource: Name of the target's lease, which does not depend on how the path was written.
         keeper: That lease, or None for an edit without a database.
+        index: If set, it finds earlier holders without listing a large folder every time.
         staging_dir: The private directory in which the work writes.
         published: Whether the target has been replaced.
     """
 
     argument_name = "output"  # in error messages
-    staging_kind = "leases"
+    staging_kind = STAGING_KIND
 
     def __init__(
         self, output: str | os.PathLike[str], backend: Backend | None, *, token: str = ""
@@ -63,6 +65,7 @@ class StagedFile:
         if backend and self.file in database_files(backend.address):
             raise ValueError(f"{self.argument_name} must not be the database itself: {self.file!r}")
         self.keeper: LeaseKeeper | None = None
+        self.index: StagingIndex | None = None
         self.staging_dir = ""
         self.published = False
         self._name = os.path.basename(output)
@@ -103,9 +106,18 @@ class StagedFile:
 
     def list_earlier_dirs(self) -> None:
         """List the staging directories of other holders."""
-        if self.keeper:  # without a lease, their owners may still be entitled to publish
+        if not self.keeper:  # without a lease, their owners may still be entitled to publish
+            return
+        if self.index:
+            prefix = os.path.basename(staging_path(self.file, ""))
+            directories = [
+                os.path.join(self._directory, name)
+                for name in self.index.list_names(self.staging_dir)
+                if name.startswith(prefix) and TOKEN_PATTERN.fullmatch(name, len(prefix))
+            ]
+        else:
             directories = list_staging_dirs(self.file)
-            self._earlier_dirs = [path for path in directories if path != self.staging_dir]
+        self._earlier_dirs = [path for path in directories if path != self.staging_dir]
 
     def confirm_lease(self) -> None:
         """Verify that no listed directory can belong to a newer holder."""

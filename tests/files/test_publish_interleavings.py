@@ -5,11 +5,13 @@ from __future__ import annotations
 import random
 import tempfile
 import unittest
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
+from leasekit.files.listing import StagingIndex
 from leasekit.files.publish import STAGING_STEPS, StagedFile
 from leasekit.lease.keeper import LeaseKeeper
 from leases import Lease, LeaseLost
@@ -194,14 +196,28 @@ class ModelFidelityTest(unittest.TestCase):
     """The model agrees with `StagedFile` on a real file system."""
 
     def test_random_schedules_match_the_model(self) -> None:
+        self.check_schedules([None])
+
+    def test_random_schedules_match_with_indexed_and_listing_holders(self) -> None:
+        with (
+            mock.patch("leasekit.files.listing.MIN_ENTRIES", 0),
+            closing(StagingIndex()) as first,
+            closing(StagingIndex()) as second,
+        ):
+            self.check_schedules([None, first, second])
+
+    def check_schedules(self, indexes: Sequence[StagingIndex | None]) -> None:
+        """Replay random schedules in which each holder uses one of `indexes`."""
         rng = random.Random(1)
         outcomes = set()
         for _ in range(50):
             with tempfile.TemporaryDirectory() as folder, mock.patch("os.fsync"):
-                outcomes |= self.replay(Path(folder, "report.md"), rng)
+                outcomes |= self.replay(Path(folder, "report.md"), rng, indexes)
         self.assertEqual(outcomes, {"published", "lost while staging", "lost while publishing"})
 
-    def replay(self, file: Path, rng: random.Random) -> set[str]:
+    def replay(
+        self, file: Path, rng: random.Random, indexes: Sequence[StagingIndex | None]
+    ) -> set[str]:
         """Run a random schedule on both, compare them after each step, and return the outcomes."""
         state = State()
         outputs = []
@@ -212,6 +228,7 @@ class ModelFidelityTest(unittest.TestCase):
                 state = next(transitions(state, ORDER)).state
                 outputs.append(StagedFile(file, None))
                 outputs[-1].keeper = FakeKeeper()
+                outputs[-1].index = rng.choice(indexes)
             elif rng.random() < 0.1:  # the holder is killed
                 state = state.without_holder(index)
                 outputs.pop(index)
