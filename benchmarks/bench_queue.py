@@ -1,250 +1,112 @@
 # /// script
 # requires-python = ">=3.10"
-# dependencies = ["huey", "litequeue"]
+# dependencies = ["huey", "litequeue", "procrastinate>=3.10", "psycopg[binary]>=3.1"]
 # ///
-"""Measure the throughput of the job queue, and compare it with huey and litequeue.
+"""Measure the job queue against its performance targets, and compare it with other queues.
 
-    python3 benchmarks/bench_queue.py [--jobs 1000] [--folder FOLDER]
+    python3 benchmarks/bench_queue.py [PART ...] [--quick] [--jobs N] [--folder FOLDER]
 
-The jobs are empty, so only the cost of the queue is measured. Every queue is configured to sync its
-commits to disk. Queues that are not installed are reported and skipped.
+parts (default: all):
+  huey           throughput relative to huey and litequeue, with 1 and 8 processes
+  threads        throughput relative to huey, with 8 threads in one process
+  procrastinate  throughput relative to procrastinate on PostgreSQL, at concurrency 8
+  latency        time from `add` to the start of the handler, and CPU usage of an idle worker
+  folder         CPU time per published file, in a large output folder relative to an empty one
+  backlog        time per job and peak memory, with a large backlog relative to a small one
 
-leasekit syncs once per job, in a transaction that completes one job and claims the next. huey syncs
-once, when it dequeues and deletes the job, and litequeue syncs twice. Neither of those two retries
-a job automatically after its worker dies, and neither uses fencing tokens.
+The jobs are empty, so only the cost of the queue is measured. Every queue syncs its commits to
+disk. The candidates run in alternating rounds, and each result is the median of the rounds,
+followed by their range. Measurements whose requirements are missing are reported and skipped.
 
-The script also measures one leasekit worker with jobs that publish a file, and with large tables.
+Timings do not affect the exit status. It is 1 if a worker fails, or if a job does not run exactly
+once or is not stored as done.
 """
 
 from __future__ import annotations
 
 import argparse
-import importlib.util
 import os
-import sqlite3
-import statistics
-import subprocess
 import sys
 import tempfile
-import time
-from contextlib import closing
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-PROJECT: Final = Path(__file__).resolve().parent.parent
-COMPARISON_ROUNDS: Final = 5  # each runs every queue, so that background load affects all equally
-SINGLE_WORKER_ROUNDS: Final = 3
-HOUR_MS: Final = 3_600_000
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-# Each program defines enqueue(count), and drain(on_done), which returns when the queue is empty.
-LEASEKIT: Final = """
-from leasekit import add, work
+from benchmarks.queue_latency import measure_latency
+from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
+from benchmarks.queue_scaling import measure_backlog, measure_folder
+from benchmarks.queue_throughput import compare_processes, compare_procrastinate, compare_threads
 
-def enqueue(count):
-    add(*map(str, range(count)), db="queue.db")
-
-def drain(on_done):
-    work(on_done, db="queue.db")
-"""
-LEASEKIT_WITH_OUTPUT: Final = """
-from leasekit import add, work
-
-def enqueue(count):
-    add(*map(str, range(count)), db="queue.db")
-
-def drain(on_done):
-    def handler(held):
-        held.output.write_text("x")
-        on_done(held)
-
-    work(handler, output="{name}.md", db="queue.db")
-"""
-HUEY: Final = """
-from huey import SqliteHuey
-
-huey = SqliteHuey(filename="queue.db", fsync=True, timeout=60)
-
-@huey.task()
-def job():
-    pass
-
-def enqueue(count):
-    for _ in range(count):
-        job()
-
-def drain(on_done):
-    while task := huey.dequeue():
-        huey.execute(task)
-        on_done(task)
-"""
-LITEQUEUE: Final = """
-from litequeue import LiteQueue
-
-queue = LiteQueue("queue.db", timeout=60)
-queue.conn.execute("PRAGMA synchronous = FULL")
-
-def enqueue(count):
-    for number in range(count):
-        queue.put(str(number))
-
-def drain(on_done):
-    while message := queue.pop():
-        queue.done(message.message_id)
-        on_done(message)
-"""
-# Appended to one of the programs above. Prints the number of jobs and the time of the last one.
-WORKER_MAIN: Final = """
-import os, sys, time
-
-stop_after = int(sys.argv[1])
-finish_times = []
-
-def report():
-    print(len(finish_times), max(finish_times, default=0.0), flush=True)
-
-def on_done(job):
-    finish_times.append(time.monotonic())
-    if len(finish_times) == stop_after:
-        report()
-        os._exit(0)  # SystemExit would count as a failed attempt
-
-print("ready", flush=True)
-sys.stdin.readline()
-drain(on_done)
-report()
-"""
-
-WITH_NUMBERS: Final = """
-WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < :count)
-"""
-INSERT_JOBS: Final = f"""{WITH_NUMBERS}
-INSERT INTO leases_job (name, state, due, attempts)
-SELECT :state || ' ' || n, :state, :due, 1 FROM numbers
-"""
-INSERT_COMPLETED_LEASES: Final = f"""{WITH_NUMBERS}
-INSERT INTO lease (resource, owner, epoch, deadline, result)
-SELECT 'done ' || n, 'worker-1', 1, 1, 'done' FROM numbers
-"""
+PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
+    "huey": compare_processes,
+    "threads": compare_threads,
+    "procrastinate": compare_procrastinate,
+    "latency": measure_latency,
+    "folder": measure_folder,
+    "backlog": measure_backlog,
+}
+FULL: Final = QueueSettings(
+    rounds=5,
+    throughput_jobs=1_000,
+    scaling_jobs=400,
+    latency_samples=15,
+    idle_round_seconds=2.0,
+    folder_files=50_000,
+    backlog_sizes=(1_000, 1_000_000),
+)
+QUICK: Final = QueueSettings(
+    rounds=1,
+    throughput_jobs=30,
+    scaling_jobs=20,
+    latency_samples=1,
+    idle_round_seconds=0.5,
+    folder_files=500,
+    backlog_sizes=(100, 2_000),
+)
 
 
 def main() -> None:
-    """Run the benchmarks, and print the results."""
+    """Run the selected parts, and print the results."""
+    options = parse_arguments()
+    settings = QUICK if options.quick else FULL
+    if options.jobs:
+        settings = settings._replace(throughput_jobs=options.jobs, scaling_jobs=options.jobs)
+    if options.folder:
+        tempfile.tempdir = os.path.abspath(options.folder)  # also moves the PostgreSQL server
+    if options.quick:
+        print("quick run: the sizes are too small for meaningful results")
+    for name in options.parts or PARTS:
+        with skip_if_unavailable(name):
+            PARTS[name](settings)
+
+
+def parse_arguments() -> argparse.Namespace:
+    """Parse and validate the command line."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--jobs", type=int, default=1000, help="jobs per run (default: 1000)")
-    parser.add_argument("--folder", help="database directory (default: the temporary directory)")
-    options = parser.parse_args()
-    compare_queues(options.jobs, options.folder)
-    measure_single_worker(options.jobs, options.folder)
-
-
-def compare_queues(jobs: int, root: str | None) -> None:
-    """Print the throughput of each installed queue."""
-    programs = {"leasekit": LEASEKIT}
-    for name, program in (("huey", HUEY), ("litequeue", LITEQUEUE)):
-        if importlib.util.find_spec(name):
-            programs[name] = program
-        else:
-            print(f"skipped {name}: not installed")
-    for workers in (1, 8):
-        print(f"throughput with {workers} worker(s)")
-        rounds = [
-            {
-                name: jobs_per_second(program, jobs, root, workers=workers)
-                for name, program in programs.items()
-            }
-            for _ in range(COMPARISON_ROUNDS)
-        ]
-        for name in programs:
-            rate = statistics.median(rates[name] for rates in rounds)
-            ratio = statistics.median(rates["leasekit"] / rates[name] for rates in rounds)
-            print(f"  {name:9} {rate:6.0f} jobs/s (leasekit is {ratio:.2f} times as fast)")
-
-
-def measure_single_worker(jobs: int, root: str | None) -> None:
-    """Print the throughput of leasekit with output files, and with large tables."""
-    print("leasekit with 1 worker")
-    rate = statistics.median(
-        jobs_per_second(LEASEKIT_WITH_OUTPUT, jobs, root) for _ in range(SINGLE_WORKER_ROUNDS)
+    parser.add_argument("parts", nargs="*", metavar="PART", help="parts to run (default: all)")
+    parser.add_argument("--quick", action="store_true", help="use small sizes, to test the script")
+    parser.add_argument(
+        "--jobs",
+        type=int,
+        metavar="N",
+        help=f"jobs per run (default: {FULL.throughput_jobs}; "
+        f"{FULL.scaling_jobs} for folder and backlog)",
     )
-    print(f"  {rate:.0f} jobs/s when each job publishes a file")
-    for finished, delayed in ((1_000, 0), (1_000_000, 0), (1_000_000, 100_000)):
-        rate = statistics.median(
-            jobs_per_second(LEASEKIT, jobs, root, finished=finished, delayed=delayed)
-            for _ in range(SINGLE_WORKER_ROUNDS)
-        )
-        job_ms = 1000 / rate
-        print(f"  {job_ms:.1f} ms per job with {finished:,} finished and {delayed:,} delayed jobs")
-
-
-def jobs_per_second(
-    program: str,
-    jobs: int,
-    root: str | None,
-    *,
-    workers: int = 1,
-    finished: int = 0,
-    delayed: int = 0,
-) -> float:
-    """Fill and drain a new queue under `root`, and return the total throughput of the workers."""
-    with tempfile.TemporaryDirectory(prefix="leases-bench-", dir=root) as directory:
-        start_program(f"{program}\nenqueue({jobs})", directory).communicate()
-        if finished:
-            add_inactive_jobs(Path(directory, "queue.db"), finished, delayed)
-        stop_after = jobs if delayed else 0  # do not wait for the delayed jobs; 0 means no limit
-        processes = [
-            start_program(program + WORKER_MAIN, directory, str(stop_after)) for _ in range(workers)
-        ]
-        for process in processes:
-            wait_until_ready(process)
-        started = time.monotonic()
-        for process in processes:
-            send_start_signal(process)
-        reports = []
-        for process in processes:
-            stdout, _ = process.communicate()
-            reports.append(stdout.split())
-        if sum(int(count) for count, _ in reports) != jobs:
-            raise SystemExit(
-                f"expected {jobs} completed jobs; (count, end time) per worker: {reports}"
-            )
-        return jobs / (max(float(end) for _, end in reports) - started)
-
-
-def start_program(program: str, directory: str, *arguments: str) -> subprocess.Popen[str]:
-    """Run Python source in a new process, with pipes for standard input and output."""
-    return subprocess.Popen(
-        [sys.executable, "-c", program, *arguments],
-        cwd=directory,
-        env={**os.environ, "PYTHONPATH": str(PROJECT)},
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    )
-
-
-def wait_until_ready(worker: subprocess.Popen[str]) -> None:
-    """Wait until a worker has finished starting up."""
-    if not (worker.stdout and worker.stdout.readline()):
-        raise SystemExit("a worker exited before it was ready")
-
-
-def send_start_signal(worker: subprocess.Popen[str]) -> None:
-    """Send the line that a worker waits for before it takes jobs."""
-    if worker.stdin:
-        worker.stdin.write("\n")
-        worker.stdin.flush()
-
-
-def add_inactive_jobs(path: Path, finished: int, delayed: int) -> None:
-    """Insert finished jobs, and jobs whose next attempt is due in an hour."""
-    due_ms = time.time_ns() // 1_000_000 + HOUR_MS
-    with closing(sqlite3.connect(path)) as connection, connection:
-        connection.execute(INSERT_JOBS, {"count": finished, "state": "done", "due": 1})
-        connection.execute(INSERT_COMPLETED_LEASES, {"count": finished})
-        if delayed:
-            connection.execute(INSERT_JOBS, {"count": delayed, "state": "open", "due": due_ms})
+    parser.add_argument("--folder", help="data directory (default: the temporary directory)")
+    options = parser.parse_intermixed_args()
+    # Before Python 3.12, `choices` rejects an empty list of positional arguments.
+    for name in options.parts:
+        if name not in PARTS:
+            parser.error(f"unknown part {name!r} (choose from {', '.join(PARTS)})")
+    if options.jobs is not None and options.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    if options.folder and not os.path.isdir(options.folder):
+        parser.error(f"--folder is not a directory: {options.folder!r}")
+    return options
 
 
 if __name__ == "__main__":

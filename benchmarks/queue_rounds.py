@@ -1,0 +1,70 @@
+"""Settings, alternating rounds and reporting shared by the parts of bench_queue.py."""
+
+from __future__ import annotations
+
+import importlib.util
+import statistics
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple, TypeVar
+
+Result = TypeVar("Result")
+
+
+class QueueSettings(NamedTuple):
+    """The size of a benchmark run."""
+
+    rounds: int
+    throughput_jobs: int
+    scaling_jobs: int
+    latency_samples: int  # per worker
+    idle_round_seconds: float
+    folder_files: int
+    backlog_sizes: tuple[int, int]  # the baseline first
+
+
+class MissingRequirement(Exception):
+    """A measurement needs a package, program or platform feature that is not available."""
+
+
+def require_package(name: str) -> None:
+    """Raise `MissingRequirement` unless the package is installed."""
+    if importlib.util.find_spec(name) is None:
+        raise MissingRequirement(f"{name} is not installed")
+
+
+@contextmanager
+def skip_if_unavailable(description: str) -> Iterator[None]:
+    """Report a `MissingRequirement` from the block, and continue after the block."""
+    try:
+        yield
+    except MissingRequirement as error:
+        print(f"skipped {description}: {error}", flush=True)
+
+
+def alternate(
+    candidates: Mapping[str, Callable[[], Result]], rounds: int
+) -> dict[str, list[Result]]:
+    """Run each candidate once per round, so that background load affects all of them equally."""
+    results: dict[str, list[Result]] = {name: [] for name in candidates}
+    order = list(candidates)
+    for _ in range(rounds):
+        for name in order:
+            results[name].append(candidates[name]())
+        order.reverse()
+    return results
+
+
+def ratios(values: Sequence[float], baseline: Sequence[float]) -> list[float]:
+    """Divide each round's value by the baseline of the same round."""
+    return [value / base for value, base in zip(values, baseline, strict=True)]
+
+
+def print_result(
+    label: str, values: Sequence[float], unit: str = "", *, digits: int = 2, target: str = ""
+) -> None:
+    """Print the median and the range of `values`, and the target if there is one."""
+    median = f"{statistics.median(values):.{digits}f}"
+    spread = f"({min(values):.{digits}f} to {max(values):.{digits}f})"
+    line = f"  {label:42} {median:>7} {unit:6} {spread:20}"
+    print(f"{line} target: {target}" if target else line.rstrip(), flush=True)

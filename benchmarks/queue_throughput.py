@@ -1,0 +1,94 @@
+"""Compare the throughput of leasekit with huey, litequeue and procrastinate.
+
+With one job at a time, leasekit syncs once per job, in a transaction that completes one job and
+claims the next. huey syncs once, when it dequeues and deletes the job, and litequeue syncs twice.
+Neither of those two retries a job automatically after its worker dies, and neither uses fencing
+tokens. procrastinate commits twice per job, and opens its connection pool before timing starts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from benchmarks import queue_programs as programs
+from benchmarks.queue_databases import DatabaseFactory, postgres_databases, sqlite_databases
+from benchmarks.queue_rounds import (
+    QueueSettings,
+    alternate,
+    print_result,
+    ratios,
+    require_package,
+    skip_if_unavailable,
+)
+from benchmarks.queue_runs import job_names, run_jobs
+
+CONCURRENCY: Final = 8
+HUEY_TARGET: Final = "at least 0.9"
+THREADS_TARGET: Final = "at least 2.0"
+PROCRASTINATE_TARGET: Final = "at least 1.5"
+
+
+def compare_processes(settings: QueueSettings) -> None:
+    """Compare workers that run one job at a time on SQLite."""
+    peers = {}
+    for name, program in (("huey", programs.HUEY), ("litequeue", programs.LITEQUEUE)):
+        with skip_if_unavailable(name):
+            require_package(name)
+            peers[name] = program
+    queues = {"leasekit": programs.LEASEKIT, **peers}
+    for processes in (1, CONCURRENCY):
+        print(f"huey: throughput on SQLite with {processes} worker process(es)")
+        with sqlite_databases() as new_database:
+            rates = _measure_rates(queues, new_database, settings, processes=processes)
+        for name in peers:
+            target = HUEY_TARGET if (name, processes) == ("huey", 1) else ""
+            print_result(
+                f"leasekit / {name}", ratios(rates["leasekit"], rates[name]), target=target
+            )
+
+
+def compare_threads(settings: QueueSettings) -> None:
+    """Compare one multithreaded worker on SQLite with huey."""
+    require_package("huey")
+    print(f"threads: throughput on SQLite with {CONCURRENCY} threads in one process")
+    queues = {"leasekit": programs.LEASEKIT, "huey": programs.HUEY}
+    with sqlite_databases() as new_database:
+        rates = _measure_rates(queues, new_database, settings, options={"concurrency": CONCURRENCY})
+    print_result("leasekit / huey", ratios(rates["leasekit"], rates["huey"]), target=THREADS_TARGET)
+
+
+def compare_procrastinate(settings: QueueSettings) -> None:
+    """Compare the threaded and the asyncio worker on PostgreSQL with procrastinate."""
+    require_package("procrastinate")
+    ours = {"leasekit threads": programs.LEASEKIT, "leasekit asyncio": programs.LEASEKIT_ASYNCIO}
+    queues = {**ours, "procrastinate": programs.PROCRASTINATE}
+    with postgres_databases() as new_database:
+        print(f"procrastinate: throughput on PostgreSQL at concurrency {CONCURRENCY}")
+        rates = _measure_rates(queues, new_database, settings, options={"concurrency": CONCURRENCY})
+    for name in ours:
+        speedups = ratios(rates[name], rates["procrastinate"])
+        print_result(f"{name} / procrastinate", speedups, target=PROCRASTINATE_TARGET)
+
+
+def _measure_rates(
+    queues: Mapping[str, str],
+    new_database: DatabaseFactory,
+    settings: QueueSettings,
+    *,
+    options: Mapping[str, object] | None = None,
+    processes: int = 1,
+) -> dict[str, list[float]]:
+    """Print and return the jobs per second of each queue's program, on a new database per run."""
+
+    def measure_rate(program: str) -> float:
+        names = job_names(settings.throughput_jobs)
+        run = run_jobs(program, new_database(), names, options=options, processes=processes)
+        return 1 / run.seconds_per_job
+
+    candidates = {name: partial(measure_rate, program) for name, program in queues.items()}
+    rates = alternate(candidates, settings.rounds)
+    for name, values in rates.items():
+        print_result(name, values, "jobs/s", digits=0)
+    return rates
