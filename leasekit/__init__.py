@@ -1,8 +1,8 @@
 """Automatically renewed leases, fenced file publishing and a job queue, built on `leases`.
 
 `hold` runs a block under a lease, and `edit` changes a shared file. `work` runs the jobs in a
-queue, which `add`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines` has
-asyncio versions of `hold`, `edit` and `work`.
+queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines`
+has asyncio versions of `hold`, `edit`, `add`, `work` and `result`.
 
 Durations are numbers of seconds or `datetime.timedelta` objects. The database stores deadlines as
 milliseconds of Unix time, so code that uses `leases` directly on the same database must use those
@@ -10,7 +10,7 @@ as its ticks.
 
 Every function takes `db`: the path of a SQLite file, a `sqlite:///` URL or a `postgresql://` URL.
 It defaults to the `LEASES_DB` environment variable, in which a path must be absolute or start with
-`~`. Only `edit` works without a database. Each database contains one queue.
+`~`. Only `edit` works without a database.
 
 In addition to the exceptions that it lists, every function can raise:
 
@@ -20,8 +20,9 @@ In addition to the exceptions that it lists, every function can raise:
   directory is missing or the user cannot write to it.
 - On PostgreSQL, `ServerError` or `OutcomeUnknown`, and `LeasesError` if psycopg is not installed.
 
-Functions that update the queue can also raise `TransactionConflict`. All exceptions that this
-package exports derive from `LeasesError` and can be pickled.
+Functions that use the queue can also raise `SchemaTooNew`, and those that update it can raise
+`TransactionConflict`. All exceptions that this package exports derive from `LeasesError` and can be
+pickled.
 """
 
 from importlib import import_module
@@ -33,6 +34,12 @@ from leasekit.errors import (
     Closed,
     Done,
     EtcdError,
+    JobConflict,
+    JobFailed,
+    JobNotFound,
+    JobUnfinished,
+    ResultUnavailable,
+    SchemaTooNew,
     ServerBusy,
     ServerError,
     Taken,
@@ -47,8 +54,10 @@ if TYPE_CHECKING:
     from leasekit.files.edit import edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
-    from leasekit.queue.api import add, cancel, forget, retry, status
-    from leasekit.queue.worker import work
+    from leasekit.queue.api import add, cancel, forget, retry
+    from leasekit.queue.results import result
+    from leasekit.queue.status import status
+    from leasekit.queue.work import work
 
 __all__ = [
     "Cancelled",
@@ -58,9 +67,15 @@ __all__ = [
     "EtcdError",
     "Fenced",
     "Held",
+    "JobConflict",
+    "JobFailed",
+    "JobNotFound",
+    "JobUnfinished",
     "LeaseLost",
     "LeasesError",
     "OutcomeUnknown",
+    "ResultUnavailable",
+    "SchemaTooNew",
     "ServerBusy",
     "ServerError",
     "Taken",
@@ -71,6 +86,7 @@ __all__ = [
     "edit",
     "forget",
     "hold",
+    "result",
     "retry",
     "status",
     "work",
@@ -79,8 +95,10 @@ __all__ = [
 # These are imported on first use, so that `leases run` starts faster.
 _LAZY_EXPORTS: Final = {
     "edit": "files.edit",
-    **dict.fromkeys(("add", "cancel", "forget", "retry", "status"), "queue.api"),
-    "work": "queue.worker",
+    **dict.fromkeys(("add", "cancel", "forget", "retry"), "queue.api"),
+    "result": "queue.results",
+    "status": "queue.status",
+    "work": "queue.work",
     # Not in __all__: they require psycopg, and `import *` must work without it.
     **dict.fromkeys(("Refused", "Unanswered"), "postgres.driver"),
 }

@@ -24,6 +24,7 @@ SUBCOMMANDS: Final = {
     "edit": "change a shared file without overwriting concurrent changes",
     "add": "add jobs to the queue",
     "work": "run a command for each job in the queue",
+    "result": "print the result of a job",
     "status": "show the jobs in the queue and the leases that are held",
     "cancel": "cancel jobs or revoke leases",
     "retry": "requeue jobs that were cancelled or given up",

@@ -1,4 +1,4 @@
-"""Versions of `hold`, `edit` and `work` for asyncio.
+"""Versions of `hold`, `edit`, `add`, `work` and `result` for asyncio.
 
     from leasekit.coroutines import hold, work
 
@@ -21,28 +21,30 @@ from __future__ import annotations
 
 import asyncio
 import os
-import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from functools import cache, partial, wraps
 from inspect import getdoc, iscoroutinefunction
 from itertools import count
 from types import TracebackType
-from typing import Final, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
 
-from leasekit.backends.retry import POLL_SECONDS, RetryPolicy
+from leasekit.backends.retry import RetryPolicy
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
 from leasekit.lease.block import Held
 from leasekit.lease.hold import hold as blocking_hold
-from leasekit.queue import handlers
-from leasekit.queue.attempt import Attempt
-from leasekit.queue.outcomes import Failure
+from leasekit.queue import api
+from leasekit.queue.async_executor import AsyncExecutor
+from leasekit.queue.results import ResultPoller
+from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.queue.settings import check_concurrency, check_settings
+from leasekit.queue.sigterm import handle_sigterm
 from leasekit.queue.worker import LogReporter, Worker
 
-__all__ = ["Done", "Held", "Taken", "edit", "hold", "work"]
+__all__ = ["Done", "Held", "Taken", "add", "edit", "hold", "result", "work"]
 
 _Result = TypeVar("_Result")
 _Held = TypeVar("_Held", bound=Held, covariant=True)
@@ -51,12 +53,13 @@ _Parameters = ParamSpec("_Parameters")
 # SQLite has one writer at a time, so more threads would only compete with the event loop. Each hold
 # stays on one of them, because a connection belongs to the thread that opened it.
 HOLD_THREADS: Final = 3
-MAX_CONCURRENT_JOBS: Final = 50
+RESULT_THREAD: Final = HOLD_THREADS  # one more, on whose connection all calls of `result` poll
+DEFAULT_CONCURRENCY: Final = 10
 _hold_counter: Final = count()
 
 
 @cache
-def _hold_thread(pid: int, index: int) -> ThreadPoolExecutor:
+def _shared_thread(pid: int, index: int) -> ThreadPoolExecutor:
     """Return one of the shared threads. `pid` is in the cache key because of forks."""
     return ThreadPoolExecutor(1)
 
@@ -103,7 +106,7 @@ class _AsyncHold(Generic[_Held]):
         self._in_use = False
 
     async def __aenter__(self) -> _Held:
-        thread = _hold_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
+        thread = _shared_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
         holding = await _run_in(thread, self._create)  # validation accesses the file system
         retry = RetryPolicy(holding.wait)
         while True:
@@ -180,33 +183,101 @@ the arguments are validated on entering the block. Waiting for another holder ca
 """
 
 
+async def add(
+    *names: str,
+    payload: object = None,
+    queue: str = DEFAULT_QUEUE,
+    delay: float | timedelta = 0.0,
+    priority: int = 0,
+    db: str | os.PathLike[str] | None = None,
+) -> int:
+    """Add jobs to a queue in one transaction, as `leasekit.add` does, with the same exceptions.
+
+    If the call is cancelled, the jobs may still be added. Repeating it is safe.
+
+    Args:
+        *names: Job names.
+        payload: The input of each job, as JSON of at most 1 MiB.
+        queue: Name of the queue.
+        delay: Seconds until the jobs become due.
+        priority: Of the jobs that are due, those with the highest priority run first.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The number of jobs that were added.
+    """
+    return await asyncio.to_thread(
+        api.add, *names, payload=payload, queue=queue, delay=delay, priority=priority, db=db
+    )
+
+
+async def result(
+    name: str, *, wait: float | timedelta = 0.0, db: str | os.PathLike[str] | None = None
+) -> Any:
+    """Return the result of a job, as `leasekit.result` does, with the same exceptions.
+
+    Waiting can be cancelled. All waiting calls share one thread and one server connection.
+
+    Args:
+        name: Name of the job, in any queue.
+        wait: Seconds to wait for an unfinished job or an unavailable database.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The job's result, decoded from JSON.
+    """
+    poller = ResultPoller(name, wait, db)
+    thread = _shared_thread(os.getpid(), RESULT_THREAD)
+    connection = ExitStack()
+    try:
+        thread.submit(connection.enter_context, poller.backend.keep_connected())
+        while (delay := await asyncio.wrap_future(thread.submit(poller.poll))) is not None:
+            await asyncio.sleep(delay)
+    finally:
+        with suppress(RuntimeError):  # the interpreter is exiting
+            thread.submit(connection.close)
+    return poller.value
+
+
 async def work(
     function: Callable[[Held], Awaitable[object]],
     *,
+    queue: str = DEFAULT_QUEUE,
+    concurrency: int | None = None,
+    forever: bool = False,
+    grace: float | timedelta | None = None,
     output: str | os.PathLike[str] | None = None,
     attempts: int = 5,
     ttl: float | timedelta = 30.0,
     limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
-    together: int = 10,
+    together: int = DEFAULT_CONCURRENCY,
 ) -> list[str]:
-    """Await `function` for each job in the queue, running up to `together` jobs concurrently.
+    """Await `function` for each job in a queue, running up to `concurrency` jobs at once.
 
-    Retries, publishing and exceptions are as in `leasekit.work`. Execution is at-least-once, and
-    completion is recorded once.
+    Order, results, retries, publishing and exceptions are as in `leasekit.work`. Execution is
+    at-least-once, and completion is recorded once.
 
     Cancelling this coroutine cancels the running handlers. Their jobs are requeued, without
-    counting the attempts, before the cancellation propagates.
+    counting the attempts, before the cancellation propagates. SIGTERM is handled as in
+    `leasekit.work`, and the handlers are also cancelled when the grace period ends. Without
+    `grace`, that applies only if `forever` or `concurrency` is given.
 
     Args:
         function: The handler, a coroutine function that is called with a `Held` for each attempt.
+            Its return value is the job's `result`.
+        queue: Name of the queue to serve.
+        concurrency: Maximum number of jobs to run at once, from 1 to 256. The default is 10.
+        forever: Whether to wait for new jobs when none are left, instead of returning.
+        grace: Seconds that running jobs get to finish after SIGTERM. It requires the event loop to
+            run on the main thread.
         output: Path pattern of each job's output file, which must contain `{name}`.
         attempts: Maximum number of attempts per job, counted across all workers. At least 1.
         ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
         limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
             `held.lost` is set and the attempt can no longer succeed. The handler is not cancelled.
         db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
-        together: Maximum number of concurrent jobs, from 1 to 50.
+        together: An alias of `concurrency`.
 
     Returns:
         The names of the jobs that this call gave up.
@@ -219,112 +290,20 @@ async def work(
     """
     if not iscoroutinefunction(function):
         raise TypeError(f"function must be a coroutine function, not {function!r}")
-    if type(together) is not int:
-        raise TypeError(f"together must be an int, not {type(together).__name__}")
-    if not 1 <= together <= MAX_CONCURRENT_JOBS:
-        raise ValueError(f"together must be from 1 to {MAX_CONCURRENT_JOBS}, not {together}")
-    stopping = threading.Event()
-
-    def sleep(seconds: float) -> None:
-        """Sleep in the worker's thread, which task cancellation does not reach."""
-        if stopping.wait(seconds):
-            raise asyncio.CancelledError
-
-    worker = Worker(
+    check_concurrency("together", together)
+    if concurrency is not None and together not in (concurrency, DEFAULT_CONCURRENCY):
+        raise TypeError("together is an alias of concurrency; pass only one of them")
+    settings = check_settings(
+        queue=queue,
+        concurrency=together if concurrency is None else concurrency,
+        forever=forever,
+        grace=grace,
         output=output,
         attempts=attempts,
         ttl=ttl,
         limit=limit,
         db=db,
-        reporter=LogReporter(),
-        sleep=sleep,
     )
-    with ThreadPoolExecutor(1) as thread:
-        await _AsyncWorker(worker, function, thread, stopping).run(together)
-    return worker.given_up
-
-
-class _AsyncWorker:
-    """Runs handlers in concurrent tasks, and makes all calls to one `Worker` in one thread."""
-
-    def __init__(
-        self,
-        worker: Worker,
-        function: Callable[[Held], Awaitable[object]],
-        thread: ThreadPoolExecutor,
-        stopping: threading.Event,
-    ) -> None:
-        self._worker = worker
-        self._function = function
-        self._thread = thread
-        self._stopping = stopping
-        self._polling = asyncio.Lock()
-
-    async def run(self, concurrency: int) -> None:
-        """Run jobs until the queue is drained or one task raises an exception."""
-        tasks = [asyncio.create_task(self._run_jobs()) for _ in range(concurrency)]
-        try:
-            for finished in asyncio.as_completed(tasks):
-                await finished
-        finally:
-            self._stopping.set()
-            for task in tasks:
-                task.cancel()
-            try:
-                await asyncio.gather(*tasks, return_exceptions=True)
-            finally:
-                await _run_in(self._thread, self._worker.close)
-
-    async def _run_jobs(self) -> None:
-        """Run one job after another."""
-        attempt = await _run_in(self._thread, self._start_next) or await self._wait_for_job()
-        while attempt:
-            try:
-                failure = await self._run_handler(attempt.held)
-            except BaseException as error:
-                await _run_in(self._thread, partial(attempt.abort, error))
-                raise
-            attempt = await _run_in(self._thread, partial(self._advance, attempt, failure))
-            attempt = attempt or await self._wait_for_job()
-
-    async def _wait_for_job(self) -> Attempt | None:
-        async with self._polling:  # one idle task polls, and the others queue behind it
-            while not self._stopping.is_set():
-                if attempt := await _run_in(self._thread, self._start_next):
-                    return attempt
-                if await _run_in(self._thread, self._worker.is_queue_drained):
-                    break
-                await asyncio.sleep(POLL_SECONDS)
-        return None
-
-    async def _run_handler(self, held: Held) -> Failure | None:
-        """Await the handler; the counterpart of `handlers.run_handler`."""
-        try:
-            result = await self._function(held)
-        except asyncio.CancelledError as error:
-            await asyncio.sleep(0)  # if all tasks were cancelled at once, let `run` notice first
-            if self._stopping.is_set():
-                raise
-            return Failure("the handler raised CancelledError", error, stops_worker=True)
-        except BaseException as error:
-            if failure := handlers.failure_from(error):
-                return failure
-            raise
-        handlers.check_result(result)
-        return None
-
-    # These methods run in the worker's thread.
-
-    def _advance(self, attempt: Attempt, failure: Failure | None) -> Attempt | None:
-        """Finish one attempt and start the next, with a single switch between threads."""
-        self._worker.finish(attempt, failure)
-        if self._stopping.is_set():
-            self._worker.flush()  # now, because other handlers may take long to stop
-            return None
-        return self._start_next()
-
-    def _start_next(self) -> Attempt | None:
-        while not self._stopping.is_set() and (attempt := self._worker.claim_next()):
-            if self._worker.start(attempt):
-                return attempt
-        return None
+    worker = Worker(settings, LogReporter())
+    with handle_sigterm(worker, settings, by_default=settings.forever or concurrency is not None):
+        return await AsyncExecutor(worker, function).run()

@@ -116,6 +116,92 @@ class Changed(LeasesError):
         return f"{self.file!r} was not replaced because {self.reason}; {ours}"
 
 
+class JobConflict(LeasesError, ValueError):
+    """`add` was refused because a job of that name has a different payload or queue.
+
+    No job was added. Use a new name, or `forget` the existing job once it has finished. This
+    exception is also a `ValueError`.
+
+    Attributes:
+        name: Name of the existing job.
+        reason: What differs, as text for display.
+    """
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(name, reason)
+        self.name, self.reason = name, reason
+
+    def __str__(self) -> str:
+        return f"{self.name!r} already exists {self.reason}; no job was added"
+
+
+class JobNotFound(LeasesError, LookupError):
+    """No job has this name: it was never added, or it was forgotten. Also a `LookupError`.
+
+    Attributes:
+        name: The name that was looked up.
+    """
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.name = name
+
+    def __str__(self) -> str:
+        return f"{self.name!r} is not in the queue"
+
+
+class JobUnfinished(LeasesError):
+    """The job has no result yet, because it is waiting, running or about to be retried.
+
+    Attributes:
+        name: Name of the job.
+    """
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.name = name
+
+    def __str__(self) -> str:
+        return f"{self.name!r} has not finished"
+
+
+class JobFailed(LeasesError):
+    """The job has no result, because it was given up or cancelled. `retry` requeues it.
+
+    Attributes:
+        name: Name of the job.
+        state: `"given up"` or `"cancelled"`.
+        reason: The latest error, or `None` if there was none.
+    """
+
+    def __init__(self, name: str, state: str, reason: str | None) -> None:
+        super().__init__(name, state, reason)
+        self.name, self.state, self.reason = name, state, reason
+
+    def __str__(self) -> str:
+        return f"{self.name!r} was {self.state}" + (f": {self.reason}" if self.reason else "")
+
+
+class ResultUnavailable(LeasesError):
+    """The job succeeded, but its result was not stored because it is not JSON or is too large.
+
+    Attributes:
+        name: Name of the job.
+        reason: Why the result was not stored.
+    """
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(name, reason)
+        self.name, self.reason = name, reason
+
+    def __str__(self) -> str:
+        return f"{self.name!r} is done, but has no result: {self.reason}"
+
+
+class SchemaTooNew(LeasesError):
+    """A later release has migrated the queue. Upgrade this installation to use the database."""
+
+
 class ServerError(LeasesError):
     """The PostgreSQL server is unreachable or rejected an operation.
 

@@ -38,8 +38,8 @@ EXTRA_NAMES = {
     ],
     "leasekit": [
         "files.edit.HeldCopy",
-        "queue.api.Job",
-        "queue.api.Status",
+        "queue.status.Job",
+        "queue.status.Status",
         "Refused",
         "Unanswered",
     ],

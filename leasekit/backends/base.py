@@ -8,15 +8,16 @@ with a `leasekit.backends.retry.RetryPolicy`.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, Protocol
 
-from leases import Lease, LeaseRow, Leases, Sink, SinkRow
+from leases import Lease, Leases, Sink
 
 BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
 FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
-QUEUE_TABLE: Final = "leases_job"
+QUEUE_TABLE: Final = "leases_queue"
+OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.queue.schema`
 
 Parameters = Mapping[str, str | int | None]
 Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its parameters
@@ -31,6 +32,7 @@ class Dialect(dict[str, str]):
         {tables}                      a relation with the `name` of each existing table
         {for_update}                  locks the selected rows until the transaction ends
         {skip_locked}                 the same, but skips rows that are already locked
+        {lock_schema}                 a query that excludes other schema changes
 
     Statements for `Session.execute_for_names` can also use `SELECT {each_name} {from_names}` and
     `WHERE column {in_names}`. Any other placeholder is a parameter of that name. PostgreSQL's
@@ -52,27 +54,39 @@ class Snapshot(NamedTuple):
     results: list[list[Row]]
 
 
+class BulkChange(NamedTuple):
+    """The argument of `Session.execute_for_names`."""
+
+    names: Sequence[str]
+    statements: Sequence[str]
+    parameters: Parameters
+    # A query for the same names, and a function that can raise an exception to roll back. They
+    # examine the rows that the first statement skipped, and may be omitted if it skipped none.
+    check: tuple[str, Callable[[Iterable[Row]], None]] | None = None
+    is_exclusive: bool = True  # whether it must not run at the same time as any other bulk change
+
+
 class Transaction(Protocol):
     """A write transaction that has run its queries; `results` has the rows of each.
 
-    Every update is a compare-and-swap. If the row has changed, `TransactionConflict` is raised,
-    either immediately or at the commit, and the whole transaction is rolled back.
+    Statements may be deferred until the commit, so the caller cannot read their effects.
     """
 
     now: int
     results: list[list[Row]]
 
-    def create(self, statement: str) -> None:
-        """Run a `CREATE ... IF NOT EXISTS` statement."""
+    def change_schema(self, statements: Iterable[str]) -> None:
+        """Run DDL, without a limit on how long it takes."""
 
-    def update_row(self, statement: str, parameters: Parameters) -> None:
-        """Run a statement that must change a row."""
+    def execute(self, statement: str, parameters: Parameters) -> None:
+        """Run a statement that may change any number of rows."""
 
-    def update_lease(self, old: LeaseRow, new: LeaseRow) -> None:
-        """Replace a row of the lease table."""
+    def update_rows(self, statement: str, rows: Sequence[Parameters]) -> None:
+        """Run a compare-and-swap once for each set of parameters.
 
-    def update_sink(self, old: SinkRow, new: SinkRow) -> None:
-        """Replace a row of the sink."""
+        If one of them changes no row, `TransactionConflict` is raised, either immediately or at the
+        commit, and the whole transaction is rolled back.
+        """
 
 
 class Session(Protocol):
@@ -98,12 +112,8 @@ class Session(Protocol):
     def transaction(self, *queries: Query) -> AbstractContextManager[Transaction]:
         """Begin a transaction and run `queries`. Commit it durably when the block ends."""
 
-    def execute_for_names(self, table: str, names: Iterable[str], *statements: str) -> list[int]:
-        """Run statements for many names in one transaction; return each one's changed row count.
-
-        Calls with the same `table` exclude each other. The statements may also modify the lease
-        table and the sink.
-        """
+    def execute_for_names(self, change: BulkChange) -> list[int]:
+        """Run statements for many names in one transaction; return each one's changed row count."""
 
     def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
         """Renew leases, and yield each renewed one with its new deadline.
@@ -141,6 +151,9 @@ class Backend(Protocol):
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""
+
+    def keep_connected(self) -> AbstractContextManager[object]:
+        """Let the calling thread's `read` calls share one server connection during a block."""
 
 
 def clock() -> int:

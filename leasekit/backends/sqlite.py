@@ -8,12 +8,13 @@ import sqlite3
 import stat
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache
 from typing import Final
 
 from leasekit.backends.base import (
     BUSY_TIMEOUT_SECONDS,
+    BulkChange,
     Dialect,
     Parameters,
     Query,
@@ -22,7 +23,7 @@ from leasekit.backends.base import (
     clock,
 )
 from leasekit.errors import TransactionConflict
-from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseRow, LeaseTable, SinkRow, is_mounted
+from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseTable, is_mounted
 
 SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database
 
@@ -35,6 +36,7 @@ DIALECT: Final = Dialect(
     # A write transaction locks the whole database.
     for_update="",
     skip_locked="",
+    lock_schema="SELECT 1",
     # Each statement runs once per name.
     each_name=":name",
     from_names="",
@@ -86,6 +88,10 @@ class SQLiteBackend:
                     return snapshot
         return self._read("mode=ro", queries)
 
+    def keep_connected(self) -> AbstractContextManager[object]:
+        """Do nothing: a connection that stays open would create -wal and -shm files."""
+        return nullcontext()
+
     def _read(self, uri_parameters: str, queries: Iterable[Query]) -> Snapshot:
         now = clock()
         with connect(self.address, uri_parameters) as connection:
@@ -104,13 +110,12 @@ class _SessionLeaseTable(LeaseTable):
         """Return the rows of a query."""
         return self._db.query(statement, **parameters)
 
-    def execute_batch(self, statements: Iterable[str], rows: Sequence[Parameters]) -> list[int]:
-        """Run each statement for all rows in one transaction; return the changed row counts.
+    def execute_in_block(self, statement: str, rows: Iterable[Parameters]) -> int:
+        """Run a statement for all rows in the open `together` block; return the changed row count.
 
-        Unlike SQL in a `together` block, the statements may change leases and fences.
+        Unlike the block's own SQL, the statement may change leases and fences.
         """
-        with self.together():
-            return [self._db.execute_in_block(statement, rows) for statement in statements]
+        return self._db.execute_in_block(statement, rows)
 
 
 class SQLiteSession:
@@ -140,12 +145,28 @@ class SQLiteSession:
     def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
         with self.leases.together() as connection:
-            yield SQLiteTransaction(self, connection, queries)
+            yield SQLiteTransaction(self.leases, connection, queries)
 
-    def execute_for_names(self, table: str, names: Iterable[str], *statements: str) -> list[int]:
+    def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction, which locks every table."""
-        rows = [{"name": name} for name in names]
-        return self.leases.execute_batch(map(render_sql, statements), rows)
+        with self.leases.together() as connection:
+            shared = {**change.parameters, "now": clock()}
+
+            def for_each_name() -> Iterator[Parameters]:
+                return ({**shared, "name": name} for name in change.names)
+
+            counts = [
+                self.leases.execute_in_block(render_sql(statement), for_each_name())
+                for statement in change.statements
+            ]
+            if change.check and counts[0] < len(change.names):
+                template, check_rows = change.check
+                check_rows(
+                    row
+                    for parameters in for_each_name()
+                    for row in connection.execute(render_sql(template), parameters).fetchall()
+                )
+            return counts
 
     def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
         """Renew leases one by one: SQLite has no row locks, and a renewal needs no sync."""
@@ -177,53 +198,28 @@ class SQLiteSession:
 
 
 class SQLiteTransaction:
-    """Implements `Transaction`. Leases and fences change only through the library's own calls."""
+    """Implements `Transaction`."""
 
     def __init__(
-        self, session: SQLiteSession, connection: sqlite3.Connection, queries: Iterable[Query]
+        self, table: _SessionLeaseTable, connection: sqlite3.Connection, queries: Iterable[Query]
     ) -> None:
-        self._leases = session.leases
-        self._sink = session.sink
+        self._table = table
         self._connection = connection
         self.now = clock()
         self.results = _run_queries(connection, queries, self.now)
 
-    def create(self, statement: str) -> None:
-        """Create a table or an index."""
-        self._connection.execute(render_sql(statement))
+    def change_schema(self, statements: Iterable[str]) -> None:
+        """Run DDL."""
+        for statement in statements:
+            self._connection.execute(render_sql(statement))
 
-    def update_row(self, statement: str, parameters: Parameters) -> None:
-        """Run a statement that must change a row."""
-        if self._connection.execute(render_sql(statement), parameters).rowcount == 0:
-            raise TransactionConflict
+    def execute(self, statement: str, parameters: Parameters) -> None:
+        """Run a statement that may change any number of rows."""
+        self._table.execute_in_block(render_sql(statement), [{**parameters, "now": self.now}])
 
-    def update_lease(self, old: LeaseRow, new: LeaseRow) -> None:
-        """Release, claim or complete the lease, as needed to turn `old` into `new`."""
-        leases, now = self._leases, self.now
-        has_new_epoch = new.epoch > old.epoch
-        is_released = new.deadline == 0
-        succeeded = True
-        if old.deadline > now and (has_new_epoch or is_released):
-            succeeded = leases.release(_as_lease(old), now=now)
-        if has_new_epoch:
-            ttl_ms = max(1, new.deadline - now)
-            lease = leases.claim(new.resource, new.owner, now=now, ttl=ttl_ms, above=new.epoch - 1)
-            succeeded = lease is not None  # which it cannot be if the old lease is still held
-            if is_released:
-                leases.release(_as_lease(new), now=now)
-        if succeeded and new.result is not None:
-            succeeded = leases.complete(_as_lease(new), new.result, now=now)
-        if not succeeded:
-            raise TransactionConflict
-
-    def update_sink(self, old: SinkRow, new: SinkRow) -> None:
-        """Raise the fence or write the value, as needed to turn `old` into `new`."""
-        is_same_write = (new.epoch, new.seq, new.value) == (old.epoch, old.seq, old.value)
-        if new.value is None or is_same_write:
-            outcome = self._sink.seal(new.resource, new.fence)
-        else:
-            outcome = self._sink.write(new.resource, new.epoch, new.value, seq=new.seq)
-        if outcome not in ("sealed", "written"):
+    def update_rows(self, statement: str, rows: Sequence[Parameters]) -> None:
+        """Run a statement that must change one row for each set of parameters."""
+        if self._table.execute_in_block(render_sql(statement), rows) != len(rows):
             raise TransactionConflict
 
 
@@ -265,10 +261,6 @@ def _run_queries(
         connection.execute(render_sql(template), {**parameters, "now": now}).fetchall()
         for template, parameters in queries
     ]
-
-
-def _as_lease(row: LeaseRow) -> Lease:
-    return Lease(row.resource, row.owner, row.epoch, row.deadline)
 
 
 def _check_writable(path: str) -> None:

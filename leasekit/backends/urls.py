@@ -108,7 +108,12 @@ def locate_existing(db: str | os.PathLike[str] | None = None) -> Backend:
     Otherwise a mistyped path would look like an empty database.
     """
     backend = locate(db)
-    if not retry_briefly(backend.exists):
+    retry_briefly(lambda: require_existing(backend))
+    return backend
+
+
+def require_existing(backend: Backend) -> None:
+    """Raise FileNotFoundError if the database does not exist."""
+    if not backend.exists():
         missing = "database has no lease tables" if backend.is_server else "no such database"
         raise FileNotFoundError(errno.ENOENT, missing, backend.address)
-    return backend

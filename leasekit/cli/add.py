@@ -2,28 +2,37 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Sequence
 from io import BufferedIOBase
 from typing import Final, cast
 
 from leasekit.backends.suspension import allow_suspension
+from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.name_lists import read_exact, read_lines
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.queue import api
+from leasekit.queue import api, values
+from leasekit.queue.schema import DEFAULT_QUEUE
 
+USAGE: Final = """\
+[--payload JSON|@FILE] [--queue Q] [--delay TIME]
+                  [--priority N] [--db PATH] [-q] [-0 | NAME ...]"""
 DESCRIPTION: Final = """\
-Add jobs to the queue. A name that is already in the queue is left unchanged,
-even if it is done, so give each run of a recurring job its own name."""
+Add jobs to a queue. Names are unique across queues. A job that already exists
+with the same payload and queue is left unchanged, even if it is done, so give
+each run of a recurring job its own name."""
 EPILOG: Final = """\
 exit status:
     0  all names are in the queue
-    2  invalid arguments or an invalid name; no job was added
+    2  invalid arguments, or a name exists with a different payload or queue;
+       no job was added
   125  database error
 
 examples:
   leases add report/2026-12-02 report/2026-12-03
+  leases add summary/42 --payload '{"url": "https://example.com"}'
   find . -name '*.csv' -print0 | leases add -0"""
 
 
@@ -31,13 +40,61 @@ class AddOptions(NameOptions):
     """The arguments of `leases add`."""
 
     null: bool
+    payload: str | None
+    queue: str
+    delay: float
+    priority: int
 
 
 def add(argv: Sequence[str]) -> int:
     """Run `leases add` and return its exit status."""
-    parser = create_parser("add", "[--db PATH] [-q] [-0 | NAME ...]", DESCRIPTION, EPILOG)
+    options = _parse(argv)
+    with usage_errors():
+        payload = _read_payload(options.payload)
+        names = options.names or _read_names(options)
+        added = api.add(
+            *names,
+            payload=payload,
+            queue=options.queue,
+            delay=options.delay,
+            priority=options.priority,
+            db=options.db,
+        )
+    if added < len(names):
+        options.note(f"{len(names) - added} of {len(names)} names were already in the queue")
+    return 0
+
+
+def _parse(argv: Sequence[str]) -> AddOptions:
+    parser = create_parser("add", USAGE, DESCRIPTION, EPILOG)
     name_help = "job name (default: read one name per line from standard input)"
     parser.add_argument("names", metavar="NAME", nargs="*", help=name_help)
+    parser.add_argument(
+        "--payload",
+        metavar="JSON|@FILE",
+        help="input of each job, up to 1 MiB; @FILE reads it from a file, and @- from standard "
+        "input (default: null)",
+    )
+    parser.add_argument(
+        "--queue",
+        default=DEFAULT_QUEUE,
+        metavar="Q",
+        help="queue to add the jobs to (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--delay",
+        type=parse_duration,
+        default=0.0,
+        metavar="TIME",
+        help="time until the jobs become due, such as 90, 5min or 1h30m (default: 0)",
+    )
+    parser.add_argument(
+        "--priority",
+        type=int,
+        default=0,
+        metavar="N",
+        help="jobs with a higher priority run first (default: %(default)s)",
+    )
     parser.add_argument(
         "--null",
         action="store_true",
@@ -50,12 +107,27 @@ def add(argv: Sequence[str]) -> int:
     options = parser.parse_args([*expanded, *argv[options_end:]], AddOptions())
     if options.null and options.names:
         parser.error("-0 reads standard input, and cannot be combined with NAME")
-    with usage_errors():
-        names = options.names or _read_names(options)
-        added = api.add(*names, db=options.db)
-    if added < len(names):
-        options.note(f"{len(names) - added} of {len(names)} names were already in the queue")
-    return 0
+    if options.payload == "@-" and not options.names:
+        parser.error("--payload @- reads standard input, so it requires a NAME")
+    return options
+
+
+def _read_payload(argument: str | None) -> object:
+    """Return the value of --payload. Raise ValueError if it is unreadable or not JSON."""
+    if argument is None:
+        return None
+    if not argument.startswith("@"):
+        return values.decode("--payload", os.fsencode(argument))  # refuses invalid UTF-8
+    path = argument.removeprefix("@")
+    try:
+        with (
+            allow_suspension(),
+            open(0 if path == "-" else path, "rb", closefd=path != "-") as file,
+        ):
+            content = file.read(values.MAX_SOURCE_BYTES + 1)
+    except OSError as error:
+        raise ValueError(f"cannot read the payload from {path!r}: {error.strerror}") from None
+    return values.decode(f"the payload in {path!r}", content)
 
 
 def _read_names(options: AddOptions) -> list[str]:

@@ -3,6 +3,8 @@
 With a controlling terminal, COMMAND stays in this process group, so it can read the terminal and
 receives Ctrl-C directly. If `leases` has to terminate it, its descendants are terminated too.
 Without a terminal, COMMAND gets its own process group, which is terminated after COMMAND exits.
+
+The functions that wait are generators, so that one thread can supervise several commands.
 """
 
 from __future__ import annotations
@@ -11,10 +13,11 @@ import errno
 import os
 import signal
 import time
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Generator, Mapping
+from contextlib import ExitStack, suppress
+from enum import Enum, auto
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from leasekit.backends.suspension import allow_suspension
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
@@ -37,6 +40,28 @@ STAT_STATE: Final = 0
 STAT_PARENT: Final = 1
 STAT_GROUP: Final = 2
 STAT_START_TIME: Final = 19
+
+
+class Wait(Enum):
+    """What a supervising generator yields. It is resumed with a signal to forward, or with 0."""
+
+    FOR_SIGNAL = auto()  # resume it after `Signals.poll`
+    FOR_EXIT = auto()  # resume it shortly; it has no use for signals
+
+
+_Result = TypeVar("_Result")
+Supervision = Generator[Wait, int, _Result]
+_FileAction = tuple[int | str, ...]
+
+
+class Streams(NamedTuple):
+    """Where COMMAND's standard streams differ from ours."""
+
+    has_empty_stdin: bool = False
+    has_stdout_as_output: bool = False  # its standard output goes to `held.output`
+
+
+INHERITED_STREAMS: Final = Streams()
 
 
 class InvalidArguments(CommandError):
@@ -90,7 +115,7 @@ class _Child:
         exited_pid, status = os.waitpid(self._pid, os.WNOHANG)
         return os.waitstatus_to_exitcode(status) if exited_pid else None
 
-    def terminate_remaining(self) -> None:
+    def terminate_remaining(self) -> Supervision[None]:
         """Terminate the processes that COMMAND left, and wait unless they survive SIGKILL.
 
         These are its process group or, in a terminal, its descendants at the first `terminate`.
@@ -99,7 +124,7 @@ class _Child:
             if self._killed_at and time.monotonic() > self._killed_at + KILL_GRACE_SECONDS:
                 break
             self.terminate()
-            time.sleep(EXIT_POLL_SECONDS)
+            yield Wait.FOR_EXIT
 
     def group_members(self) -> list[int]:
         """Return the live processes of COMMAND's group, which in a terminal is also ours."""
@@ -120,45 +145,67 @@ class _Child:
         return any(processes[process].state != ZOMBIE for process in self._tree & processes.keys())
 
 
-def run_child(
+def run_to_end(supervision: Supervision[_Result], signals: Signals) -> _Result:
+    """Supervise a single command, and return the generator's result."""
+    try:
+        wait = next(supervision)
+        while True:
+            if wait is Wait.FOR_SIGNAL:
+                wait = supervision.send(signals.poll())
+            else:
+                time.sleep(EXIT_POLL_SECONDS)
+                wait = supervision.send(0)
+    except StopIteration as stop:
+        result: _Result = stop.value
+        return result
+
+
+def supervise_child(
     command: list[str],
     environment: Mapping[str, str],
     signals: Signals,
     held: Held,
     warn: Callable[[str], None],
-    *,
-    inherit_stdin: bool = True,
-) -> int:
+    streams: Streams = INHERITED_STREAMS,
+) -> Supervision[int]:
     """Run COMMAND and return its exit status, or -N if signal N killed it.
 
-    Once `held.lost` is set, COMMAND gets SIGTERM, and SIGKILL after the grace period. Without
-    `inherit_stdin`, its standard input is /dev/null, unless ours is a terminal. Raise CommandError
-    if it cannot be started, or if a background process may have left its output incomplete.
+    Once `held.lost` is set, COMMAND gets SIGTERM, and SIGKILL after the grace period. Raise
+    CommandError if it cannot be started, or if a background process may have left its output
+    incomplete.
     """
     signals.defer()
     has_own_group = not has_terminal()
-    inherit_stdin = inherit_stdin or os.isatty(0)
-    pid = _spawn(
-        command,
-        environment,
-        signals.original_mask,
-        has_own_group=has_own_group,
-        inherit_stdin=inherit_stdin,
-    )
+    with ExitStack() as descriptors:
+        actions: list[_FileAction] = []
+        if streams.has_stdout_as_output:
+            # Open it here, because posix_spawn would report a failure as a missing program.
+            output = os.open(held.output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
+            descriptors.callback(os.close, output)
+            actions.append((os.POSIX_SPAWN_DUP2, output, 1))
+        if streams.has_empty_stdin:
+            actions.append((os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0))
+        pid = _spawn(
+            command, environment, signals.original_mask, actions, has_own_group=has_own_group
+        )
     child = _Child(pid, has_own_group=has_own_group)
     while (status := child.poll()) is None:
-        if signum := signals.poll():
+        if signum := (yield Wait.FOR_SIGNAL):
             child.send_signal(signum)
         if held.lost.is_set():
             child.terminate()
     try:
         if status == 0 and not held.lost.is_set():
             if held.output:
-                _wait_for_writers(child, signals, held, warn)
-            elif not _wait_while(child.is_running, BACKGROUND_WAIT_SECONDS, signals, held):
+                yield from _wait_for_writers(child, signals, held, warn)
+            elif not (
+                yield from _wait_while(child.is_running, BACKGROUND_WAIT_SECONDS, signals, held)
+            ):
                 warn(TERMINATED_WARNING)
-    finally:
-        child.terminate_remaining()
+    except (Exception, Interrupted):  # not `finally`, because a closed generator cannot yield
+        yield from child.terminate_remaining()
+        raise
+    yield from child.terminate_remaining()
     with allow_suspension():  # apply a stop signal that COMMAND caused just before exiting
         pass
     return status
@@ -166,7 +213,7 @@ def run_child(
 
 def _wait_for_writers(
     child: _Child, signals: Signals, held: Held, warn: Callable[[str], None]
-) -> None:
+) -> Supervision[None]:
     """Let background processes finish the output; raise CommandError if they may not have.
 
     A process that outlasts the wait and shows no sign of writing, such as an SSH tunnel, does not
@@ -184,10 +231,11 @@ def _wait_for_writers(
         is_running = child.is_running() if child.has_own_group else bool(_background_pids())
         return is_running or output.is_open_for_writing()
 
-    if _wait_while(_may_write, WRITER_WAIT_SECONDS, signals, held) or held.lost.is_set():
+    have_ended = yield from _wait_while(_may_write, WRITER_WAIT_SECONDS, signals, held)
+    if have_ended or held.lost.is_set():
         return
     was_open = output.is_open_for_writing() or output.may_be_open_in(_background_pids())
-    child.terminate_remaining()
+    yield from child.terminate_remaining()
     if was_open or not output.was_finished_at_exit():
         raise CommandError(
             ExitStatus.FAILED,
@@ -204,7 +252,7 @@ def _wait_for_writers(
 
 def _wait_while(
     condition: Callable[[], bool], seconds: float, signals: Signals, held: Held
-) -> bool:
+) -> Supervision[bool]:
     """Return True once `condition` is false, or False on a timeout or a lost lease.
 
     Raise Interrupted if a signal requests shutdown during the wait.
@@ -214,7 +262,7 @@ def _wait_while(
     while condition():
         if held.lost.is_set() or time.monotonic() > deadline:
             return False
-        signals.poll()
+        yield Wait.FOR_SIGNAL
         if signals.received != earlier_signal:
             raise Interrupted(signals.received)
     return True
@@ -224,14 +272,13 @@ def _spawn(
     command: list[str],
     environment: Mapping[str, str],
     mask: set[int],
+    file_actions: list[_FileAction],
     *,
     has_own_group: bool,
-    inherit_stdin: bool,
 ) -> int:
     """Start a program as a shell would, passing on inherited descriptors. Return its PID."""
     spawn = partial(os.posix_spawnp, setpgroup=0) if has_own_group else os.posix_spawnp
-    if not inherit_stdin:
-        spawn = partial(spawn, file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)])
+    spawn = partial(spawn, file_actions=file_actions)
     # Python ignores these two, and a child would inherit it.
     spawn = partial(spawn, setsigmask=mask, setsigdef=(signal.SIGPIPE, signal.SIGXFSZ))
     program = command[0]

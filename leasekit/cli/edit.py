@@ -13,7 +13,7 @@ from shlex import quote
 from typing import Final
 
 from leasekit.backends.retry import POLL_SECONDS
-from leasekit.cli.child import run_child
+from leasekit.cli.child import run_to_end, supervise_child
 from leasekit.cli.execution import (
     SPAWN_STATUS_HELP,
     SYNTAX_HELP,
@@ -195,7 +195,9 @@ def _merge(
             raise_for_status(-signum)
 
     def run_git(command: list[str], environment: Mapping[str, str]) -> int:
-        status = run_child(command, environment, signals, held, options.note)
+        status = run_to_end(
+            supervise_child(command, environment, signals, held, options.note), signals
+        )
         stop_if_requested()
         if any(status == -signal.Signals[name] for name in FORWARDED_SIGNALS):
             raise_for_status(status)  # an interruption, whereas a crash is a failed merge

@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
-from leasekit.cli.child import run_child
+from leasekit.cli.child import Streams, Supervision, run_to_end, supervise_child
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
 from leasekit.cli.options import Options, create_parser, parse_leading_options
@@ -29,7 +29,8 @@ SPAWN_STATUS_HELP: Final = f"""\
   {ExitStatus.NOT_EXECUTABLE:3}  COMMAND could not be executed
   {ExitStatus.NOT_FOUND:3}  COMMAND was not found"""
 MISSING_OUTPUT_MESSAGE: Final = """\
-COMMAND succeeded but did not create $LEASE_OUTPUT; try: sh -c '... > "$LEASE_OUTPUT"'"""
+COMMAND succeeded but did not create $LEASE_OUTPUT; add --stdout, or try: \
+sh -c '... > "$LEASE_OUTPUT"'"""
 
 
 class CommandOptions(Options):
@@ -37,6 +38,7 @@ class CommandOptions(Options):
 
     command: list[str]
     output: str | None
+    stdout = False
     ttl: float
     limit: float | None
 
@@ -61,6 +63,11 @@ def create_command_parser(
     if output:
         metavar, help_text = output
         parser.add_argument("--output", metavar=metavar, help=help_text)
+        parser.add_argument(
+            "--stdout",
+            action="store_true",
+            help="make the standard output of COMMAND the --output file",
+        )
     parser.add_argument(
         "--ttl",
         type=parse_duration,
@@ -92,6 +99,8 @@ def parse_command(
         parser.error(f"expected {expected}")
     if options.output is None and substitute(options.command, {"{output}": "-"}) != options.command:
         parser.error("the {output} placeholder requires --output")
+    if options.stdout and options.output is None and options.command:
+        parser.error("--stdout requires --output")
     if warning := literal_placeholder_warning(options.command):
         options.note(warning)
 
@@ -100,17 +109,27 @@ class CommandFailed(CommandError):
     """COMMAND ran, but exited with a non-zero status or did not create its output."""
 
 
-def run_command(
-    options: CommandOptions, held: Held, signals: Signals, *, inherit_stdin: bool = True
-) -> None:
-    """Run COMMAND under a lease. Return if it succeeded, or if `held.lost` stopped it.
+def run_command(options: CommandOptions, held: Held, signals: Signals) -> None:
+    """Run COMMAND under a lease; see `supervise_command`."""
+    run_to_end(supervise_command(options, held, signals, {}), signals)
+
+
+def supervise_command(
+    options: CommandOptions,
+    held: Held,
+    signals: Signals,
+    variables: Mapping[str, str],
+    *,
+    has_empty_stdin: bool = False,
+) -> Supervision[None]:
+    """Run COMMAND with additional variables. Return if it succeeded, or if `held.lost` stopped it.
 
     Raise CommandError if it failed or could not be started, and Interrupted if SIGINT killed it.
     """
     command, environment = _prepare_command(options.command, held)
-    status = run_child(
-        command, environment, signals, held, options.note, inherit_stdin=inherit_stdin
-    )
+    environment.update(variables)
+    streams = Streams(has_empty_stdin, has_stdout_as_output=options.stdout)
+    status = yield from supervise_child(command, environment, signals, held, options.note, streams)
     if held.lost.is_set():
         return  # the hold or attempt reports the reason instead of publishing
     raise_for_status(status)
@@ -119,7 +138,7 @@ def run_command(
 
 
 def raise_for_status(status: int) -> None:
-    """Raise CommandFailed or Interrupted unless a status from `run_child` means success."""
+    """Raise CommandFailed or Interrupted unless a status from `supervise_child` means success."""
     if status == -signal.SIGINT:
         raise Interrupted(signal.SIGINT)
     if status:

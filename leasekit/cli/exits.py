@@ -19,6 +19,7 @@ class ExitStatus(IntEnum):
     """The exit statuses that are not COMMAND's own."""
 
     USAGE = 2
+    NO_RESULT = 65  # EX_DATAERR in sysexits.h
     TAKEN = 75  # EX_TEMPFAIL in sysexits.h
     LOST = 76
     GIVEN_UP = 123  # as in xargs(1) when some invocations fail

@@ -5,18 +5,18 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import QUEUE_TABLE, Backend
+from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.sqlite import connect, idle_version
-from leasekit.queue import sql
+from leasekit.backends.sqlite import connect, idle_version, render_sql
+from leasekit.queue import schema, sql
 from leases import LARGEST, LeasesError
 
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem
 MAX_EXAMPLE_LENGTH: Final = 120  # characters
 DEFAULT_MARGIN: Final = 1000  # of `leases reconcile`
-LIST_TABLES: Final = f"SELECT name FROM {{tables}} WHERE name IN ('lease', 'sink', '{QUEUE_TABLE}')"
 
 _Rows = list[tuple[Any, ...]]
 
@@ -80,7 +80,7 @@ _RULES: Final = (
         is_damage=True,
     ),
     _ConsistencyRule(
-        {"lease", "sink", QUEUE_TABLE},
+        {"lease", "sink", OLD_QUEUE_TABLE},  # that table exists in every version of the queue
         sql.LIST_LOST_ATTEMPTS,
         "jobs whose latest attempt is missing from the lease table or the sink",
         "{!r}: attempt epoch {}, lease epoch {}, fence {}",
@@ -101,7 +101,6 @@ _CONSTRAINTS: Final = {
     "sink": """typeof(fence) = 'integer' AND fence >= 1
         AND typeof(epoch) = 'integer' AND epoch BETWEEN 0 AND fence
         AND typeof(seq) = 'integer' AND seq >= 0 AND (value IS NULL) = (epoch = 0)""",
-    QUEUE_TABLE: sql.ROW_IS_VALID,
 }
 
 
@@ -112,13 +111,13 @@ def check_database(backend: Backend) -> CheckReport:
     """
     if not backend.is_server:
         return check_file(backend.address)
-    return retry_briefly(lambda: _check_server(backend))
+    return retry_briefly(lambda: schema.read_any_version(backend, partial(_check_server, backend)))
 
 
-def _check_server(backend: Backend) -> CheckReport:
-    tables = {name for (name,) in backend.read((LIST_TABLES, {})).results[0]}
+def _check_server(backend: Backend, version: int) -> CheckReport:
+    tables = {name for (name,) in backend.read((schema.LIST_TABLES, {})).results[0]}
     return _check_consistency(
-        tables, lambda queries: backend.read(*((query, {}) for query in queries)).results
+        tables, version, lambda queries: backend.read(*((query, {}) for query in queries)).results
     )
 
 
@@ -141,9 +140,13 @@ def check_file(path: str) -> CheckReport:
 
 def lost_attempts(backend: Backend) -> list[tuple[str, int]]:
     """Return the name and epoch of each job whose latest attempt the lease table has lost."""
-    if not backend.read((sql.HAS_QUEUE, {})).results[0]:
-        return []
-    (rows,) = backend.read((sql.LIST_LOST_ATTEMPTS, {})).results
+
+    def read(version: int) -> _Rows:
+        if version == schema.NO_QUEUE:
+            return []
+        return backend.read((schema.for_version(sql.LIST_LOST_ATTEMPTS, version), {})).results[0]
+
+    rows = schema.read_any_version(backend, read)
     return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
 
 
@@ -160,15 +163,22 @@ def _check_snapshot(path: str, uri_parameters: str) -> CheckReport:
         connection.text_factory = lambda data: data.decode(errors="backslashreplace")
         try:
             connection.execute("BEGIN")
-            listed = connection.execute(LIST_TABLES.format(tables="sqlite_master"))
+            listed = connection.execute(render_sql(schema.LIST_TABLES))
             tables = {name for (name,) in listed}
             errors, notes = _check_integrity(connection, tables)
-            if errors := errors or _check_constraints(connection, tables):
+            if errors:
                 return _corrupt(errors)  # further queries could return anything
             if not tables:
                 raise NoLeaseTables(f"{path!r} contains no lease tables")
+            version = schema.version_of(
+                tables, lambda: connection.execute(schema.GET_VERSION).fetchone()[0]
+            )
+            if errors := _check_constraints(connection, tables, version):
+                return _corrupt(errors)
             report = _check_consistency(
-                tables, lambda queries: [connection.execute(query).fetchall() for query in queries]
+                tables,
+                version,
+                lambda queries: [connection.execute(query).fetchall() for query in queries],
             )
             return report._replace(notes=[*notes, *report.notes])
         except Exception as error:
@@ -198,20 +208,24 @@ def _check_integrity(
     return [line for line in lines if line not in ("ok", "*** in database main ***")], notes
 
 
-def _check_constraints(connection: sqlite3.Connection, tables: set[str]) -> list[str]:
+def _check_constraints(connection: sqlite3.Connection, tables: set[str], version: int) -> list[str]:
+    queue_table = OLD_QUEUE_TABLE if version == schema.OLD_VERSION else QUEUE_TABLE
     return [
         f"CHECK constraint failed in {table}"
-        for table, constraint in _CONSTRAINTS.items()
+        for table, constraint in {**_CONSTRAINTS, queue_table: sql.ROW_IS_VALID}.items()
         if table in tables
         and connection.execute(f"SELECT 1 FROM {table} WHERE NOT ({constraint}) LIMIT 1").fetchall()
     ]
 
 
-def _check_consistency(tables: set[str], read: Callable[[list[str]], list[_Rows]]) -> CheckReport:
+def _check_consistency(
+    tables: set[str], version: int, read: Callable[[list[str]], list[_Rows]]
+) -> CheckReport:
     """Apply the consistency rules; `read` must run all its queries on one snapshot."""
     rules = [rule for rule in _RULES if rule.tables <= tables]
     queries = [
-        f"SELECT *, count(*) OVER () FROM ({rule.query}) AS found ORDER BY 1 LIMIT {MAX_EXAMPLES}"
+        f"SELECT *, count(*) OVER () FROM ({schema.for_version(rule.query, version)}) AS found "
+        f"ORDER BY 1 LIMIT {MAX_EXAMPLES}"
         for rule in rules
     ]
     inconsistencies = list[Problem]()

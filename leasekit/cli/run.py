@@ -29,8 +29,9 @@ from leasekit.lease.hold import Holding, hold
 from leases import LeaseLost
 
 USAGE: Final = """\
-NAME [--output FILE] [--once] [--ttl TIME] [--wait TIME]
-                  [--limit TIME] [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
+NAME [--output FILE [--stdout]] [--once] [--ttl TIME]
+                  [--wait TIME] [--limit TIME] [--db PATH] [-q]
+                  [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
 Acquire the lease on NAME, run COMMAND, and release the lease.
 
@@ -58,7 +59,7 @@ exit status: that of COMMAND (128 + N if signal N killed it), or:
 {SPAWN_STATUS_HELP}
 
 example:
-  leases run report --output report.md -- sh -c 'date > "$LEASE_OUTPUT"'"""
+  leases run report --output report.md --stdout -- date"""
 
 
 class RunOptions(CommandOptions):

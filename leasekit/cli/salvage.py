@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Any, Final
 
-from leasekit.backends.base import QUEUE_TABLE
+from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
@@ -45,6 +45,7 @@ ROW_VERSIONS: Final = {
     "lease": ("resource", "({0}.epoch, {0}.result IS NOT NULL)"),
     "sink": ("resource", "({0}.fence, {0}.epoch, {0}.seq)"),
     QUEUE_TABLE: ("name", ROW_VERSION),
+    OLD_QUEUE_TABLE: ("name", ROW_VERSION),
 }
 GARBLED_SCHEMA_ERRORS: Final = "Could not decode", "syntax error", "unrecognized token"
 INVALID_TEXT: Final = object()
@@ -131,7 +132,9 @@ def _create_objects(
 def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: str) -> int:
     """Copy the valid, readable rows of a table, and return the number of rows in the copy."""
     names = [name for (name,) in target.execute("SELECT name FROM pragma_table_info(?)", (table,))]
-    if table == QUEUE_TABLE:
+    if table == OLD_QUEUE_TABLE and "name" not in names:
+        return 0  # the empty table that a migration leaves under this name
+    if table in (QUEUE_TABLE, OLD_QUEUE_TABLE):
         names = names[1:]  # renumber: after a lost write, two jobs can have the same number
     columns = ", ".join(map(_quote, names))
     placeholders = ", ".join("?" * len(names))

@@ -28,9 +28,15 @@ class Signals:
     block exits normally raises Interrupted.
 
     Signals that were ignored at startup, as under `nohup`, stay ignored, also in COMMAND.
+
+    With `grace_seconds`, a deferred SIGTERM only starts a grace period, and is not forwarded.
     """
 
     received = 0  # the first shutdown signal that `poll` has consumed
+
+    def __init__(self, grace_seconds: float | None = None) -> None:
+        self.grace_deadline: float | None = None  # by the monotonic clock, once SIGTERM has arrived
+        self._grace_seconds = grace_seconds
 
     def __enter__(self) -> Signals:
         forwarded = [signal.Signals[name] for name in FORWARDED_SIGNALS]
@@ -58,9 +64,17 @@ class Signals:
         pending = {
             n
             for n in signal.sigpending() & self._handled
-            if signal.Signals(n).name in SHUTDOWN_SIGNALS
+            if signal.Signals(n).name in SHUTDOWN_SIGNALS and not self._starts_grace(n)
         }
         return self.received or min(pending, default=0)
+
+    def _starts_grace(self, signum: int) -> bool:
+        """Return whether a signal starts the grace period, and if so start it, at most once."""
+        if signum != signal.SIGTERM or self._grace_seconds is None:
+            return False
+        if self.grace_deadline is None:
+            self.grace_deadline = time.monotonic() + self._grace_seconds
+        return True
 
     def sleep(self, seconds: float) -> None:
         """Sleep while no COMMAND is running. Raise Interrupted for a new or earlier signal."""
@@ -77,7 +91,7 @@ class Signals:
             signum = min(signal.sigpending() & self._awaited, default=0)
         if signum in deferred_signals:
             suspend(signum)
-        if signum in self._handled or self.received:
+        if (signum in self._handled and not self._starts_grace(signum)) or self.received:
             raise Interrupted(self.received or signum)
 
     def defer(self) -> None:
@@ -101,7 +115,7 @@ class Signals:
             from_keyboard = has_terminal()
         if signum in deferred_signals:
             suspend(signum)
-        if signum not in self._handled:
+        if signum not in self._handled or self._starts_grace(signum):
             return 0
         name = signal.Signals(signum).name
         if name in SHUTDOWN_SIGNALS:

@@ -16,8 +16,9 @@ from leasekit.backends.urls import locate
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.messages import escape_unprintable, print_message
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.queue import api
-from leasekit.queue.api import Job
+from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.queue.status import Job
+from leasekit.queue.status import status as read_status
 
 DESCRIPTION: Final = """\
 Show the number of jobs in each state, the jobs that are not done, and leases
@@ -25,7 +26,7 @@ that are held outside the queue. Does not modify the database. On a terminal,
 the table is shortened to fit one screen unless NAME is given."""
 EPILOG: Final = """\
 states:
-  waiting     queued for its first attempt, or its retry delay has not passed
+  waiting     queued for its first attempt, or its delay has not passed
   running     a worker holds the job's lease
   free again  an attempt failed or its lease expired; a worker can take it now
   done        completion is recorded
@@ -34,7 +35,7 @@ states:
   held        not a job, but leased, for example by `leases run`
 
 The "time left" column shows when the lease expires unless it is renewed
-(running, held), or when the retry delay ends (waiting).
+(running, held), or when the delay ends (waiting).
 
 exit status:
     0  the status was printed, even if jobs have failed
@@ -45,7 +46,17 @@ MAX_ROWS: Final = 15  # in an abbreviated table, so that it fits on one screen w
 MIN_TABLE_WIDTH: Final = 80
 MAX_NAME_WIDTH: Final = 30  # in an abbreviated table
 FIXED_COLUMNS_WIDTH: Final = 35  # state, attempts, time left, and the gaps between all columns
-STATE_ORDER: Final = "running", "held", "free again", "given up", "cancelled", "waiting", "done"
+MAX_QUEUE_WIDTH: Final = 12  # in an abbreviated table
+STATE_ORDER: Final = (
+    "running",
+    "held",
+    "free again",
+    "unknown",
+    "given up",
+    "cancelled",
+    "waiting",
+    "done",
+)
 TIME_UNITS: Final = (86400, "d"), (3600, "h"), (60, "min")
 
 
@@ -54,16 +65,20 @@ class StatusOptions(NameOptions):
 
     done: bool
     json: bool
+    queue: str | None
 
 
 @allow_suspension()  # it takes no write lock, and may block on a pager that Ctrl-Z has stopped
 def status(argv: Sequence[str]) -> int:
     """Run `leases status` and return its exit status."""
     parser = create_parser(
-        "status", "[--db PATH] [--json] [--done] [NAME ...]", DESCRIPTION, EPILOG
+        "status", "[--db PATH] [--queue Q] [--json] [--done] [NAME ...]", DESCRIPTION, EPILOG
     )
     parser.add_argument(
         "names", metavar="NAME", nargs="*", help="show only these names, even if they are done"
+    )
+    parser.add_argument(
+        "--queue", metavar="Q", help="show only the jobs of this queue (default: all queues)"
     )
     parser.add_argument("--done", action="store_true", help="also list the jobs that are done")
     parser.add_argument(
@@ -73,15 +88,18 @@ def status(argv: Sequence[str]) -> int:
     )
     options = parser.parse_args(argv, StatusOptions())
     with usage_errors():
-        report = api.status(*options.names, done=options.done, db=options.db)
+        report = read_status(*options.names, done=options.done, queue=options.queue, db=options.db)
     if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
         options.note(f"writes to the database are blocked: {lock_holder}")
     unknown = {*options.names} - {job.name for job in report.jobs}
     for name in sorted(unknown):
-        print_message(f"{name!r} is not in the queue and is not held")
+        where = "the queue and is not held" if options.queue is None else f"queue {options.queue!r}"
+        print_message(f"{name!r} is not in {where}")
     exit_status = ExitStatus.USAGE if unknown else 0
     if options.json:
-        jobs = [job._asdict() for job in report.jobs]
+        jobs = [
+            {**job._asdict(), "queue": job.queue, "priority": job.priority} for job in report.jobs
+        ]
         print(json.dumps({"counts": report.counts, "jobs": jobs}))
         return exit_status
     if isinstance(sys.stdout, io.TextIOWrapper):
@@ -102,13 +120,14 @@ def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
     shown = sorted(jobs, key=lambda job: STATE_ORDER.index(job.state))
     if abbreviate:
         shown = shown[:MAX_ROWS]
-    rows = [("name", "state", "attempts", "time left", "worker or error")]
+    rows = [("name", "queue", "state", "attempts", "time left", "worker or error")]
     for job in shown:
         detail = job.owner if job.state in ("running", "held") else job.reason
         attempts = "" if job.state == "held" else str(job.attempts)
         rows.append(
             (
                 escape_unprintable(job.name),
+                escape_unprintable(job.queue or ""),
                 job.state,
                 attempts,
                 _format_duration(job.seconds),
@@ -118,15 +137,24 @@ def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
     name_width = min(
         MAX_NAME_WIDTH if abbreviate else MIN_TABLE_WIDTH, max(_width(name) for name, *_ in rows)
     )
+    has_named_queues = any(job.queue not in (None, DEFAULT_QUEUE) for job in shown)
+    queue_width = max(_width(queue) for _, queue, *_ in rows)
+    if abbreviate:
+        queue_width = min(queue_width, MAX_QUEUE_WIDTH)
     table_width = max(MIN_TABLE_WIDTH, get_terminal_size().columns)
-    for name, state, attempts, time_left, detail in rows:
+    for name, queue, state, attempts, time_left, detail in rows:
+        start = _pad(_elide_middle(name, name_width) if abbreviate else name, name_width)
+        if has_named_queues:
+            start += "  " + _pad(_elide_middle(queue, queue_width), queue_width)
         if abbreviate:
-            name = _elide_middle(name, name_width)
-            detail = _truncate(detail, table_width - name_width - FIXED_COLUMNS_WIDTH)
-        padding = " " * (name_width - _width(name))
-        yield f"{name}{padding}  {state:10}  {attempts:>8}  {time_left:>9}  {detail}".rstrip()
+            detail = _truncate(detail, table_width - _width(start) - FIXED_COLUMNS_WIDTH)
+        yield f"{start}  {state:10}  {attempts:>8}  {time_left:>9}  {detail}".rstrip()
     if len(jobs) > len(shown):
         yield f"and {len(jobs) - len(shown):,} more; use --json to list all"
+
+
+def _pad(text: str, width: int) -> str:
+    return text + " " * (width - _width(text))
 
 
 def _format_duration(seconds: float | None) -> str:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Sequence
-from functools import partial
 from typing import Final
 
-from leasekit.cli.child import InvalidArguments
+from leasekit.cli.command_executor import CommandExecutor
+from leasekit.cli.durations import parse_duration
 from leasekit.cli.execution import (
     COMMAND_ENVIRONMENT_HELP,
     SPAWN_STATUS_HELP,
@@ -14,23 +15,23 @@ from leasekit.cli.execution import (
     CommandOptions,
     create_command_parser,
     parse_command,
-    run_command,
 )
-from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
+from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
 from leasekit.cli.messages import print_message
 from leasekit.cli.signals import Signals
-from leasekit.lease.block import Held
-from leasekit.queue.names import NAME_PLACEHOLDER
-from leasekit.queue.outcomes import Failure
+from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.queue.settings import MAX_CONCURRENCY, check_settings
 from leasekit.queue.worker import Worker
 
 USAGE: Final = """\
-[--output PATTERN] [--attempts N] [--ttl TIME] [--limit TIME]
-                   [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
+[--queue Q] [-j N] [--forever] [--grace TIME]
+                   [--output PATTERN [--stdout]] [--attempts N] [--ttl TIME]
+                   [--limit TIME] [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
-Run COMMAND for each job in the queue, one job at a time. Start several workers
-to run jobs in parallel. Each exits when all jobs are done, given up or
-cancelled. Requires a POSIX system.
+Run COMMAND for each job in a queue, highest priority first. Any number of
+workers can share a queue. Without --forever, each exits when all its jobs are
+done, given up or cancelled. Shows its progress if standard error is a terminal.
+Requires a POSIX system.
 
 A job is done when COMMAND exits with status 0 and its --output, if any, is
 published. If COMMAND fails or exceeds --limit, or the worker dies, the job is
@@ -42,9 +43,13 @@ a job can run again even with --attempts 1.
 
 positional arguments:
   COMMAND           program to run, followed by its arguments; its standard
-                    input is /dev/null unless the worker's is a terminal"""
+                    input is /dev/null, unless the worker's is a terminal and
+                    it runs one job at a time"""
 EPILOG: Final = f"""\
 {COMMAND_ENVIRONMENT_HELP}
+  LEASE_ATTEMPT number of this attempt, from 1
+  LEASE_PAYLOAD path of a file that contains the job's payload as JSON
+  LEASE_RESULT  path to which COMMAND may write the job's result as JSON
 
 {SYNTAX_HELP}
 
@@ -57,38 +62,46 @@ exit status: 128 + N if signal N stopped the worker, or:
 
 example:
   leases add monday tuesday
-  leases work --output '{{name}}.md' -- sh -c 'date > "$LEASE_OUTPUT"'"""
+  leases work -j 2 --output '{{name}}.md' --stdout -- date"""
 
 
 class WorkOptions(CommandOptions):
     """The arguments of `leases work`."""
 
+    queue: str
+    concurrency: int
+    forever: bool
+    grace: float | None
     attempts: int
 
 
 def work(argv: Sequence[str]) -> int:
     """Run `leases work` and return its exit status."""
     options = _parse(argv)
-    signals = Signals()
     with usage_errors():
-        worker = Worker(
+        settings = check_settings(
+            queue=options.queue,
+            concurrency=options.concurrency,
+            forever=options.forever,
+            grace=options.grace,
             output=options.output,
             attempts=options.attempts,
             ttl=options.ttl,
             limit=options.limit,
             db=options.db,
-            reporter=_StderrReporter(options),
-            sleep=signals.sleep,
         )
-
-    with signals:
+    worker = Worker(settings, _StderrReporter(options))
+    with Signals(settings.grace_seconds) as signals:
         signals.defer()  # for the whole run, so that no signal interrupts a transaction
-        exists = worker.retry.call(worker.backend.exists)
-        given_up = worker.run(
-            partial(_execute, options, signals), after_attempt=partial(_stop_if_requested, signals)
-        )
-    if not exists:
-        options.note(f"no jobs have been added to {worker.backend.address!r}")
+        executor = CommandExecutor(worker, settings, options, signals)
+        if not worker.wait_for_database():
+            options.note(f"no jobs have been added to {settings.backend.address!r}")
+        given_up = worker.run(executor)
+        executor.progress.finish()
+        if signum := signals.shutdown_signal():
+            raise Interrupted(signum)
+        if signals.grace_deadline is not None:
+            raise Interrupted(signal.SIGTERM)
     return ExitStatus.GIVEN_UP if given_up else 0
 
 
@@ -101,6 +114,27 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
         ),
     )
     parser = create_command_parser("work", USAGE, DESCRIPTION, EPILOG, output=output)
+    parser.add_argument(
+        "--queue", default=DEFAULT_QUEUE, metavar="Q", help="queue to serve (default: %(default)s)"
+    )
+    parser.add_argument(
+        "-j",
+        "--concurrency",
+        type=int,
+        default=1,
+        metavar="N",
+        help=f"number of jobs to run at once, up to {MAX_CONCURRENCY} (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--forever", action="store_true", help="wait for new jobs instead of exiting"
+    )
+    parser.add_argument(
+        "--grace",
+        type=parse_duration,
+        metavar="TIME",
+        help="on SIGTERM, claim no more jobs and let the running ones finish for this long, then "
+        "stop them as --limit does (default: forward SIGTERM at once)",
+    )
     parser.add_argument(
         "--attempts",
         type=int,
@@ -124,32 +158,3 @@ class _StderrReporter:
 
     def warning(self, message: str, error: BaseException | None = None) -> None:
         print_message(message)
-
-
-def _execute(options: WorkOptions, signals: Signals, held: Held) -> Failure | None:
-    """Run COMMAND for one job. Return the job's own failure; raise what must stop the worker."""
-    try:
-        run_command(options, held, signals, inherit_stdin=False)
-    except Interrupted as interrupted:
-        _stop_if_requested(signals)
-        # Only COMMAND received SIGINT, and it could do so again after every restart.
-        return Failure("killed by SIGINT", interrupted, stops_worker=True)
-    except CommandError as error:
-        _stop_if_requested(signals)
-        cannot_start = (
-            error.status in (ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE) and error.message
-        )
-        depends_on_job = options.command[0] == NAME_PLACEHOLDER or isinstance(
-            error, InvalidArguments
-        )
-        if cannot_start and not depends_on_job:
-            raise  # every other job would fail in the same way
-        return Failure(error.message or f"exit status {error.status}")
-    except Exception as error:
-        return Failure.from_exception(error)
-    return None
-
-
-def _stop_if_requested(signals: Signals) -> None:
-    if signum := signals.shutdown_signal():
-        raise Interrupted(signum) from None

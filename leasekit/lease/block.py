@@ -18,26 +18,39 @@ if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.files.publish import StagedFile
 
 
-class Held(NamedTuple):
-    """The lease that a `hold` block or a `work` handler runs under. A named tuple.
+class _HeldFields(NamedTuple):
+    name: str
+    epoch: int
+    lost: threading.Event
+    output: Path | Any  # `Path | None` would make type checkers demand a test at each use
+
+
+class Held(_HeldFields):
+    """The lease that a `hold` block or a `work` handler runs under.
+
+    It is a named tuple of `name`, `epoch`, `lost` and `output`. The other attributes are not part
+    of the tuple.
 
     Attributes:
         name: Name of the lease or job.
         epoch: The fencing token. Send it with each write to another store, so that the store can
             reject writes from superseded workers. It does not change during the work.
         lost: A `threading.Event` that is set when the work should stop because its result will be
-            discarded: the lease was taken over or revoked, `limit` has passed, or the database has
-            been unavailable for too long. Detection takes time, so an unset event does not prove
-            that the lease is still held.
+            discarded: the lease was taken over or revoked, `limit` has passed, the worker is
+            stopping, or the database has been unavailable for too long. Detection takes time, so an
+            unset event does not prove that the lease is still held.
         output: The `pathlib.Path` to write the new file to, or `None` if no `output` was given. It
             has the target's file name, is in a private staging directory, and does not exist until
             the work creates it.
+        payload: The job's payload, decoded from JSON for each attempt. `None` if it has none, and
+            in a `hold` block.
+        attempt: The number of this attempt at the job, from 1. An attempt that is not counted, for
+            example because its worker was stopped, does not raise it, and `retry` resets it. Always
+            1 in a `hold` block.
     """
 
-    name: str
-    epoch: int
-    lost: threading.Event
-    output: Path | Any  # `Path | None` would make type checkers demand a test at each use
+    payload: Any = None
+    attempt: int = 1
 
 
 class LeasedBlock:

@@ -213,6 +213,11 @@ class ConnectionManager:
         """Stop limiting the total time for which the current transaction waits for locks."""
         self._lock_deadline = math.inf
 
+    def lift_statement_timeout(self) -> None:
+        """Let the current transaction's remaining statements take any time, except on locks."""
+        self._send("SET LOCAL statement_timeout = 0")
+        self.connection.limit = math.inf
+
     def _lower_timeouts(self) -> None:
         remaining = max(MIN_LOCK_TIMEOUT_SECONDS, self._lock_deadline - time.monotonic())
         if remaining < self._server_timeout_seconds * TIMEOUT_UPDATE_THRESHOLD:

@@ -1,101 +1,88 @@
-"""Manage the queue: add, cancel, retry, forget and list jobs."""
+"""Manage the queue: add, cancel, retry and forget jobs."""
 
 from __future__ import annotations
 
+import math
 import os
 from contextlib import closing
 from datetime import timedelta
 from functools import partial
-from itertools import chain
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Query, Row, clock
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, clock
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.errors import Done
 from leasekit.lease.keeper import CANCEL_OWNER
-from leasekit.queue import sql, transitions
-from leasekit.queue.names import check_job_name
-from leasekit.queue.store import JobStore
+from leasekit.queue import transitions, values
+from leasekit.queue.names import check_job_name, check_queue_name
+from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.queue.store import JobOptions, JobStore
 from leases import LARGEST, check_name, to_seconds
 
-STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
+MAX_PRIORITY: Final = 2**31 - 1
+MAX_DELAY_SECONDS: Final = 100 * 366 * 86400
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
 _OMITTED: Final[Any] = object()  # not None: a mistaken `retry(name=None)` must not retry every job
 
 
-class Job(NamedTuple):
-    """One entry of `Status.jobs`: a job, or a name that is held outside the queue. A named tuple.
+def add(
+    *names: str,
+    payload: object = None,
+    queue: str = DEFAULT_QUEUE,
+    delay: float | timedelta = 0.0,
+    priority: int = 0,
+    db: str | os.PathLike[str] | None = None,
+) -> int:
+    """Add jobs to a queue in one transaction.
 
-    The states are:
-
-    - `"waiting"`: the job is queued for its first attempt, or its retry delay has not passed.
-    - `"running"`: a worker holds an unexpired lease on the job.
-    - `"free again"`: an attempt failed or its lease expired, and a worker can take the job now.
-    - `"done"`: completion is recorded.
-    - `"given up"`: the job failed permanently, and does not run again until `retry`.
-    - `"cancelled"`: the job was cancelled, and does not run again until `retry`.
-    - `"held"`: the name is not a job, but has an unexpired lease, for example from `hold`.
-
-    Attributes:
-        name: Name of the job or lease. An edit is listed under the path of its file.
-        state: One of the states above.
-        owner: The current holder, as `HOST:PID` for workers of `leasekit`. If a job's lease expired
-            during an attempt, the worker that made the attempt. Otherwise `None`.
-        attempts: Number of attempts counted, including a running one. 0 if the name is not a job.
-        seconds: Seconds until the lease expires (`"running"`, `"held"`) or the retry delay ends
-            (`"waiting"`). Otherwise `None`.
-        reason: The latest error, truncated after 4,000 characters, or why the job was skipped.
-            `None` if there is neither.
-    """
-
-    name: str
-    state: str
-    owner: str | None
-    attempts: int
-    seconds: float | None
-    reason: str | None
-
-
-class Status(NamedTuple):
-    """The snapshot of the queue that `status` returns. A named tuple.
-
-    Attributes:
-        counts: The number of names in each state. It always has the keys `"done"`, `"running"`,
-            `"free again"`, `"waiting"`, `"given up"`, `"cancelled"` and `"held"`, which `Job`
-            defines. Jobs that are done are counted even if they are not listed.
-        jobs: A `Job` for each listed name: first the jobs in the queue, then other leases.
-    """
-
-    counts: dict[str, int]
-    jobs: list[Job]
-
-
-def add(*names: str, db: str | os.PathLike[str] | None = None) -> int:
-    """Add jobs to the queue in one transaction.
-
-    A name that is already in the queue is left unchanged, whatever its state. To repeat a job, give
+    Names are unique across all queues of a database. Adding a job again with the same payload and
+    queue leaves it unchanged, whatever its state, so the call is idempotent. To repeat a job, give
     each run its own name, such as `"report/2026-12-02"`. The SQLite file and the tables are created
-    if necessary.
+    or migrated if necessary.
 
     Args:
         *names: Job names. A name must not be empty, contain NUL, start with `file://` or exceed 16
             KiB in UTF-8. PostgreSQL has a lower length limit.
+        payload: The input of each job, which its handler receives as `held.payload`. It is stored
+            as JSON of at most 1 MiB, so tuples become lists and dictionary keys become strings.
+        queue: Name of the queue, up to 100 characters. Only workers of this queue run the jobs.
+        delay: Seconds until the jobs become due.
+        priority: An integer from -(2**31) to 2**31 - 1. Of the jobs that are due, those with the
+            highest priority run first, in the order in which they became due.
         db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         The number of jobs that were added.
 
     Raises:
-        TypeError: A name is not a string. No job is added.
-        ValueError: A name is invalid. No job is added.
+        JobConflict: A name exists with a different payload or queue. No job is added.
+        TypeError: A name is not a string, or JSON cannot represent a type in the payload. No job is
+            added.
+        ValueError: An argument is invalid, or the payload is too large or contains NaN or infinity.
+            No job is added.
         Unfit: PostgreSQL cannot store a name. No job is added.
     """
     backend = locate(db)
     for name in names:
         check_job_name(name)
+    check_queue_name(queue)
+    _check_priority(priority)
+    delay_seconds = to_seconds("delay", delay)
+    if delay_seconds > MAX_DELAY_SECONDS:
+        raise ValueError("delay must not be longer than 100 years")
+    options = JobOptions(
+        queue, int(priority), math.ceil(delay_seconds * 1000), values.encode("payload", payload)
+    )
     with _open_store(backend) as store:
-        return retry_briefly(partial(store.add, names))
+        return retry_briefly(partial(store.add, names, options))
+
+
+def _check_priority(priority: int) -> None:
+    if type(priority) is bool or not isinstance(priority, int):
+        raise TypeError(f"priority must be an int, not {type(priority).__name__}")
+    if not -MAX_PRIORITY - 1 <= priority <= MAX_PRIORITY:
+        raise ValueError(f"priority must be from {-MAX_PRIORITY - 1} to {MAX_PRIORITY}")
 
 
 def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
@@ -189,10 +176,10 @@ def forget(
 ) -> int:
     """Remove the records of finished work, so that its names can be used again.
 
-    This removes each job from the queue and, if the name is done, clears its result and its value
-    in the sink. Output files are not affected. The name's epoch and fence stay in the database, so
-    that no epoch is granted twice. The names are processed in order, so after an exception the
-    earlier ones remain forgotten.
+    This removes each job with its payload and result and, if the name is done, clears its
+    completion and its value in the sink. Output files are not affected. The name's epoch and fence
+    stay in the database, so that no epoch is granted twice. The names are processed in order, so
+    after an exception the earlier ones remain forgotten.
 
     Args:
         *names: Names that are done, given up or cancelled.
@@ -236,72 +223,6 @@ def _forget_completed(store: JobStore, age_seconds: float) -> int:
         count += len(page)
         last_name = page[-1]
     return count
-
-
-def status(*names: str, done: bool = False, db: str | os.PathLike[str] | None = None) -> Status:
-    """Return a snapshot of the queue and of other held leases, without modifying the database.
-
-    Args:
-        *names: Count and list only these names, even if they are done. Unknown names are omitted. A
-            name that was completed outside the queue is reported only if it is given here.
-        done: Whether to list the jobs that are done. By default, they are only counted.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
-
-    Returns:
-        A `Status`. Its `counts` maps each state to a number of names, and its `jobs` is a list of
-        `Job` tuples with the fields `name`, `state`, `owner`, `attempts`, `seconds` and `reason`.
-
-    Raises:
-        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
-    """
-    backend = locate_existing(db)
-    return retry_briefly(partial(_read_status, backend, names, list_done=done or bool(names)))
-
-
-def _read_status(backend: Backend, names: tuple[str, ...], *, list_done: bool) -> Status:
-    has_queue, has_leases = backend.read((sql.HAS_QUEUE, {}), (sql.HAS_LEASES, {})).results
-    queries: list[Query] = []
-    if has_queue:
-        all_jobs = sql.STATUS_OF_ALL_JOBS if list_done else sql.STATUS_OF_JOBS_NOT_DONE
-        queries += [(sql.STATUS_OF_JOB, {"name": name}) for name in names] or [(all_jobs, {})]
-    if has_leases:
-        all_leases = sql.STATUS_OF_HELD_LEASES
-        queries += [(sql.STATUS_OF_LEASE, {"name": name}) for name in names] or [(all_leases, {})]
-
-    counts = dict.fromkeys(STATES, 0)
-    if has_queue and not list_done:
-        now, results = backend.read(*queries, (sql.COUNT_DONE, {}))
-        counts["done"] = results.pop()[0][0]
-    else:
-        now, results = backend.read(*queries)
-
-    jobs: dict[str, Job] = {}
-    for row in chain.from_iterable(results):
-        job = _describe_job(row, now)
-        # A running job is also among the leases, and so is its output file.
-        if job.name not in jobs and not job.name.startswith(FILE_SCHEME):
-            jobs[job.name] = job
-            counts[job.state] += 1
-    return Status(counts, [job for job in jobs.values() if list_done or job.state != "done"])
-
-
-def _describe_job(row: Row, now: int) -> Job:
-    """Derive the state that users see from the stored state and the lease."""
-    name, state, attempts, due, worker, reason, owner, deadline, is_done = row
-    until = None
-    if is_done:
-        state = "done"
-    elif state == "open":
-        if deadline and deadline > now:
-            state, worker, until = "running", owner, deadline
-        elif due > now:
-            state, until = "waiting", due
-        else:
-            state = "free again" if attempts else "waiting"
-    elif state == "held":
-        worker, until = owner, deadline
-    seconds = None if until is None else (until - now) / 1000
-    return Job(name, state, worker, attempts, seconds, reason)
 
 
 def _open_store(backend: Backend) -> closing[JobStore]:

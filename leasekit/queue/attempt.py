@@ -7,7 +7,7 @@ import os
 from contextlib import ExitStack, suppress
 from enum import Enum, auto
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final
 
 from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient, retry_briefly
@@ -16,29 +16,26 @@ from leasekit.lease.block import Held, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.queue import transitions
+from leasekit.queue import transitions, values
 from leasekit.queue.names import quoted
-from leasekit.queue.outcomes import AttemptOutcome, Failure, OutcomeKind
-from leasekit.queue.store import Claim, JobStore
+from leasekit.queue.outcomes import (
+    NO_RESULT,
+    AttemptOutcome,
+    Failure,
+    HandlerOutcome,
+    JobResult,
+    OutcomeKind,
+    Unfinished,
+)
+from leasekit.queue.settings import WorkerSettings
+from leasekit.queue.store import Claim, JobStore, Success
 from leasekit.queue.transitions import JobRecord, Transition
 from leases import LeaseLost
-
-if TYPE_CHECKING:  # slow to import
-    from leasekit.queue.output_pattern import OutputPattern
 
 # The job's name cannot be the path of a file, on any worker.
 INVALID_PATH_ERRNOS: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
 REQUEUE_DELAY_MS: Final = 1000  # for a job that cannot start yet
-
-
-class WorkerSettings(NamedTuple):
-    """The validated options of a worker."""
-
-    output_pattern: OutputPattern | None
-    max_attempts: int
-    ttl_ms: int
-    limit_seconds: float | None
-    busy_timeout_seconds: float
+SUCCEEDED: Final = AttemptOutcome(OutcomeKind.SUCCEEDED)
 
 
 class AttemptState(Enum):
@@ -50,7 +47,14 @@ class AttemptState(Enum):
 
 
 class Attempt:
-    """Call `start`, run the handler with `held`, and call `finish`, or `abort` on an interrupt."""
+    """The worker calls `start_renewal` and `start`, and `finish` once there is an `outcome`.
+
+    Other threads may call only `set_outcome` and `interrupt`.
+
+    Attributes:
+        held: What the handler receives.
+        outcome: How the handler ended, or None until then.
+    """
 
     held: Held
 
@@ -64,6 +68,8 @@ class Attempt:
     ) -> None:
         self.name = claim.job.name
         self.state = AttemptState.RUNNING
+        self.outcome: HandlerOutcome | None = None
+        self._is_interrupted = False
         self._claim = claim
         self._settings = settings
         self._store = store
@@ -77,14 +83,20 @@ class Attempt:
         self._cleanup = ExitStack()
         self._cleanup.callback(self._keeper.stop_renewal)
 
-    def start(self) -> AttemptOutcome | None:
-        """Start renewal and set up the output. Return an outcome if the handler must not run."""
+    def start_renewal(self) -> None:
+        """Keep the lease until the attempt ends."""
         self._scheduler.add(self._keeper)
+
+    def start(self) -> AttemptOutcome | None:
+        """Set up the payload and the output. Return an outcome if the handler must not run."""
         try:
             must_skip = self._is_directory_of_jobs()
             if not must_skip:
+                payload = values.decode("the payload", self._claim.payload)
                 self._set_up_output()
                 self.held = self._block.start(self._cleanup)
+                self.held.payload = payload
+                self.held.attempt = self._claim.job.attempts
         except Exception as error:
             self.state = AttemptState.ENDED
             with self._cleanup:
@@ -94,24 +106,49 @@ class Attempt:
             return self._record_skip()
         return None
 
-    def finish(self, failure: Failure | None) -> AttemptOutcome:
-        """Publish the output if the handler succeeded. Otherwise, record the failure."""
-        if failure is None:
+    def is_current(self) -> bool:
+        """Return whether the lease is still being renewed."""
+        return self._keeper.needs_renewal()
+
+    def interrupt(self) -> None:
+        """Ask the handler to stop. The lease is renewed until it does."""
+        self._is_interrupted = True
+        self._cancellation.lost.set()
+
+    def set_outcome(self, outcome: HandlerOutcome) -> None:
+        """Record how the handler ended.
+
+        A handler that was interrupted may have returned early, so its return is not a success.
+        """
+        if self._is_interrupted and self._cancellation.reason is None:
+            outcome = outcome if isinstance(outcome, Unfinished) else Unfinished()
+        self.outcome = outcome
+
+    def finish(self) -> AttemptOutcome:
+        """Publish the output if the handler succeeded. Otherwise, record how it ended."""
+        outcome = self.outcome
+        if isinstance(outcome, JobResult):
             try:
                 self._publish()
             except Exception as error:
-                failure = Failure.from_exception(error)
-        self.state = AttemptState.ENDED if failure else AttemptState.SUCCEEDED
-        with self._cleanup:
-            if failure:
-                return self._record_failure(failure)
-            return AttemptOutcome(OutcomeKind.SUCCEEDED)
+                outcome = Failure.from_exception(error)
+            else:
+                self.state = AttemptState.SUCCEEDED
+                self._cleanup.close()
+                return SUCCEEDED
+        if isinstance(outcome, Failure):
+            self.state = AttemptState.ENDED
+            with self._cleanup:
+                return self._record_failure(outcome)
+        self.abort(outcome.error if outcome else None)
+        return AttemptOutcome(OutcomeKind.REQUEUED)
 
     def abort(self, cause: BaseException | None = None) -> None:
         """Clean up because the worker is stopping, and requeue the job if it is still running."""
         with self._cleanup:
             if self.state is AttemptState.RUNNING:
                 self.state = AttemptState.ENDED
+                self._cancellation.lost.set()  # for any thread that the handler has left running
                 if cause:
                     self._block.warn_if_discarded(cause)
                 lease = self._keeper.stop_renewal()
@@ -119,9 +156,15 @@ class Attempt:
                 with suppress(*DATABASE_ERRORS):  # the lease expires instead
                     retry_briefly(requeue, self._settings.busy_timeout_seconds)
 
-    def final_claim(self) -> Claim:
-        """Stop renewal and return the claim with its last lease, whose epoch may have risen."""
-        return self._claim._replace(lease=self._keeper.stop_renewal())
+    def abandon(self) -> None:
+        """Clean up without releasing the job, whose handler may be running. Its lease expires."""
+        self.state = AttemptState.ENDED
+        self._cleanup.close()
+
+    def success(self) -> Success:
+        """Stop renewal, and return what the store needs to record the completion."""
+        result = self.outcome if isinstance(self.outcome, JobResult) else NO_RESULT
+        return Success(self._claim.job, self._keeper.stop_renewal(), result)
 
     def _is_directory_of_jobs(self) -> bool:
         """Return whether the output file would take the place of other jobs' directory.
@@ -145,6 +188,7 @@ class Attempt:
         session = self._store.session
         _, _, token = stored_dir.rpartition("-")  # so that the real directory gets the stored name
         output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
+        output.index = pattern.index
 
         file_keeper = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
         self._cleanup.callback(file_keeper.release)
@@ -182,12 +226,10 @@ class Attempt:
     def _record_setup_error(self, error: Exception) -> AttemptOutcome:
         """Record an attempt whose handler never ran. Raise `error` if it is unexpected."""
         requeue_later = partial(transitions.requeue, delay_ms=REQUEUE_DELAY_MS)
-        if isinstance(error, (Taken, LeaseLost)):
+        # In an outage, recording this waits for its end. If only the file's row is locked, the
+        # delay lets the jobs behind this one run.
+        if isinstance(error, (Taken, LeaseLost)) or is_transient(error):
             return self._record_unless_lost(requeue_later, AttemptOutcome(OutcomeKind.REQUEUED))
-        if is_transient(error):  # if it is an outage, recording this waits for its end
-            return self._record_unless_lost(
-                transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED)
-            )
         if isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
             self._stop_and_update(requeue_later)
             reason = Failure.from_exception(error).storable_reason()
@@ -207,7 +249,7 @@ class Attempt:
             self._stop_and_update(transitions.requeue)
             message = f"{name} was stopped by a database outage and will be retried: {cause}"
             return AttemptOutcome(OutcomeKind.REQUEUED, message)
-        if self._block.output and self._block.output.is_fenced():
+        if self._has_lost_output():
             message = f"lost the lease on the output file of {name}; job requeued"
             return self._record_unless_lost(
                 transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED, message)
@@ -227,6 +269,12 @@ class Attempt:
             f"retrying in {transitions.backoff_ms(job.attempts) / 1000:g} s"
         )
         return AttemptOutcome(OutcomeKind.FAILED, message, failure.error)
+
+    def _has_lost_output(self) -> bool:
+        try:
+            return self._block.output is not None and self._block.output.is_fenced()
+        except OSError:  # the output's directory was removed, which fails only this attempt
+            return False
 
     def _record_unless_lost(
         self, transition: Transition, outcome: AttemptOutcome

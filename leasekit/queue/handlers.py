@@ -12,7 +12,8 @@ from types import FrameType
 from typing import Final
 
 from leasekit.lease.block import Held
-from leasekit.queue.outcomes import Failure
+from leasekit.queue.outcomes import NO_RESULT, Failure, HandlerOutcome, Unfinished
+from leasekit.queue.values import to_result
 
 # With these statuses, a handler is probably stopping its worker on purpose. If the worker
 # continued, every remaining job would fail in the same way.
@@ -32,22 +33,28 @@ def check_handler(function: object) -> None:
         raise TypeError("function must not be a generator function: its body would never run")
 
 
-def run_handler(function: Callable[[Held], object], held: Held) -> Failure | None:
-    """Call a handler, and return None if it succeeded."""
+def run_handler(function: Callable[[Held], object], held: Held) -> HandlerOutcome:
+    """Call a handler, and return how it ended."""
     try:
-        result = function(held)
+        value = function(held)
     except BaseException as error:
-        if failure := failure_from(error):
-            return failure
-        raise
-    check_result(result)
-    return None
+        return outcome_of_exception(error)
+    return outcome_of_value(value)
 
 
-def check_result(result: object) -> None:
+def outcome_of_value(value: object) -> HandlerOutcome:
+    """Return the outcome of a handler that returned `value`."""
+    if value is None:
+        return NO_RESULT
+    try:
+        _check_has_run(value)
+        return to_result(value)
+    except BaseException as error:
+        return Unfinished(error)
+
+
+def _check_has_run(result: object) -> None:
     """Raise TypeError if a handler returned a call that has not started."""
-    if result is None:
-        return
     if _discard_unstarted_coroutine(result):
         raise TypeError(f"the handler returned a coroutine that never ran; {COROUTINE_ADVICE}")
     if isinstance(result, (AbstractContextManager, AbstractAsyncContextManager)):
@@ -83,12 +90,12 @@ def _is_unstarted_generator(result: object) -> bool:
     )
 
 
-def failure_from(error: BaseException) -> Failure | None:
-    """Describe an exception from a handler. Return None if it is a request to stop the worker."""
+def outcome_of_exception(error: BaseException) -> HandlerOutcome:
+    """Return the outcome of a handler that raised `error`."""
     if isinstance(error, Exception):
         return Failure.from_exception(error)
     if _is_shutdown(error):
-        return None
+        return Unfinished(error)
     reason = f"the handler raised {error!r}"
     if not isinstance(error, SystemExit):
         return Failure(reason, error, stops_worker=True)

@@ -1,4 +1,4 @@
-"""Job names: their limits, and their form in messages."""
+"""Job and queue names: their limits, and their form in messages."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from leases import check_name
 
 NAME_PLACEHOLDER: Final = "{name}"
 MAX_NAME_BYTES: Final = 16 * 1024  # in UTF-8; well below the limit of an environment variable
+MAX_QUEUE_NAME_LENGTH: Final = 100  # characters
 MAX_QUOTED_LENGTH: Final = 300  # characters
 
 
@@ -21,6 +22,13 @@ def check_job_name(name: str) -> None:
         raise ValueError(
             f"name must not start with {FILE_SCHEME}, which is reserved for files: {quoted(name)}"
         )
+
+
+def check_queue_name(queue: str) -> None:
+    """Raise TypeError or ValueError unless `queue` is a valid name for a queue."""
+    check_name("queue", queue)
+    if len(queue) > MAX_QUEUE_NAME_LENGTH:
+        raise ValueError(f"queue must not be longer than {MAX_QUEUE_NAME_LENGTH} characters")
 
 
 def check_length(name: str) -> None:

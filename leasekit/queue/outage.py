@@ -64,6 +64,10 @@ class OutagePolicy(RetryPolicy):
             self._outage_start = None
         return result
 
+    def is_in_outage(self) -> bool:
+        """Return whether the latest try failed with a transient error."""
+        return self._outage_start is not None
+
     def lease_grace_ms(self) -> int:
         """Return how long past its deadline another worker's lease should still be respected.
 

@@ -27,11 +27,35 @@ class Failure(NamedTuple):
         return cls(" ".join("".join(format_exception_only(error)).split()), error)
 
     def storable_reason(self) -> str:
-        """Return the reason without passwords, of bounded length, and valid in any database."""
-        text = redact(self.reason[: 2 * MAX_REASON_LENGTH])  # first, or the cut could split a URL
-        if len(text) > MAX_REASON_LENGTH:
-            text = f"{text[:MAX_REASON_LENGTH]}... (truncated)"
-        return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()
+        """Return the reason in the form in which it is stored."""
+        return storable_text(self.reason)
+
+
+class JobResult(NamedTuple):
+    """What a handler or command that succeeded leaves to be stored with the job's completion."""
+
+    json: str | None  # None stands for null
+    error: str | None = None  # why the value cannot be stored
+
+
+NO_RESULT: Final = JobResult(None)
+
+
+class Unfinished(NamedTuple):
+    """A handler or command ended because its worker is stopping, so the attempt does not count."""
+
+    error: BaseException | None = None  # if set, the worker stops by raising it
+
+
+HandlerOutcome = JobResult | Failure | Unfinished
+
+
+def storable_text(reason: str) -> str:
+    """Return a message without passwords, of bounded length, and valid in any database."""
+    text = redact(reason[: 2 * MAX_REASON_LENGTH])  # first, or the cut could split a URL
+    if len(text) > MAX_REASON_LENGTH:
+        text = f"{text[:MAX_REASON_LENGTH]}... (truncated)"
+    return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()
 
 
 class OutcomeKind(Enum):
@@ -40,7 +64,7 @@ class OutcomeKind(Enum):
     SUCCEEDED = auto()  # the output is published; the worker has yet to record the completion
     FAILED = auto()  # the job will be retried after a backoff
     GIVEN_UP = auto()  # the job has no attempts left, or can never start
-    REQUEUED = auto()  # not counted: the database or the file's lease was unavailable
+    REQUEUED = auto()  # not counted: the worker is stopping, or could not use a lease
     SETUP_FAILED = auto()  # requeued, because this worker cannot create the output
     SKIPPED = auto()  # cancelled, because its name is a directory of other jobs
     LOST = auto()  # the job was taken over or cancelled, so this attempt changed nothing

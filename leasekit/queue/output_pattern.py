@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+from leasekit.files.listing import StagingIndex
 from leasekit.files.paths import check_directory, check_windows_path
 from leasekit.files.publish import new_token, staging_path
 from leasekit.queue.names import NAME_PLACEHOLDER, quoted
@@ -24,6 +25,7 @@ class OutputPattern:
             )
         check_directory(os.path.dirname(prefix) or ".")
         check_windows_path(pattern)  # otherwise every job would fail permanently
+        self.index = StagingIndex()  # spares each job a listing of a large output directory
         self.ends_with_name = pattern.endswith(NAME_PLACEHOLDER)
         self._pattern = os.path.join(os.getcwd(), pattern)  # a handler may change the directory
 
@@ -41,6 +43,10 @@ class OutputPattern:
         check_windows_path(path)
         os.makedirs(os.path.dirname(path), exist_ok=True)
         return path
+
+    def close(self) -> None:
+        """Close the index."""
+        self.index.close()
 
     def _path(self, name: str) -> str:
         return self._pattern.replace(NAME_PLACEHOLDER, _without_leading_dot(name))

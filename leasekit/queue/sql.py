@@ -1,86 +1,116 @@
-"""All SQL for the queue table. `leasekit.backends.base.Dialect` explains the placeholders.
+"""The SQL for jobs. `leasekit.backends.base.Dialect` explains the placeholders.
 
 A job's lease records which worker runs it, and the lease's result records its completion. The
-`leases_job` table stores the rest: which names are jobs, when each is due, and its attempt count.
+`leases_queue` table, which `leasekit.queue.schema` defines, stores the rest.
+
+The queries of read-only commands say `FROM leases_queue AS job`, which `schema.for_version`
+rewrites for a database that has not been migrated.
 """
 
 from typing import Final
 
-# ---- Schema
-
-HAS_QUEUE: Final = "SELECT 1 FROM {tables} WHERE name = 'leases_job'"
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
-CREATE_TABLE: Final = """
-CREATE TABLE IF NOT EXISTS leases_job (
-    number {serial} PRIMARY KEY,
-    name {text} NOT NULL UNIQUE,
-    state {text} NOT NULL CHECK (state IN ('open', 'done', 'given up', 'cancelled')),
-    due {integer} NOT NULL,
-    attempts {integer} NOT NULL DEFAULT 0 CHECK (attempts >= 0),
-    epoch {integer} NOT NULL DEFAULT 0,
-    owner {text},
-    place {text},
-    reason {text}
-)
-"""
-# With this index, the search for the next job reads no finished ones.
-CREATE_INDEX: Final = "CREATE INDEX IF NOT EXISTS leases_job_due ON leases_job (state, due, number)"
 
 # ---- Reading and updating one job
 
-_JOB_COLUMNS: Final = "name, state, due, attempts, epoch, owner, place, reason"
-LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_job WHERE name = {{name}} {{for_update}}"
+_JOB_COLUMNS: Final = "name, state, due, attempts, epoch, owner, place, reason, ready_at"
+LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
 GET_SINK: Final = "SELECT fence, epoch, seq, value FROM sink WHERE resource = {name}"
 GET_CLOSED_STATE: Final = """
-SELECT state FROM leases_job WHERE name = {name} AND state IN ('given up', 'cancelled')
+SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
+"""
+GET_RESULT: Final = """
+SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error
+FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
 
+# Every update is a compare-and-swap, because `hold` changes a lease without locking the job's row.
 _SET_ATTEMPT_IF_UNCHANGED: Final = """
 attempts = {attempts}, epoch = {epoch}, owner = {worker}, place = {staging_dir}, reason = {reason}
 WHERE name = {name} AND state = {old_state} AND epoch = {old_epoch} AND attempts = {old_attempts}
 """
-# Assigning to `state` or `due` rewrites the index entry, even if the value is the same.
-UPDATE_ATTEMPT: Final = "UPDATE leases_job SET" + _SET_ATTEMPT_IF_UNCHANGED
+# Assigning to an indexed column rewrites the index entry, even if the value is the same.
+UPDATE_ATTEMPT: Final = "UPDATE leases_queue SET" + _SET_ATTEMPT_IF_UNCHANGED
 UPDATE_JOB: Final = (
-    "UPDATE leases_job SET state = {state}, due = {due}," + _SET_ATTEMPT_IF_UNCHANGED
+    "UPDATE leases_queue SET state = {state}, due = {due}, ready_at = {ready_at},"
+    " result = {result}, result_error = {result_error}," + _SET_ATTEMPT_IF_UNCHANGED
 )
+SWAP_LEASE: Final = """
+INSERT INTO lease VALUES ({resource}, {owner}, {epoch}, {deadline}, {result})
+ON CONFLICT (resource) DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch,
+deadline = excluded.deadline, result = excluded.result
+WHERE lease.epoch = {old_epoch} AND lease.deadline = {old_deadline} AND lease.result IS NULL
+"""
+SWAP_SINK: Final = """
+INSERT INTO sink VALUES ({resource}, {fence}, {epoch}, {seq}, {value})
+ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch,
+seq = excluded.seq, value = excluded.value
+WHERE (sink.fence, sink.epoch, sink.seq) = ({old_fence}, {old_epoch}, {old_seq})
+"""
 
 # ---- Finding work
+#
+# An open job is *ready* if `due` is 0, and *delayed* otherwise. The index lists the ready jobs of a
+# queue in the order in which they run, and the delayed ones by time. A worker *promotes* the
+# delayed jobs that have become due before it claims, so no search reads a job that must still wait.
 
+PROMOTION_PAGE_SIZE: Final = 1000
+_FROM_OPEN: Final = """
+FROM leases_queue INDEXED BY leases_queue_order WHERE state = 'open' AND queue = {queue}
+"""
 # The subquery keeps the planner from joining all jobs to all leases. `grace_ms` extends every lease
 # by the length of a recent outage, during which no worker could renew.
-_FROM_CLAIMABLE: Final = """
-FROM leases_job INDEXED BY leases_job_due
-WHERE state = 'open' AND due <= {now} AND coalesce(
-    (SELECT deadline <= {now} - {grace_ms} OR result IS NOT NULL FROM lease WHERE resource = name),
-    TRUE)
+_IS_FREE: Final = """coalesce((
+    SELECT deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL
+    FROM lease WHERE resource = name
+), TRUE)"""
+_PAGE_TO_PROMOTE: Final = f"""
+SELECT number {_FROM_OPEN} AND due BETWEEN 1 AND {{now}} ORDER BY due LIMIT {PROMOTION_PAGE_SIZE}
 """
-HAS_CLAIMABLE_JOB: Final = f"SELECT 1 {_FROM_CLAIMABLE} LIMIT 1"
-# New jobs come first, in the order in which they were added. The job that the same transaction
-# completes is excluded, because its lease may have expired.
-LOCK_NEXT_JOB: Final = f"""
-SELECT job.*, lease.owner, lease.epoch, deadline, result, fence, sink.epoch, seq, value
+HAS_CLAIMABLE_JOB: Final = f"""
+SELECT 1 {_FROM_OPEN} AND due <= {{now}} AND {_IS_FREE} ORDER BY due LIMIT 1
+"""
+GET_VERSION_AND_COUNT_TO_PROMOTE: Final = f"""
+SELECT (SELECT max(version) FROM leases_schema), count(*) FROM ({_PAGE_TO_PROMOTE}) AS page
+"""
+PROMOTE: Final = f"""
+UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN ({_PAGE_TO_PROMOTE} {{skip_locked}})
+"""
+# The rows are sorted by the caller, because SQL does not keep the order of a subquery.
+LOCK_NEXT_JOBS: Final = f"""
+SELECT job.*, lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 FROM (
-    SELECT {_JOB_COLUMNS} {_FROM_CLAIMABLE} AND name <> {{excluded_name}}
-    ORDER BY due, number LIMIT 1 {{skip_locked}}
+    SELECT -priority, ready_at AS since, number, payload, {_JOB_COLUMNS}
+    {_FROM_OPEN} AND due = 0 AND {_IS_FREE}
+    ORDER BY priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job
 LEFT JOIN lease ON lease.resource = name
 LEFT JOIN sink ON sink.resource = name
 """
-HAS_OPEN_JOB: Final = """
-SELECT 1 FROM leases_job LEFT JOIN lease ON resource = name
-WHERE state = 'open' AND result IS NULL LIMIT 1
+HAS_OPEN_JOB: Final = f"""
+SELECT 1 {_FROM_OPEN} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
+ORDER BY due LIMIT 1
 """
-HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_job WHERE name > {low} AND name < {high} LIMIT 1"
+COUNT_OPEN_JOBS: Final = f"SELECT count(*) {_FROM_OPEN}"
+HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND name < {high} LIMIT 1"
 
 # ---- `add`, `retry` and `forget`
 
+# A job without a delay is ready at once, so that a clock that is wrong cannot hold it back.
 ADD: Final = """
-INSERT INTO leases_job (name, state, due) SELECT {each_name}, 'open', 0 {from_names} WHERE TRUE
+INSERT INTO leases_queue (name, state, queue, priority, payload, ready_at, due)
+SELECT {each_name}, 'open', {queue}, {priority}, {payload}, {now},
+    CASE WHEN {delay_ms} > 0 THEN {now} + {delay_ms} ELSE 0 END
+{from_names} WHERE TRUE
 ON CONFLICT (name) DO NOTHING
 """
-LIST_GIVEN_UP: Final = "SELECT name FROM leases_job WHERE state = 'given up' ORDER BY number"
+LIST_DIFFERING_JOBS: Final = """
+SELECT min(name), queue, payload FROM leases_queue
+WHERE name {in_names} AND (queue <> {queue} OR coalesce(payload, '') <> coalesce({payload}, ''))
+GROUP BY queue, payload
+"""
+LIST_GIVEN_UP: Final = "SELECT name FROM leases_queue WHERE state = 'given up' ORDER BY number"
 LIST_COMPLETED_PAGE: Final = """
 SELECT resource FROM lease WHERE resource > {after} AND result IS NOT NULL
 AND deadline BETWEEN {earliest} AND {latest} ORDER BY resource LIMIT 10000
@@ -92,8 +122,9 @@ UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource {in_names}
 AND EXISTS (SELECT 1 FROM lease WHERE lease.resource = sink.resource AND result IS NOT NULL)
 """,
     """
-DELETE FROM leases_job WHERE name {in_names} AND (state <> 'open' OR EXISTS (
-    SELECT 1 FROM lease WHERE resource = name AND result IS NOT NULL))
+DELETE FROM leases_queue WHERE name {in_names} AND (
+    state IN ('done', 'given up', 'cancelled')
+    OR EXISTS (SELECT 1 FROM lease WHERE resource = name AND lease.result IS NOT NULL))
 """,
     """
 UPDATE lease SET owner = '', deadline = 0, result = NULL
@@ -101,21 +132,26 @@ WHERE resource {in_names} AND result IS NOT NULL
 """,
 )
 
-# ---- `status`
+# ---- `status`. The parameter `queue` is NULL to select all queues.
 
-COUNT_DONE: Final = "SELECT count(*) FROM leases_job WHERE state = 'done'"
-_JOB_STATUS: Final = """
-SELECT name, state, attempts, due, job.owner, reason, lease.owner, deadline, result IS NOT NULL
-FROM leases_job AS job LEFT JOIN lease ON resource = name
+_IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"
+COUNT_DONE: Final = f"SELECT count(*) FROM leases_queue AS job WHERE state = 'done' AND {_IN_QUEUE}"
+_JOB_STATUS: Final = f"""
+SELECT name, state, attempts, due, job.owner, reason, queue, priority,
+    lease.owner, deadline, lease.result IS NOT NULL
+FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {_IN_QUEUE}
 """
-STATUS_OF_JOB: Final = _JOB_STATUS + "WHERE name = {name}"
-STATUS_OF_ALL_JOBS: Final = _JOB_STATUS + "ORDER BY due, number"
+_IN_ORDER: Final = """
+ORDER BY priority DESC, CASE WHEN due > 0 THEN due ELSE ready_at END, number
+"""
+STATUS_OF_JOB: Final = _JOB_STATUS + "AND name = {name}"
+STATUS_OF_ALL_JOBS: Final = _JOB_STATUS + _IN_ORDER
 STATUS_OF_JOBS_NOT_DONE: Final = (
-    _JOB_STATUS + "WHERE state IN ('open', 'given up', 'cancelled') ORDER BY due, number"
+    _JOB_STATUS + "AND state IN ('open', 'given up', 'cancelled', 'unknown')" + _IN_ORDER
 )
 # The same columns for any lease, whether or not its name is a job.
 _LEASE_STATUS: Final = """
-SELECT resource, 'held', 0, 0, NULL, NULL, owner, deadline, result IS NOT NULL FROM lease
+SELECT resource, 'held', 0, 0, NULL, NULL, NULL, 0, owner, deadline, result IS NOT NULL FROM lease
 """
 STATUS_OF_LEASE: Final = (
     _LEASE_STATUS + "WHERE resource = {name} AND (deadline > {now} OR result IS NOT NULL)"
@@ -129,10 +165,12 @@ STATUS_OF_HELD_LEASES: Final = (
 # Starting an attempt stores its epoch in all three tables in one transaction.
 LIST_LOST_ATTEMPTS: Final = """
 SELECT name, job.epoch, coalesce(lease.epoch, 0) AS lease_epoch, coalesce(fence, 0) AS fence
-FROM leases_job AS job
+FROM leases_queue AS job
 LEFT JOIN lease ON lease.resource = name LEFT JOIN sink ON sink.resource = name
-WHERE state <> 'done' AND result IS NULL
+WHERE state <> 'done' AND lease.result IS NULL
 AND (job.epoch > coalesce(lease.epoch, 0) OR job.epoch > coalesce(fence, 0))
 """
-ROW_IS_VALID: Final = "state IN ('open', 'done', 'given up', 'cancelled') AND attempts >= 0"
+ROW_IS_VALID: Final = """
+state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND attempts >= 0
+"""
 ROW_VERSION: Final = "({0}.epoch, {0}.state <> 'open')"  # orders copies of a row; {0} is the table

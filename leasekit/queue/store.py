@@ -1,15 +1,17 @@
-"""The queue's transactions: read a job, apply a pure transition, and save the result."""
+"""The queue's transactions: read jobs, apply pure transitions, and save the results."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from leasekit.backends.base import QUEUE_TABLE, Parameters, Query, Row, Session, Transaction, clock
-from leasekit.errors import TransactionConflict
-from leasekit.queue import sql, transitions
+from leasekit.backends.base import BulkChange, Parameters, Query, Row, Session, Transaction, clock
+from leasekit.errors import JobConflict, TransactionConflict
+from leasekit.queue import schema, sql, transitions, values
+from leasekit.queue.outcomes import JobResult
+from leasekit.queue.rows import Changes, job_queries, join_jobs, parse_job
 from leasekit.queue.transitions import JobRecord, Transition
 from leases import Lease, LeaseRow, SinkRow
 
@@ -18,12 +20,41 @@ MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than con
 _Result = TypeVar("_Result")
 
 
+class JobOptions(NamedTuple):
+    """The validated options of `add`."""
+
+    queue: str
+    priority: int
+    delay_ms: int
+    payload: str | None  # as `values.encode` returns it
+
+
 class Claim(NamedTuple):
     """The right to make one attempt at a job."""
 
     job: JobRecord  # as the claim stored it
     lease: Lease  # with a deadline by this machine's clock
+    payload: str | None
     previous_worker: str | None  # set if the job was taken over from an unfinished attempt
+
+
+class ClaimRequest(NamedTuple):
+    """Which jobs to claim, and how."""
+
+    transition: Transition
+    slots: int = 1  # the most jobs to claim
+    queue: str = schema.DEFAULT_QUEUE
+    grace_ms: int = 0  # leases that expired less than this long ago still count as held
+    # The caller's own attempts. After a pause their leases look free until it claims them again.
+    excluded: Container[str] = ()
+
+
+class Success(NamedTuple):
+    """An attempt whose completion is to be recorded."""
+
+    job: JobRecord  # as its claim stored it
+    lease: Lease  # its last lease, whose epoch may have risen since
+    result: JobResult
 
 
 class Completion(NamedTuple):
@@ -37,30 +68,30 @@ class Completion(NamedTuple):
 class QueueStep(NamedTuple):
     """The result of `JobStore.complete_and_claim`."""
 
-    completion: Completion | None
-    claim: Claim | None = None
-    given_up: JobRecord | None = None  # the next job, if it had no attempts left
+    completions: Sequence[Completion]  # one for each success
+    claims: Sequence[Claim] = ()
+    given_up: Sequence[JobRecord] = ()  # jobs that were next, but had no attempts left
+    has_more: bool = False  # whether the next call may find jobs that this one did not reach
 
 
 class JobStore:
-    """One thread's access to the queue. The store creates the table and owns the session.
+    """One thread's access to the queue. The store creates or migrates it, and owns the session.
 
     Methods repeat a transaction after a conflict with another worker. They leave outages to the
     caller's retry policy.
 
     Attributes:
-        pending_claim: The latest claim, from just before its commit until the caller takes it over
+        pending: The latest step, from just before its commit until the caller takes over its claims
             by clearing this attribute. It survives a lost reply or an interrupt.
     """
 
     def __init__(self, session: Session) -> None:
         self.session = session
-        self.pending_claim: Claim | None = None
+        self.pending: QueueStep | None = None
+        self._has_promoted_all = False  # in the previous step
+        self._excluded_count = 0  # of the jobs that the previous step found
         try:
-            if not self._select(sql.HAS_QUEUE):
-                with session.transaction() as transaction:
-                    transaction.create(sql.CREATE_TABLE)
-                    transaction.create(sql.CREATE_INDEX)
+            schema.migrate(session)
         except BaseException:
             session.close()
             raise
@@ -69,89 +100,120 @@ class JobStore:
         """Close the session."""
         self.session.close()
 
-    def complete_and_claim(
-        self, succeeded: Claim | None, claim_job: Transition, *, grace_ms: int = 0
-    ) -> QueueStep:
-        """Record a successful attempt, if any, and apply `claim_job` to the next free job.
+    def complete_and_claim(self, successes: Sequence[Success], request: ClaimRequest) -> QueueStep:
+        """Record successful attempts with their results, and claim the next free jobs.
 
-        Both happen in one transaction, so that a job costs one commit. The call can be repeated
-        after an error, although a lost reply then hides `given_up`. Leases that expired less than
-        `grace_ms` ago still count as held.
+        Both happen in one transaction, so that a whole batch costs one commit. A success that was
+        superseded is left out, and does not affect the others. The call can be repeated after an
+        error.
         """
-        if claim := self._recover_pending_claim():
-            return QueueStep(self.complete(succeeded) if succeeded else None, claim)
+        if recovered := self._recover_pending():
+            return recovered._replace(completions=self.complete(successes), has_more=True)
 
-        name = succeeded.job.name if succeeded else ""
-        lock_next: Query = (sql.LOCK_NEXT_JOB, {"excluded_name": name, "grace_ms": grace_ms})
-        claim_next = partial(self._claim_next, claim_job=claim_job, started_ms=clock())
-        if succeeded is None:
-            return self._transact([lock_next], claim_next)
+        parameters: Parameters = {
+            "queue": request.queue,
+            "grace_ms": request.grace_ms,
+            "count": request.slots + self._excluded_count,
+        }
+        queries: list[Query] = [
+            (sql.GET_VERSION_AND_COUNT_TO_PROMOTE, parameters),
+            (sql.LOCK_NEXT_JOBS, parameters),
+        ]
+        started_ms = clock()
 
-        # Usually the job's rows are as the claim left them, so try without reading them again.
-        if succeeded.job.is_held_by(succeeded.lease):
-            with suppress(TransactionConflict), self.session.transaction(lock_next) as transaction:
-                return claim_next(transaction, _complete(transaction, succeeded.job, succeeded))
+        # Usually the jobs' rows are as the claims left them, so try without reading them again.
+        if all(success.job.is_held_by(success.lease) for success in successes):
+            try:
+                with self.session.transaction(*queries) as transaction:
+                    jobs = [success.job for success in successes]
+                    return self._step(transaction, successes, jobs, request, started_ms)
+            except TransactionConflict:
+                pass
 
         def apply(transaction: Transaction) -> QueueStep:
-            _, *job_results = transaction.results
-            job = _join_job(*job_results)
-            return claim_next(transaction, _complete(transaction, job, succeeded))
+            jobs = join_jobs(transaction.results[len(queries) :])
+            return self._step(transaction, successes, jobs, request, started_ms)
 
-        return self._transact([lock_next, *job_queries(name)], apply)
+        return self._transact([*queries, *_queries_for(successes)], apply)
 
-    def requeue_pending_claim(self) -> None:
-        """Undo the pending claim, if it was committed."""
-        if claim := self._recover_pending_claim():
-            self.update_attempt(claim.lease, transitions.requeue)
-            self.pending_claim = None
-
-    def _recover_pending_claim(self) -> Claim | None:
-        """Return the pending claim if it was committed although its call failed, or discard it."""
-        if claim := self.pending_claim:
-            job = self.find(claim.job.name)
-            # Compare the deadline too. After a rollback, another thread of this process can claim
-            # the job with the same owner name and epoch.
-            if job is None or job.lease != claim.job.lease:
-                self.pending_claim = None
-        return self.pending_claim
-
-    def _claim_next(
+    def _step(
         self,
         transaction: Transaction,
-        completion: Completion | None = None,
-        *,
-        claim_job: Transition,
+        successes: Sequence[Success],
+        jobs: Sequence[JobRecord | None],
+        request: ClaimRequest,
         started_ms: int,
     ) -> QueueStep:
-        """Claim the job that the transaction's first query has locked, if it found one."""
-        self.pending_claim = None  # from a transaction that ended in a conflict
-        rows = transaction.results[0]
-        if not rows:
-            return QueueStep(completion)
-        old = _parse_job(rows[0])
-        new = _save(transaction, old, claim_job(old, transaction.now))
-        if not new.is_open():
-            return QueueStep(completion, given_up=new if new.state == "given up" else None)
-        # Count from before the call, so that a slow one makes the lease seem to end sooner.
-        ttl_ms = new.lease.deadline - transaction.now
-        lease = Lease(new.name, new.lease.owner, new.epoch, started_ms + ttl_ms)
-        self.pending_claim = Claim(new, lease, previous_worker=old.worker)
-        return QueueStep(completion, self.pending_claim)
+        """Complete `jobs`, and claim from those that the transaction's queries have locked."""
+        self.pending = None  # from a transaction that ended in a conflict
+        ((version, count_to_promote),), candidates = transaction.results[:2]
+        schema.check_version(version)
+        changes = Changes()
+        completions = _complete(changes, transaction.now, successes, jobs)
 
-    def complete(self, succeeded: Claim) -> Completion:
-        """Record a successful attempt without claiming another job. The call is idempotent."""
+        # A delayed job that has become due may outrank the candidates. After promoting all such
+        # jobs, claim in any case, or a steady stream of them would keep the worker from starting.
+        if count_to_promote and not self._has_promoted_all:
+            changes.save(transaction)
+            transaction.execute(sql.PROMOTE, {"queue": request.queue})
+            self._has_promoted_all = count_to_promote < sql.PROMOTION_PAGE_SIZE
+            return QueueStep(completions, has_more=True)
+        self._has_promoted_all = False
 
-        def apply(transaction: Transaction) -> Completion:
-            return _complete(transaction, _join_job(*transaction.results), succeeded)
+        claims, given_up, excluded_count = _claim(
+            changes, transaction.now, candidates, request, started_ms
+        )
+        changes.save(transaction)
+        has_more = len(candidates) == request.slots + self._excluded_count
+        self._excluded_count = excluded_count
+        self.pending = QueueStep(completions, claims, given_up, has_more)
+        return self.pending
 
-        return self._transact(job_queries(succeeded.job.name), apply)
+    def _recover_pending(self) -> QueueStep | None:
+        """Return what the pending step committed although its call failed, by reading each job."""
+        if step := self.pending:
+            claims = [claim for claim in step.claims if self._is_stored(claim)]
+            given_up = [job for job in step.given_up if self.find(job.name) == job]
+            self.pending = QueueStep((), claims, given_up) if claims or given_up else None
+        return self.pending
+
+    def _is_stored(self, claim: Claim) -> bool:
+        # Compare the deadline too. After a rollback, another worker in this process can claim the
+        # job with the same owner name and epoch.
+        job = self.find(claim.job.name)
+        return job is not None and job.lease == claim.job.lease
+
+    def requeue_pending_claims(self) -> None:
+        """Undo the pending claims, if they were committed."""
+        if step := self._recover_pending():
+            for claim in step.claims:
+                self.update_attempt(claim.lease, transitions.requeue)
+            self.pending = None
+
+    def complete(self, successes: Sequence[Success]) -> list[Completion]:
+        """Record successful attempts without claiming other jobs. The call is idempotent."""
+
+        def apply(transaction: Transaction) -> list[Completion]:
+            changes = Changes()
+            jobs = join_jobs(transaction.results)
+            completions = _complete(changes, transaction.now, successes, jobs)
+            changes.save(transaction)
+            return completions
+
+        return self._transact(_queries_for(successes), apply) if successes else []
 
     def update(self, name: str, transition: Transition) -> JobRecord | None:
         """Apply a transition. Return the stored job, or None if `name` is not a job."""
 
         def apply(transaction: Transaction) -> JobRecord | None:
-            job = _join_job(*transaction.results)
-            return _save(transaction, job, transition(job, transaction.now)) if job else None
+            (old,) = join_jobs(transaction.results)
+            if old is None:
+                return None
+            new = transition(old, transaction.now)
+            changes = Changes()
+            changes.replace_job(old, new)
+            changes.save(transaction)
+            return new
 
         return self._transact(job_queries(name), apply)
 
@@ -180,28 +242,37 @@ class JobStore:
                 return lease
             sink = SinkRow(name, *sink_rows[0]) if sink_rows else SinkRow(name, 0, 0, 0, None)
             new_lease, new_sink = transitions.revoke(lease, sink)
-            transaction.update_sink(sink, new_sink)
-            transaction.update_lease(lease, new_lease)
+            changes = Changes()
+            changes.replace_sink(sink, new_sink)
+            changes.replace_lease(lease, new_lease)
+            changes.save(transaction)
             return new_lease
 
         return self._transact(job_queries(name), apply)
 
-    def add(self, names: Iterable[str]) -> int:
-        """Add jobs, and return how many are new."""
-        (count,) = self.session.execute_for_names(QUEUE_TABLE, names, sql.ADD)
+    def add(self, names: Sequence[str], options: JobOptions) -> int:
+        """Add jobs, and return how many are new. Raise JobConflict if an existing one differs."""
+        check = sql.LIST_DIFFERING_JOBS, partial(_refuse_conflicts, options)
+        # Calls that add one name each cannot deadlock, so a service's requests need not take turns.
+        change = BulkChange(names, [sql.ADD], options._asdict(), check, is_exclusive=len(names) > 1)
+        (count,) = self.session.execute_for_names(change)
         return count
 
-    def forget(self, names: Iterable[str]) -> bool:
+    def forget(self, names: Sequence[str]) -> bool:
         """Remove the records of the finished names, and return whether there were any."""
-        return any(self.session.execute_for_names(QUEUE_TABLE, names, *sql.FORGET))
+        return any(self.session.execute_for_names(BulkChange(names, sql.FORGET, {})))
 
-    def has_claimable_job(self, *, grace_ms: int = 0) -> bool:
+    def has_claimable_job(self, queue: str, *, grace_ms: int = 0) -> bool:
         """Return whether a job is due and not held. This takes no write lock."""
-        return bool(self._select(sql.HAS_CLAIMABLE_JOB, grace_ms=grace_ms))
+        return bool(self._select(sql.HAS_CLAIMABLE_JOB, queue=queue, grace_ms=grace_ms))
 
-    def has_open_job(self) -> bool:
+    def has_open_job(self, queue: str) -> bool:
         """Return whether any job is waiting or running."""
-        return bool(self._select(sql.HAS_OPEN_JOB))
+        return bool(self._select(sql.HAS_OPEN_JOB, queue=queue))
+
+    def count_open_jobs(self, queue: str) -> int:
+        """Return the number of jobs that are waiting or running."""
+        return int(self._select(sql.COUNT_OPEN_JOBS, queue=queue)[0][0])
 
     def has_jobs_under(self, directory: str) -> bool:
         """Return whether any job's name is a path inside `directory`."""
@@ -232,55 +303,60 @@ class JobStore:
         raise TransactionConflict
 
 
-def job_queries(name: str) -> list[Query]:
-    """Return the queries that lock a job's row, and read its lease and its sink row."""
-    return [(template, {"name": name}) for template in (sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK)]
+def _queries_for(successes: Sequence[Success]) -> list[Query]:
+    return [query for success in successes for query in job_queries(success.job.name)]
 
 
-def _join_job(job_rows: list[Row], lease_rows: list[Row], sink_rows: list[Row]) -> JobRecord | None:
-    """Combine the results of `job_queries` as a LEFT JOIN would."""
-    if not job_rows:
-        return None
-    nulls = (None, None, None, None)
-    lease = lease_rows[0] if lease_rows else nulls
-    sink = sink_rows[0] if sink_rows else nulls
-    return _parse_job((*job_rows[0], *lease, *sink))
+def _complete(
+    changes: Changes, now: int, successes: Sequence[Success], jobs: Sequence[JobRecord | None]
+) -> list[Completion]:
+    """Complete each job whose attempt is still current. A job is None if it was forgotten."""
+    completions = []
+    for success, job in zip(successes, jobs, strict=True):
+        if job is None:
+            completions.append(Completion(None, is_recorded=False, was_given_up=False))
+            continue
+        new = job
+        if job.can_be_completed_by(success.lease):
+            new = transitions.complete(job, now)
+            changes.replace_job(job, new, success.result)
+        # Judge by the stored job, because an earlier call may have committed and lost its reply.
+        is_same_attempt = new.epoch == success.job.epoch and new.lease.owner == success.lease.owner
+        completions.append(
+            Completion(new, new.state == "done" and is_same_attempt, job.state == "given up")
+        )
+    return completions
 
 
-def _parse_job(row: Row) -> JobRecord:
-    """Parse the columns of `sql.LOCK_NEXT_JOB`. Those of a missing lease or sink row are NULL."""
-    name, state, due, attempts, epoch, worker, staging_dir, reason, *joined = row
-    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value = joined
-    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
-    sink = SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value)
-    return JobRecord(name, state, due, attempts, epoch, worker, staging_dir, reason, lease, sink)
+def _claim(
+    changes: Changes, now: int, candidates: list[Row], request: ClaimRequest, started_ms: int
+) -> tuple[list[Claim], list[JobRecord], int]:
+    """Claim rows of `sql.LOCK_NEXT_JOBS`. Also return the jobs given up, and the count excluded."""
+    claims: list[Claim] = []
+    given_up = []
+    excluded_count = 0
+    for row in sorted(candidates):  # the first three columns are a unique sort key
+        if len(claims) == request.slots:
+            break
+        payload, old = row[3], parse_job(row[4:])
+        if old.name in request.excluded:
+            excluded_count += 1
+            continue
+        new = request.transition(old, now)
+        changes.replace_job(old, new)
+        if new.is_open():
+            # Count from before the call, so that a slow one makes the lease seem to end sooner.
+            deadline = started_ms + new.lease.deadline - now
+            lease = Lease(new.name, new.lease.owner, new.epoch, deadline)
+            claims.append(Claim(new, lease, payload, old.worker))
+        elif new.state == "given up":
+            given_up.append(new)
+    return claims, given_up, excluded_count
 
 
-def _complete(transaction: Transaction, job: JobRecord | None, succeeded: Claim) -> Completion:
-    if job is None:  # it was forgotten
-        return Completion(None, is_recorded=False, was_given_up=False)
-    was_given_up = job.state == "given up"
-    if job.can_be_completed_by(succeeded.lease):
-        job = _save(transaction, job, transitions.complete(job, transaction.now))
-    # Judge by the stored job, because an earlier call may have committed and lost its reply.
-    is_same_attempt = job.epoch == succeeded.job.epoch and job.lease.owner == succeeded.lease.owner
-    return Completion(job, job.state == "done" and is_same_attempt, was_given_up)
-
-
-def _save(transaction: Transaction, old: JobRecord, new: JobRecord) -> JobRecord:
-    """Write the rows that differ, provided that they still match `old`. Return `new`."""
-    if new == old:
-        return new
-    changes_index = new.state != old.state or new.due != old.due
-    expected: Parameters = {
-        "old_state": old.state,
-        "old_epoch": old.epoch,
-        "old_attempts": old.attempts,
-    }
-    statement = sql.UPDATE_JOB if changes_index else sql.UPDATE_ATTEMPT
-    transaction.update_row(statement, {**new._asdict(), **expected})
-    if new.sink != old.sink:
-        transaction.update_sink(old.sink, new.sink)
-    if new.lease != old.lease:
-        transaction.update_lease(old.lease, new.lease)
-    return new
+def _refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:
+    for name, queue, payload in rows:
+        if queue != options.queue:
+            raise JobConflict(name, f"in queue {queue!r}")
+        if not values.is_same_value(payload, options.payload):
+            raise JobConflict(name, "with a different payload")

@@ -23,7 +23,7 @@ class JobRecord(NamedTuple):
 
     name: str
     state: str  # "open", "done", "given up" or "cancelled"
-    due: int  # earliest time of the next attempt; 0 for a new job, so that no clock can delay it
+    due: int  # earliest time of the next attempt, or 0 if the job is ready
     attempts: int  # including a running one
     epoch: int  # the initial epoch of the latest attempt, or 0
     worker: str | None  # runs the latest attempt; None once its outcome is recorded
@@ -31,6 +31,7 @@ class JobRecord(NamedTuple):
     reason: str | None  # the latest failure
     lease: LeaseRow  # has epoch 0 if there is no row
     sink: SinkRow  # has fence 0 if there is no row
+    ready_at: int = 0  # when a ready job became due; orders the jobs of one priority
 
     def is_held_by(self, lease: Lease) -> bool:
         """Return whether `lease` is the job's latest lease. It may have expired."""
@@ -117,7 +118,7 @@ def reject(job: JobRecord, now: int, *, reason: str) -> JobRecord:
 
 
 def requeue(job: JobRecord, now: int, *, delay_ms: int = 0) -> JobRecord:
-    """Release a claimed job without counting the attempt."""
+    """Release a claimed job without counting the attempt. Without a delay, it keeps its turn."""
     return _uncount_attempt(_release(job))._replace(due=now + delay_ms if delay_ms else 0)
 
 
@@ -147,7 +148,9 @@ def retry(job: JobRecord, now: int) -> JobRecord:
         return _set_state(job, "done")
     if job.state == "open" and job.worker is not None and job.lease.deadline > now:
         return job._replace(attempts=1, due=0)
-    return _set_state(job, "open")._replace(attempts=0, due=0)
+    is_ready = job.state == "open" and job.due == 0  # if so, it keeps its turn
+    ready_at = job.ready_at if is_ready else now
+    return _set_state(job, "open")._replace(attempts=0, due=0, ready_at=ready_at)
 
 
 def revoke(lease: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:

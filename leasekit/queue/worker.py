@@ -1,118 +1,51 @@
-"""The queue worker, which runs jobs until all are done, given up or cancelled.
+"""The queue worker, which claims jobs, passes them to an executor and records their outcomes.
 
-`Worker.run` is the main loop. Python handlers, commands and coroutines differ only in the executor,
-which runs the user's code for one attempt.
+`Worker.run` is the main loop. It runs on one thread, which makes all of the worker's database calls
+except renewals. The jobs that have ended since its last turn are recorded in one transaction, which
+also claims a job for each free slot. Python handlers, commands and coroutines differ only in the
+executor.
 """
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
-from datetime import timedelta
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import Final, Protocol
 
-from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS, RetryPolicy, Sleep
-from leasekit.backends.urls import locate
-from leasekit.lease.block import Held
-from leasekit.lease.durations import check_times
-from leasekit.lease.keeper import busy_timeout_seconds, worker_id
+from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep
+from leasekit.lease.keeper import worker_id
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.queue import transitions
-from leasekit.queue.attempt import (
-    Attempt,
-    AttemptState,
-    WorkerSettings,
-    given_up_outcome,
-    lost_outcome,
-)
+from leasekit.queue.attempt import Attempt, AttemptState, given_up_outcome, lost_outcome
 from leasekit.queue.names import quoted
 from leasekit.queue.outage import OutagePolicy
-from leasekit.queue.outcomes import AttemptOutcome, Failure, OutcomeKind
-from leasekit.queue.store import Claim, Completion, JobStore, QueueStep
+from leasekit.queue.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
+from leasekit.queue.settings import WorkerSettings
+from leasekit.queue.store import Claim, ClaimRequest, Completion, JobStore, QueueStep
 from leasekit.queue.transitions import JobRecord
 
-MAX_BUSY_TIMEOUT_SECONDS: Final = 1.0  # short, so that a blocked worker still reacts to signals
+IDLE_POLL_SECONDS: Final = 0.06  # between checks for a new job while a slot is free
+POLLS_PER_DRAIN_CHECK: Final = 4  # how often an idle worker checks whether it can exit
+MAX_BATCH_SIZE: Final = 16  # completions, and claims, per transaction; each can carry 1 MiB
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 
-# Returns None on success. If it raises an exception, the job is requeued and the worker stops.
-Executor = Callable[[Held], Failure | None]
 
+class Executor(Protocol):
+    """Runs the user's code. When it has ended, the executor calls `Attempt.set_outcome`."""
 
-def work(
-    function: Callable[[Held], object],
-    *,
-    output: str | os.PathLike[str] | None = None,
-    attempts: int = 5,
-    ttl: float | timedelta = 30.0,
-    limit: float | timedelta | None = None,
-    db: str | os.PathLike[str] | None = None,
-) -> list[str]:
-    """Call `function` for each job in the queue, until all are done, given up or cancelled.
+    def submit(self, attempt: Attempt) -> None:
+        """Start the handler of an attempt."""
 
-        def report(held):
-            held.output.write_text(f"All is well on {held.name}.")
+    def wait(self, timeout_seconds: float) -> None:
+        """Return when a handler has ended, or after the timeout."""
 
-        work(report, output="reports/{name}.md")
+    def stop(self) -> None:
+        """Ask the running handlers to end. No attempt is submitted afterwards."""
 
-    Any number of workers can share a queue. Each runs one job at a time under a lease, taking new
-    jobs in the order in which they were added, and then retries. When `function` returns, the
-    worker publishes the output file and then records the job as done. An idle worker waits for jobs
-    that other workers are running, because those may fail.
-
-    Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
-    Even with `attempts=1`, a job runs again if its worker is shut down during the attempt.
-    Completion is recorded once, and a stale worker cannot overwrite its successor's file.
-
-    An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
-    required output, or if its worker dies. The job is retried with exponential backoff (1 s, 4 s,
-    16 s and so on, up to an hour), and is given up when it has no attempts left. Failures and lost
-    leases are logged as warnings on the `leasekit` logger instead of being raised.
-
-    On Ctrl-C, or when a signal handler raises `SystemExit`, the job is requeued without counting
-    the attempt, and the exception propagates. `work` installs no signal handlers, so an unhandled
-    SIGTERM counts as the worker's death. If `function` itself calls `sys.exit()`, the attempt
-    fails.
-
-    Database outages do not count against `attempts`. The worker waits up to an hour for a database
-    that is locked, full or unavailable, and then raises the database's error.
-
-    Args:
-        function: The handler, called with a `Held` for each attempt. It must finish its work before
-            it returns, and its return value is not stored. The worker does not interrupt it, so a
-            long-running handler should stop when `held.lost` is set.
-        output: Path pattern of each job's output file, which must contain `{name}`. A `/` in a
-            job's name creates subdirectories. A job is given up immediately if its name is absolute
-            or has an empty, `.` or `..` component, other than a leading `./`.
-        attempts: Maximum number of attempts per job, counted across all workers. At least 1.
-        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
-        limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
-            `held.lost` is set and renewal stops.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
-
-    Returns:
-        The names of the jobs that this call gave up. Jobs that other workers gave up are not
-        included.
-
-    Raises:
-        TypeError: `function` is not callable, or is a coroutine or generator function. Also raised
-            if it returns an unstarted coroutine or generator; the job is then requeued without
-            counting the attempt.
-        FileNotFoundError: The directory before `{name}` in `output` does not exist.
-        OSError: The output could not be set up three times in a row, for example because the disk
-            is full. The jobs stay in the queue.
-        SystemExit: `function` called `sys.exit()` with no status, or with 0, 130 or 143. After any
-            other status, the worker continues.
-    """
-    from leasekit.queue import handlers  # slow to import, and `leases work` does not need it
-
-    handlers.check_handler(function)
-    worker = Worker(
-        output=output, attempts=attempts, ttl=ttl, limit=limit, db=db, reporter=LogReporter()
-    )
-    return worker.run(partial(handlers.run_handler, function))
+    def is_busy(self) -> bool:
+        """Return whether a handler may still be running after `stop`."""
 
 
 class Reporter(Protocol):
@@ -137,178 +70,260 @@ class LogReporter:
     notice = warning
 
 
-class Worker:
-    """Claims jobs and records their outcomes. All methods must be called from one thread.
+class _Stopped(BaseException):
+    """Ends the main loop, or a wait for the database, without an error."""
 
-    `work` describes the arguments. `sleep` is called while the worker waits for a job or for the
-    end of an outage, and can raise an exception to stop the worker.
+
+class Worker:
+    """Claims jobs and records their outcomes. Only `stop` and `interrupt` are thread-safe.
 
     Attributes:
-        backend: The queue's database.
-        retry: Waits for that database during an outage, for up to an hour.
+        sleep: Called while the worker waits for a job or for the end of an outage. It can raise an
+            exception to stop the worker.
+        is_draining: Returns True once the worker must claim no more jobs. `run` then returns as
+            soon as the running jobs are recorded.
+        retry: Waits for the database during an outage, for up to an hour.
+        done_count: The number of jobs that this worker completed.
         given_up: The names of the jobs that this worker gave up.
     """
 
-    def __init__(
-        self,
-        *,
-        output: str | os.PathLike[str] | None,
-        attempts: int,
-        ttl: float | timedelta,
-        limit: float | timedelta | None,
-        db: str | os.PathLike[str] | None,
-        reporter: Reporter,
-        sleep: Sleep | None = None,
-    ) -> None:
-        if type(attempts) is not int:
-            raise TypeError(f"attempts must be an int, not {type(attempts).__name__}")
-        if attempts < 1:
-            raise ValueError(f"attempts must be at least 1, not {attempts}")
-        self.backend = locate(db)
-        ttl_seconds, limit_seconds = check_times(ttl, limit)
-        ttl_ms = round(ttl_seconds * 1000)
-        pattern = None
-        if output is not None:
-            from leasekit.queue.output_pattern import OutputPattern  # slow to import
-
-            pattern = OutputPattern(output)
-        self._settings = WorkerSettings(
-            output_pattern=pattern,
-            max_attempts=attempts,
-            ttl_ms=ttl_ms,
-            limit_seconds=limit_seconds,
-            busy_timeout_seconds=min(MAX_BUSY_TIMEOUT_SECONDS, busy_timeout_seconds(ttl_ms)),
-        )
-        self._reporter = reporter
-        self._sleep = sleep or time.sleep
+    def __init__(self, settings: WorkerSettings, reporter: Reporter) -> None:
+        self.sleep: Sleep = lambda seconds: time.sleep(seconds)
+        self.is_draining: Callable[[], bool] = lambda: False
         self.retry = OutagePolicy(
-            ttl_seconds, self._sleep, reporter.warning, self._settings.busy_timeout_seconds
+            settings.ttl_ms / 1000,
+            self._sleep_during_outage,
+            reporter.warning,
+            settings.busy_timeout_seconds,
         )
+        self.done_count = 0
         self.given_up: list[str] = []
+        self._settings = settings
+        self._reporter = reporter
         self._id = worker_id()
-        self._scheduler = RenewalScheduler(self.backend, ttl_ms)
+        self._scheduler = RenewalScheduler(settings.backend, settings.ttl_ms)
         self._store: JobStore | None = None
-        self._attempts: list[Attempt] = []  # those whose outcome is not recorded yet
+        self._running: list[Attempt] = []  # claimed, and not finished
+        self._succeeded: list[Attempt] = []  # finished, but not recorded as done
+        self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
+        self._is_stopping = False
+        self._is_interrupted = False
 
-    def run(self, execute: Executor, after_attempt: Callable[[], None] = lambda: None) -> list[str]:
-        """Run jobs one at a time, and return `given_up`. `after_attempt` can raise to stop."""
+    # ---- The main loop
+
+    def wait_for_database(self) -> bool:
+        """Wait out an outage, and return False if the database has not been set up."""
+        with suppress(_Stopped):
+            return self.retry.call(self._settings.backend.exists)
+        self.stop()
+        return True
+
+    def run(self, executor: Executor) -> list[str]:
+        """Run jobs until the queue is drained or the worker is stopped. Return `given_up`."""
         with closing(self):
-            while attempt := self._wait_for_job():
-                try:
-                    if self.start(attempt):
-                        self.finish(attempt, execute(attempt.held))
-                except BaseException as error:
-                    attempt.abort(error)
-                    raise
-                after_attempt()
+            try:
+                with suppress(_Stopped):
+                    self._run_jobs(executor)
+            finally:
+                self._wait_for_handlers(executor)
         return self.given_up
 
-    def _wait_for_job(self) -> Attempt | None:
-        while not (attempt := self.claim_next()):
-            if self.is_queue_drained():
-                return None
-            self._sleep(POLL_SECONDS)  # the remaining jobs are running elsewhere or not due yet
-        return attempt
+    def stop(self) -> None:
+        """Make `run` stop its executor and return, without waiting out an outage."""
+        self._is_stopping = True
 
-    def claim_next(self) -> Attempt | None:
-        """Record a successful attempt, if there is one, and claim a job, if one is free."""
+    def interrupt(self) -> None:
+        """Stop, and set `held.lost` now. A running job is requeued when its handler returns."""
+        self._is_interrupted = self._is_stopping = True
+        for attempt in self._running.copy():
+            attempt.interrupt()
+
+    def _run_jobs(self, executor: Executor) -> None:
+        idle_polls = 0
+        while not self._is_stopping:
+            self._finish_ended()
+            has_more = self._start_jobs(executor)
+            if self._running:
+                idle_polls = 0
+                is_full = len(self._running) == self._settings.concurrency
+                executor.wait(0 if has_more and not is_full else IDLE_POLL_SECONDS)
+            elif not has_more:
+                must_check = not self._settings.forever and idle_polls % POLLS_PER_DRAIN_CHECK == 0
+                if self.is_draining() or (must_check and not self.retry.call(self._has_open_job)):
+                    return
+                idle_polls += 1
+                self.sleep(IDLE_POLL_SECONDS)
+
+    def _list_ended(self) -> list[Attempt]:
+        return [attempt for attempt in self._running if attempt.outcome is not None]
+
+    def _finish_ended(self) -> None:
+        for attempt in self._list_ended():
+            if error := self._finish(attempt):
+                raise error
+
+    def _start_jobs(self, executor: Executor) -> bool:
+        """Record the successes and start the next jobs. Return whether to do so again at once."""
         store = self._open_store()
-        while True:
-            succeeded = self._find_succeeded()
-            if not (succeeded or store.pending_claim or self.retry.call(self._has_claimable_job)):
-                return None
-            step = self.retry.call(partial(self._complete_and_claim, succeeded))
-            if succeeded and step.completion:
-                self._handle_completion(succeeded, step.completion)
-            if job := step.given_up:
-                self._handle_outcome(job.name, given_up_outcome(job.name, job.reason))
-            if step.claim:
-                return self._new_attempt(store, step.claim)
+        if not (self._succeeded or store.pending or self.retry.call(self._can_claim)):
+            return False
+        step = self.retry.call(self._complete_and_claim)
+        attempts = [self._new_attempt(store, claim) for claim in step.claims]
+        store.pending = None  # only now, so that `close` finds the jobs after any interrupt
+        self._handle_completions(step.completions)
+        for job in step.given_up:
+            self._handle_outcome(job.name, given_up_outcome(job.name, job.reason))
+        for attempt in attempts:
+            if self._is_interrupted:
+                raise _Stopped
+            if outcome := attempt.start():
+                self._running.remove(attempt)
+                self._handle_outcome(attempt.name, outcome)
+            else:
+                executor.submit(attempt)
+        return step.has_more or bool(self._succeeded)
 
-    def start(self, attempt: Attempt) -> bool:
-        """Start a claimed attempt, and return whether to run its handler."""
-        outcome = attempt.start()
-        if outcome is None:
-            return True
-        self._attempts.remove(attempt)
+    def _finish(self, attempt: Attempt) -> BaseException | None:
+        """End an attempt whose handler has returned. Return an exception that stops the worker."""
+        try:
+            outcome = attempt.finish()
+        except BaseException as error:
+            attempt.abort(error)
+            raise
+        finally:
+            if attempt.state is AttemptState.SUCCEEDED:
+                self._succeeded.append(attempt)
+            self._running.remove(attempt)
         self._handle_outcome(attempt.name, outcome)
-        return False
+        ending = attempt.outcome
+        if ending is None or isinstance(ending, JobResult):
+            return None
+        return None if isinstance(ending, Failure) and not ending.stops_worker else ending.error
 
-    def finish(self, attempt: Attempt, failure: Failure | None) -> None:
-        """End an attempt whose handler has returned. `claim_next` or `close` records a success."""
-        outcome = attempt.finish(failure)
-        if outcome.kind is not OutcomeKind.SUCCEEDED:
-            self._attempts.remove(attempt)
-        self._handle_outcome(attempt.name, outcome)
-        if failure and failure.stops_worker and failure.error:
-            raise failure.error
+    # ---- Stopping
 
-    def is_queue_drained(self) -> bool:
-        """Return whether every job is done, given up or cancelled."""
-        return not self.retry.call(self._open_store().has_open_job)
-
-    def flush(self) -> None:
-        """Record successful attempts and requeue an unstarted claim, because the worker stops.
-
-        This does not wait out an outage. The leases then expire, as they would after a crash.
-        """
-        store = self._open_store()
-        retry = RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
-        with suppress(*DATABASE_ERRORS):
-            while attempt := self._find_succeeded():
-                completion = retry.call(partial(store.complete, attempt.final_claim()))
-                self._handle_completion(attempt, completion)
-            retry.call(store.requeue_pending_claim)
+    def _wait_for_handlers(self, executor: Executor) -> None:
+        """Stop the handlers, and record or requeue each job as its handler returns."""
+        self._is_stopping = True
+        try:
+            executor.stop()
+            while True:
+                is_busy = executor.is_busy()
+                for attempt in self._list_ended():
+                    with suppress(Exception, _Stopped):  # the worker reports why it is stopping
+                        self._finish(attempt)
+                if not is_busy:
+                    return
+                self._flush()
+                executor.wait(IDLE_POLL_SECONDS)
+        except BaseException:
+            # After a second Ctrl-C, handlers may still be running, so their jobs are not released.
+            if executor.is_busy():
+                for attempt in self._running:
+                    attempt.abandon()
+            raise
 
     def close(self) -> None:
         """Record or requeue every remaining attempt, stop renewal, and close the database."""
-        if self._store:
-            with closing(self._store), closing(self._scheduler):
-                for attempt in self._attempts:
-                    attempt.abort()
-                self.flush()
+        if self._store is None:
+            return
+        with closing(self._store), closing(self._scheduler), ExitStack() as cleanup:
+            if self._settings.output_pattern:
+                cleanup.callback(self._settings.output_pattern.close)
+            self._flush()
+            for attempt in self._running:
+                attempt.abort()
+            with suppress(*DATABASE_ERRORS):
+                self._retry_briefly().call(self._store.requeue_pending_claims)
+
+    def _flush(self) -> None:
+        """Record the successes. In an outage their leases expire, as they would after a crash."""
+        while batch := self._succeeded[:MAX_BATCH_SIZE]:
+            complete = partial(self._open_store().complete, [each.success() for each in batch])
+            try:
+                completions = self._retry_briefly().call(complete)
+            except DATABASE_ERRORS:
+                return
+            self._handle_completions(completions)
+
+    def _retry_briefly(self) -> RetryPolicy:
+        return RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
+
+    def _sleep_during_outage(self, seconds: float) -> None:
+        has_jobs = self._running or self._succeeded
+        if self._is_stopping or (self.is_draining() and not has_jobs):
+            raise _Stopped
+        self.sleep(seconds)
+
+    # ---- Database calls. These run once per retry, because an outage changes their arguments.
+
+    def count_open_jobs(self) -> int:
+        """Return the number of jobs in this worker's queue that are waiting or running."""
+        return self._store.count_open_jobs(self._settings.queue) if self._store else 0
 
     def _open_store(self) -> JobStore:
         if self._store is None:
-            timeout = self._settings.busy_timeout_seconds
-            self._store = self.retry.call(lambda: JobStore(self.backend.session(timeout)))
+            backend, timeout = self._settings.backend, self._settings.busy_timeout_seconds
+            self._store = self.retry.call(lambda: JobStore(backend.session(timeout)))
         return self._store
 
-    def _find_succeeded(self) -> Attempt | None:
-        for attempt in self._attempts:
-            if attempt.state is AttemptState.SUCCEEDED:
-                return attempt
-        return None
+    def _count_free_slots(self) -> int:
+        if self._is_stopping or self.is_draining():
+            return 0
+        return self._settings.concurrency - len(self._running)
 
-    # The next two methods run once per retry, because the grace period grows during an outage.
+    def _has_open_job(self) -> bool:
+        return self._open_store().has_open_job(self._settings.queue)
 
-    def _has_claimable_job(self) -> bool:
-        return self._open_store().has_claimable_job(grace_ms=self.retry.lease_grace_ms())
-
-    def _complete_and_claim(self, succeeded: Attempt | None) -> QueueStep:
-        return self._open_store().complete_and_claim(
-            succeeded.final_claim() if succeeded else None,
-            self._claim_transition,
-            grace_ms=self.retry.lease_grace_ms(),
+    def _can_claim(self) -> bool:
+        return self._count_free_slots() > 0 and self._open_store().has_claimable_job(
+            self._settings.queue, grace_ms=self.retry.lease_grace_ms()
         )
 
-    def _claim_transition(self, job: JobRecord, now: int) -> JobRecord:
+    def _complete_and_claim(self) -> QueueStep:
+        store = self._open_store()
+        batch = self._succeeded[: self._batch_size]
+        successes = [attempt.success() for attempt in batch]
+        slots = min(self._count_free_slots(), self._batch_size)
+        try:
+            # Claim only with the last batch, so that no claimed job waits for another's completion.
+            if slots and len(batch) == len(self._succeeded):
+                own = {each.name for each in self._running if each.is_current()}
+                own.update(attempt.name for attempt in batch)
+                grace_ms = self.retry.lease_grace_ms()
+                request = ClaimRequest(self._claim, slots, self._settings.queue, grace_ms, own)
+                step = store.complete_and_claim(successes, request)
+            else:
+                store.requeue_pending_claims()
+                step = QueueStep(store.complete(successes), has_more=bool(slots))
+        except DATABASE_ERRORS:
+            # The cause may be one job's locked row, or the size of the batch. Try each job in turn.
+            self._batch_size = 1
+            self._succeeded = self._succeeded[1:] + self._succeeded[:1]
+            raise
+        self._batch_size = MAX_BATCH_SIZE
+        return step
+
+    def _claim(self, job: JobRecord, now: int) -> JobRecord:
         """Claim `job`. This runs inside a transaction, so it must not access the output files."""
-        pattern = self._settings.output_pattern
+        settings = self._settings
+        pattern = settings.output_pattern
         return transitions.claim(
             job,
             now,
             worker=self._id,
-            max_attempts=self._settings.max_attempts,
-            ttl_ms=self._settings.ttl_ms,
+            max_attempts=settings.max_attempts,
+            ttl_ms=settings.ttl_ms,
             staging_dir=pattern.new_staging_dir(job.name) if pattern else None,
         )
 
+    # ---- Bookkeeping
+
     def _new_attempt(self, store: JobStore, claim: Claim) -> Attempt:
         attempt = Attempt(claim, self._settings, store, self._scheduler, self.retry)
-        self._attempts.append(attempt)
-        store.pending_claim = None  # only now, so that `close` finds the job after any interrupt
+        self._running.append(attempt)
+        attempt.start_renewal()  # now, because setting up the batch's other jobs can take long
         if claim.previous_worker:
             self._reporter.notice(
                 f"{quoted(attempt.name)} was taken over from {claim.previous_worker}, "
@@ -316,14 +331,19 @@ class Worker:
             )
         return attempt
 
-    def _handle_completion(self, attempt: Attempt, completion: Completion) -> None:
-        self._attempts.remove(attempt)
-        if not completion.is_recorded:
-            self._handle_outcome(attempt.name, lost_outcome(attempt.name, completion.job))
-        elif completion.was_given_up:
-            self._reporter.notice(
-                f"{quoted(attempt.name)} completed after it was given up, and is now done"
-            )
+    def _handle_completions(self, completions: Sequence[Completion]) -> None:
+        """Report what became of the first successes."""
+        batch = self._succeeded[: len(completions)]
+        del self._succeeded[: len(batch)]
+        for attempt, completion in zip(batch, completions, strict=True):
+            if not completion.is_recorded:
+                self._handle_outcome(attempt.name, lost_outcome(attempt.name, completion.job))
+                continue
+            self.done_count += 1
+            if completion.was_given_up:
+                self._reporter.notice(
+                    f"{quoted(attempt.name)} completed after it was given up, and is now done"
+                )
 
     def _handle_outcome(self, name: str, outcome: AttemptOutcome) -> None:
         """Report an outcome, and stop the worker if it repeatedly cannot set up an output."""

@@ -188,7 +188,7 @@ class RetryTest(HoldTestCase):
             ):
                 work(lambda held: held.output.touch(), output=self.folder / "{name}")
                 # The job was claimed twice, but only the second attempt counts.
-                jobs = self.rows("SELECT state, epoch, attempts FROM leases_job ORDER BY number")
+                jobs = self.rows("SELECT state, epoch, attempts FROM leases_queue ORDER BY number")
                 self.assertEqual(jobs[-1], ("done", 2, 1))
 
     def test_hold_fenced_off_during_setup_waits_one_busy_timeout_to_describe_the_loss(self):

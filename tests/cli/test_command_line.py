@@ -147,6 +147,7 @@ class MessageTest(CommandTest):
             "backup": ["b"],
             "cancel": ["a"],
             "forget": ["a"],
+            "result": ["a"],
             "run": ["a", "true"],
             "salvage": ["b"],
             "work": ["true"],

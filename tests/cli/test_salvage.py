@@ -55,10 +55,10 @@ class SalvageTest(DatabaseTestCase):
         self.execute("""
             CREATE TABLE "a b" (id INTEGER PRIMARY KEY AUTOINCREMENT);
             INSERT INTO "a b" VALUES (1), (7); DELETE FROM "a b" WHERE id = 7;
-            CREATE TRIGGER t AFTER INSERT ON "a b" BEGIN DELETE FROM leases_job; END;
+            CREATE TRIGGER t AFTER INSERT ON "a b" BEGIN DELETE FROM leases_queue; END;
             CREATE VIEW v AS SELECT 1; PRAGMA user_version = 4""")
         self.db.chmod(0o640)
-        queries = [f'SELECT * FROM "{name}"' for name in ("a b", "leases_job", "sqlite_sequence")]
+        queries = [f'SELECT * FROM "{name}"' for name in ("a b", "leases_queue", "sqlite_sequence")]
         queries += [
             "SELECT sql FROM sqlite_master ORDER BY name",
             "PRAGMA journal_mode",

@@ -14,7 +14,7 @@ from unittest import mock
 
 from leasekit import Held, add, cancel, hold, status, work
 from leasekit.cli.status import _width
-from leasekit.queue.api import STATES
+from leasekit.queue.status import STATES
 from tests.support.commands import CommandTest
 from tests.support.holds import write_output
 from tests.support.queues import QueueTestCase
@@ -117,7 +117,7 @@ class ReadOnlyTest(QueueTestCase):
     def test_open_database_is_not_modified(self) -> None:
         add("a")
         with closing(sqlite3.connect(self.db)) as connection, connection:
-            connection.execute("UPDATE leases_job SET attempts = 7")
+            connection.execute("UPDATE leases_queue SET attempts = 7")
             connection.commit()
             before = {name: text for name, text in self.files().items() if name != "jobs.db-shm"}
             self.assertEqual(status().jobs[0].attempts, 7)
@@ -215,7 +215,7 @@ class TableTest(CommandTest):
         add("a", db=self.db)
         with closing(sqlite3.connect(self.db)) as connection, connection:
             connection.execute(
-                "UPDATE leases_job SET state = 'given up', reason = ?", ("why" * 40,)
+                "UPDATE leases_queue SET state = 'given up', reason = ?", ("why" * 40,)
             )
         widths = []
         for columns in "40", "80", "200":

@@ -94,7 +94,7 @@ class TerminalTest(CommandTest):
         self.terminal.expect("fg\r\n.*\r\n")
         self.terminal.type("a\n\x04")
         self.terminal.expect("ready> ")
-        self.assertEqual(self.query("SELECT name FROM leases_job"), [("a",)])
+        self.assertEqual(self.query("SELECT name FROM leases_queue"), [("a",)])
 
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_limit_kills_the_descendants_of_the_command(self) -> None:

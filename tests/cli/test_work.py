@@ -24,7 +24,7 @@ class QueueCommandTestCase(CommandTest):
 
     def jobs(self) -> list[tuple[object, ...]]:
         """Return each job's name, state and attempt count, in queue order."""
-        return self.query("SELECT name, state, attempts FROM leases_job ORDER BY number")
+        return self.query("SELECT name, state, attempts FROM leases_queue ORDER BY number")
 
     def start_worker(self, *argv: str, command: str = WAIT_FOR_GO) -> Process:
         """Start a worker, and wait until its command writes a line to `begun`."""

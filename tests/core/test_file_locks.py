@@ -207,7 +207,7 @@ class HandoverTest(MultiprocessTestCase):
         outcomes = []
 
         def compete(sql):
-            if "INSERT INTO leases_job" in sql:
+            if "INSERT INTO leases_queue" in sql:
                 copy_directory(self.path)
                 outcomes.append(self.run_script(PLAIN_WRITER_SCRIPT))
 
@@ -273,7 +273,7 @@ os._exit(0)""")
         errors = []
 
         def compete(sql):
-            if "leases_job" in sql and sql.lstrip().startswith("SELECT"):
+            if "leases_queue" in sql and sql.lstrip().startswith("SELECT"):
                 errors.append(self.run_script(self.READER))
 
         self.create_database("DELETE")

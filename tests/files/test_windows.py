@@ -89,9 +89,9 @@ class WindowsCommandTest(CommandTest):
         ):
             status, _, stderr = self.run_in_process(*command.split())
             self.assertEqual(status, 0, stderr)
-            self.assertEqual(self.query("SELECT state FROM leases_job"), jobs, command)
+            self.assertEqual(self.query("SELECT state FROM leases_queue"), jobs, command)
         self.db = self.folder / "copy.db"
-        self.assertEqual(self.query("SELECT name FROM leases_job"), [("a",)])
+        self.assertEqual(self.query("SELECT name FROM leases_queue"), [("a",)])
 
     def test_interrupt_exits_with_status_130(self) -> None:
         interrupt = (

@@ -114,7 +114,7 @@ class ChaosTestCase(CommandTest):
 
     def assert_all_done(self) -> None:
         """Assert that all jobs are done and published in epoch order, ending with the latest."""
-        rows = self.query("SELECT name, state, epoch FROM leases_job")
+        rows = self.query("SELECT name, state, epoch FROM leases_queue")
         self.assertEqual({state for _, state, _ in rows}, {"done"}, self.log.read_text())
         newest = {name: epoch for name, _, epoch in rows}
         newest |= {

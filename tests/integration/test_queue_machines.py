@@ -47,7 +47,7 @@ class SharedQueueTest(MachinesTestCase):
 
     def assert_each_done(self) -> None:
         """Assert that every job is done and that only its latest attempt published a file."""
-        rows = self.query("SELECT name, state, owner FROM leases_job ORDER BY number")
+        rows = self.query("SELECT name, state, owner FROM leases_queue ORDER BY number")
         self.assertEqual(rows, [(name, "done", None) for name in JOBS])
         rows = self.query("SELECT resource, epoch FROM lease WHERE result = 'done'")
         self.assertEqual({name for name, _ in rows}, {*JOBS})
@@ -72,7 +72,7 @@ class SharedQueueTest(MachinesTestCase):
                 os.killpg(pid, signal.SIGCONT)
             self.assertEqual(self.exit_statuses([workers["two"]]), [0])
             self.assert_each_done()
-            attempts = dict(self.query("SELECT name, attempts FROM leases_job"))
+            attempts = dict(self.query("SELECT name, attempts FROM leases_queue"))
             lost = {first_jobs[machine][0] for machine in ("one", "two")}
             self.assertEqual(attempts, {name: 2 if name in lost else 1 for name in JOBS})
 
@@ -86,7 +86,7 @@ class SharedQueueTest(MachinesTestCase):
             self.assert_reports_cancellation(workers["one"], cancelled)
             (self.folder / "go").touch()
             self.assertEqual(self.exit_statuses([*workers.values()]), [0, 0, 0])
-            rows = self.query("SELECT name FROM leases_job WHERE state = 'cancelled'")
+            rows = self.query("SELECT name FROM leases_queue WHERE state = 'cancelled'")
             self.assertEqual(rows, [(cancelled,)])
             self.assertEqual([*self.folder.rglob(f"{cancelled}.md")], [])
             self.assertEqual(len([*self.folder.rglob("*.md")]), len(JOBS) - 1)

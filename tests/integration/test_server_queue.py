@@ -27,7 +27,8 @@ from leasekit.errors import ServerBusy, ServerError
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
 from leasekit.queue import sql, transitions
-from leasekit.queue.store import JobStore, job_queries
+from leasekit.queue.rows import job_queries
+from leasekit.queue.store import ClaimRequest, JobStore
 from leasekit.queue.transitions import JobRecord
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
@@ -44,7 +45,8 @@ from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
 from tests.support.queues import QueueTestCase
 
 INSERT_MANY_JOBS: Final = """
-INSERT INTO leases_job (name, state, due) SELECT i::text, 'open', 0 FROM generate_series(1, 3000) i
+INSERT INTO leases_queue (name, state, due)
+SELECT i::text, 'open', 0 FROM generate_series(1, 3000) i
 """
 FROM_CLIENTS: Final = "FROM pg_stat_activity WHERE application_name = 'leases'"
 COUNT_LOCK_WAITERS: Final = f"SELECT count(*) {FROM_CLIENTS} AND wait_event_type = 'Lock'"
@@ -139,15 +141,16 @@ class StateTest(PostgresQueueTestCase, test_status.StateTest):
 class QueryPlanTest(PostgresQueueTestCase):
     def test_next_job_is_found_by_index_with_or_without_statistics(self) -> None:
         add("first")
-        query = dialect.render_sql(sql.LOCK_NEXT_JOB) % {"excluded_name": "''", "grace_ms": 0}
+        parameters = {"queue": "'default'", "grace_ms": 0, "count": 8}
+        query = dialect.render_sql(sql.LOCK_NEXT_JOBS) % parameters
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             connection.execute(INSERT_MANY_JOBS)
             connection.execute(BEGIN_WRITE.partition(";")[2].encode())
             for _ in range(2):
                 plan = str(connection.execute(f"EXPLAIN {query}".encode()).fetchall())
-                self.assertIn("Index Scan using leases_job_due", plan)
+                self.assertIn("Index Scan using leases_queue_order", plan)
                 self.assertNotIn("Sort", plan)
-                connection.execute("ANALYZE leases_job, lease, sink")
+                connection.execute("ANALYZE leases_queue, lease, sink")
 
 
 class AddCommandTest(PostgresMixin, test_work.AddTest):
@@ -177,7 +180,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         for call in (lambda: cancel("a"), lambda: retry("a"), status):
             self.assertRaisesRegex(FileNotFoundError, "database has no lease tables", call)
         self.assertEqual(
-            self.query("SELECT to_regclass('lease'), to_regclass('leases_job')"), [(None, None)]
+            self.query("SELECT to_regclass('lease'), to_regclass('leases_queue')"), [(None, None)]
         )
 
     def wait_for_locks(self, count: int) -> None:
@@ -189,7 +192,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         with ThreadPoolExecutor() as pool:
             with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
                 connection.execute(
-                    "INSERT INTO leases_job (name, state, due) VALUES ('m', 'open', 0)"
+                    "INSERT INTO leases_queue (name, state, due) VALUES ('m', 'open', 0)"
                 )
                 first = pool.submit(add, "a", "m", "b")
                 self.wait_for_locks(1)
@@ -204,13 +207,13 @@ class PostgresQueueTest(PostgresQueueTestCase):
             transitions.claim, worker="A", max_attempts=1, ttl_ms=60_000, staging_dir=None
         )
         with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as jobs:
-            claim = jobs.complete_and_claim(None, transition).claim
-        return claim.job if claim else None
+            claims = jobs.complete_and_claim([], ClaimRequest(transition)).claims
+        return claims[0].job if claims else None
 
     def test_claim_skips_a_locked_job(self) -> None:
         add("a", "b")
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
-            connection.execute("UPDATE leases_job SET state = 'cancelled' WHERE name = 'a'")
+            connection.execute("UPDATE leases_queue SET state = 'cancelled' WHERE name = 'a'")
             job = self.claim_next()
         self.assertEqual((job and job.name, self.jobs()[0]), ("b", ("a", "cancelled", 0)))
 
@@ -235,10 +238,10 @@ class PostgresQueueTest(PostgresQueueTestCase):
         self.addCleanup(session.close)
         with self.assertRaises((ServerError, OutcomeUnknown)):
             with session.transaction(*job_queries("a")) as transaction:
-                transaction.update_row("UPDATE leases_job SET attempts = 9", {})
+                transaction.update_rows("UPDATE leases_queue SET attempts = 9", [{}])
                 with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
                     connection.execute(
-                        "UPDATE leases_job SET attempts = 7"
+                        "UPDATE leases_queue SET attempts = 7"
                     )  # blocks until the timeout
         self.assertEqual(self.jobs(), [("a", "open", 7)])
 
@@ -246,17 +249,17 @@ class PostgresQueueTest(PostgresQueueTestCase):
         add("a")
         session = PostgresBackend(self.url).session(1)
         self.addCleanup(session.close)
-        change = "UPDATE leases_job SET attempts = {attempts}", {"attempts": 9}
+        change = "UPDATE leases_queue SET attempts = {attempts}", [{"attempts": 9}]
         for already_detected in False, True:
             with self.assertRaises((ServerError, OutcomeUnknown)):
                 with session.transaction(*job_queries("a")) as transaction:
                     self.query(TERMINATE_CLIENTS)
                     if already_detected:
                         self.assertRaises(psycopg.Error, session._manager.execute, "SELECT 1")
-                    transaction.update_row(*change)
+                    transaction.update_rows(*change)
             self.assertEqual(self.jobs(), [("a", "open", 0)])
         with session.transaction(*job_queries("a")) as transaction:  # reconnects
-            transaction.update_row(*change)
+            transaction.update_rows(*change)
         self.assertEqual(self.jobs(), [("a", "open", 9)])
 
     def test_hold_paused_during_its_claim_loses_its_locks(self) -> None:
@@ -288,7 +291,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
 
     def test_clock_skew_does_not_change_when_a_job_is_due(self) -> None:
         add("a")
-        self.query(f"UPDATE leases_job SET due = {clock() + 60_000} RETURNING 1")
+        self.query(f"UPDATE leases_queue SET due = {clock() + 60_000} RETURNING 1")
         for hours in (-1, 1):
             with clock_ahead(hours=hours, all_threads=True):
                 self.assertIsNone(self.claim_next())
@@ -298,11 +301,11 @@ class PostgresQueueTest(PostgresQueueTestCase):
     def test_cancel_ignores_the_staging_directory_of_another_machine(self) -> None:
         add("a")
         run_empty_block(hold("a"))
-        self.query("UPDATE leases_job SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
+        self.query("UPDATE leases_queue SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
         denied = PermissionError(errno.EACCES, "denied")
         with mock.patch("leasekit.files.publish.remove_staging_dir", side_effect=denied):
             cancel("a")
-            self.query(f"UPDATE leases_job SET place = '{self.folder}/x' RETURNING 1")
+            self.query(f"UPDATE leases_queue SET place = '{self.folder}/x' RETURNING 1")
             self.assertRaises(PermissionError, cancel, "a")
         self.assertEqual(self.jobs(), [("a", "cancelled", 0)])
 
@@ -353,7 +356,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         self.assertEqual(self.work(fail, db=url, attempts=1), ["a"])
         with psycopg.connect(dbname=name) as connection:
             rows = connection.execute(
-                "SELECT state, reason FROM leases_job ORDER BY name"
+                "SELECT state, reason FROM leases_queue ORDER BY name"
             ).fetchall()
         self.assertEqual(
             rows, [("given up", r"KeyError: '\u043a\u043b\u044e\u0447'"), ("done", None)]

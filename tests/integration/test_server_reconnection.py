@@ -136,7 +136,7 @@ class RestartTest(PostgresMixin, HoldTestCase):
             results = {name: call.result(TIMEOUT_SECONDS) for name, call in calls.items()}
         self.assertEqual([job.name for job in results["status"].jobs], ["waiting"])
         self.assertEqual(
-            dict(self.query("SELECT name, state FROM leases_job")),
+            dict(self.query("SELECT name, state FROM leases_queue")),
             {"added": "open", "cancelled": "cancelled", "waiting": "open"},
         )
         completed = self.query("SELECT resource, epoch FROM lease WHERE result = 'done'")

@@ -82,7 +82,7 @@ class RenewalThreadTest(RenewalTest):
                     elapsed, 2 * TTL_SECONDS + TIMEOUT_SECONDS, f"only {lost} were lost"
                 )
                 time.sleep(0.5)
-        self.assertEqual(self.query("SELECT DISTINCT state FROM leases_job"), [("done",)])
+        self.assertEqual(self.query("SELECT DISTINCT state FROM leases_queue"), [("done",)])
         epochs = dict(self.query("SELECT resource, epoch FROM lease"))
         self.assertEqual({epochs[name] for name in unblocked}, {1})
 

@@ -52,8 +52,8 @@ class GeventTest(CommandTest):
 
     def test_killing_the_greenlet_is_not_an_attempt(self):
         self.assertEqual(self.run_program(KILLED_WORKER), (0, "", ""))
-        self.assertEqual(self.query("SELECT state, attempts FROM leases_job"), [("open", 0)])
+        self.assertEqual(self.query("SELECT state, attempts FROM leases_queue"), [("open", 0)])
 
     def test_shutdown_from_another_greenlet_is_not_an_attempt(self):
         self.assertEqual(self.run_program(TERMINATED_WORKER), (7, "", ""))
-        self.assertEqual(self.query("SELECT state, attempts FROM leases_job"), [("open", 0)])
+        self.assertEqual(self.query("SELECT state, attempts FROM leases_queue"), [("open", 0)])

@@ -12,7 +12,7 @@ from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 LAYERS = (
     ("errors",),
     ("postgres", "etcd"),
-    ("backends", "mixed", "queue.sql"),
+    ("backends", "mixed", "queue.sql", "queue.schema"),
     ("lease",),
     ("files",),
     ("lease.block", "lease.hold"),
@@ -78,9 +78,11 @@ class SourceRulesTest(unittest.TestCase):
             lines = [node.lineno for node in nodes(path, ast.Assert)]
             self.assertEqual(lines, [], f"{path} uses assert")
 
-    def test_queue_sql_is_in_one_module(self):
-        statement = re.compile("(FROM|JOIN|INTO|UPDATE|TABLE) leases_job")
+    def test_queue_sql_is_only_in_the_schema_and_sql_modules(self):
+        statement = re.compile("(FROM|JOIN|INTO|UPDATE|TABLE) leases_queue")
         paths = [
             path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
         ]
-        self.assertEqual(paths, [PROJECT_ROOT / "leasekit/queue/sql.py"])
+        self.assertEqual(
+            paths, [PROJECT_ROOT / f"leasekit/queue/{name}.py" for name in ("schema", "sql")]
+        )

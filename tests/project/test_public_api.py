@@ -104,6 +104,9 @@ class PublicApiTest(QueueTestCase):
             "Closed": ("a", "cancelled"),
             "Done": ("a", "result"),
             "Fenced": ("a", 1, 2),
+            "JobConflict": ("a", "with a different payload"),
+            "JobFailed": ("a", "given up", "reason"),
+            "ResultUnavailable": ("a", "reason"),
             "LeaseLost": ("a", 1, 2),
             "Taken": ("a", "owner", datetime.now(timezone.utc)),
         }

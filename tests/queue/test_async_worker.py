@@ -9,10 +9,11 @@ import unittest
 from contextlib import suppress
 from unittest import mock
 
-from leasekit.coroutines import MAX_CONCURRENT_JOBS, hold, work
+from leasekit.coroutines import hold, work
 from leasekit.lease.hold import Holding
 from leasekit.queue.api import add, cancel
-from leasekit.queue.worker import Worker
+from leasekit.queue.settings import MAX_CONCURRENCY
+from leasekit.queue.store import JobStore
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 
@@ -97,7 +98,7 @@ class ConcurrencyTest(AsyncWorkerTestCase):
 
     def test_invalid_arguments_claim_no_job(self):
         add("a")
-        invalid = [("together", value) for value in (0, MAX_CONCURRENT_JOBS + 1, True, "2")]
+        invalid = [("together", value) for value in (0, MAX_CONCURRENCY + 1, True, "2")]
         for option, value in [*invalid, ("attempts", 0), ("output", "report.md"), ("ttl", 0)]:
             with self.subTest(option, value=value), self.assertRaises((TypeError, ValueError)):
                 self.run_worker(succeed, **{option: value})
@@ -147,7 +148,7 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
     def test_cancellation_logs_no_traceback(self):
         add("a")
         self.blocker.execute("BEGIN IMMEDIATE")
-        self.assert_cancels_silently(work(succeed, ttl=0.4), Worker, "claim_next")
+        self.assert_cancels_silently(work(succeed, ttl=0.4), JobStore, "complete_and_claim")
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
     def test_cancelling_hold_logs_no_traceback(self):

@@ -7,12 +7,12 @@ from unittest import mock
 from leasekit import OutcomeUnknown, add
 from leasekit.backends.urls import locate
 from leasekit.queue import transitions
-from leasekit.queue.store import JobStore
+from leasekit.queue.store import ClaimRequest, JobStore
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 
 # Threads of one process share an owner name.
-CLAIM = partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_000)
+CLAIM = ClaimRequest(partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_000))
 
 
 class FailedClaimTest(QueueTestCase):
@@ -33,13 +33,13 @@ class FailedClaimTest(QueueTestCase):
                 raise OutcomeUnknown("the reply was lost")
 
         with mock.patch.object(self.store.session, "transaction", rolled_back):
-            self.assertRaises(OutcomeUnknown, self.store.complete_and_claim, None, CLAIM)
+            self.assertRaises(OutcomeUnknown, self.store.complete_and_claim, [], CLAIM)
         self.clock.sleep(1)
-        self.assertIsNotNone(self.open_store().complete_and_claim(None, CLAIM).claim)
+        self.assertEqual(len(self.open_store().complete_and_claim([], CLAIM).claims), 1)
 
     def test_retry_does_not_adopt_the_other_claim(self):
-        self.assertIsNone(self.store.complete_and_claim(None, CLAIM).claim)
+        self.assertEqual(self.store.complete_and_claim([], CLAIM).claims, [])
 
     def test_shutdown_does_not_requeue_the_other_claim(self):
-        self.store.requeue_pending_claim()
+        self.store.requeue_pending_claims()
         self.assertEqual(self.jobs("attempts, owner"), [(1, "host:1")])

@@ -160,7 +160,9 @@ class UnstartableJobTest(test_work.QueueCommandTestCase):
     def test_oversized_name_from_an_earlier_release_fails_only_its_job(self):
         self.run_in_process("add", "a", "b")
         with closing(sqlite3.connect(self.db)) as connection, connection:
-            connection.execute("UPDATE leases_job SET name = ? WHERE name = 'a'", ["x" * 2_200_000])
+            connection.execute(
+                "UPDATE leases_queue SET name = ? WHERE name = 'a'", ["x" * 2_200_000]
+            )
         self.assert_first_job_fails_alone("true")
 
     def test_name_of_a_missing_program_fails_only_its_job(self):

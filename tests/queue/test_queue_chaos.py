@@ -94,7 +94,7 @@ class ChaosTest(HoldTestCase):
         logged_attempts = Counter(self.logged_attempts())
         self.assertGreater(len(self.logged_attempts()), JOBS, "no job was retried")
         unlogged = 0  # attempts whose worker was killed between the claim and the handler
-        for name, epoch, attempts in self.rows("SELECT name, epoch, attempts FROM leases_job"):
+        for name, epoch, attempts in self.rows("SELECT name, epoch, attempts FROM leases_queue"):
             self.assertEqual((self.folder / "done" / name).read_text(), f"{name} {epoch}")
             unlogged += attempts - logged_attempts[name]
             self.assertGreaterEqual(attempts, logged_attempts[name], name)

@@ -15,7 +15,7 @@ from leasekit.files.publish import StagedFile
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue import transitions
 from leasekit.queue.outage import OutagePolicy
-from leasekit.queue.store import JobStore
+from leasekit.queue.store import ClaimRequest, JobStore
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
@@ -65,31 +65,37 @@ class OutagePolicyTest(QueueTestCase):
         add("a")
         with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
             claim = partial(transitions.claim, max_attempts=2, ttl_ms=30_000)
-            store.complete_and_claim(None, partial(claim, worker="A"))
-            store.pending_claim = None  # worker A has started the job
+            store.complete_and_claim([], ClaimRequest(partial(claim, worker="A")))
+            store.pending = None  # worker A has started the job
             with mock.patch("time.monotonic", now):
-                self.assertFalse(store.has_claimable_job(grace_ms=policy.lease_grace_ms()))
+                self.assertFalse(
+                    store.has_claimable_job("default", grace_ms=policy.lease_grace_ms())
+                )
                 self.clock.sleep(40)
-                self.assertTrue(store.has_claimable_job(grace_ms=policy.lease_grace_ms()))
+                self.assertTrue(
+                    store.has_claimable_job("default", grace_ms=policy.lease_grace_ms())
+                )
                 errors = [LOCKED]
 
                 def poll():
                     if errors:
                         raise errors.pop()
                     now.return_value = 41
-                    return store.has_claimable_job(grace_ms=policy.lease_grace_ms())
+                    return store.has_claimable_job("default", grace_ms=policy.lease_grace_ms())
 
                 self.assertFalse(policy.call(poll), "the 40 s outage must extend the lease")
                 # The grace period ends 5 s after the outage: a tenth of the TTL, plus 2 s.
                 for seconds, claimable in (45, False), (46, True):
                     now.return_value = seconds
                     self.assertEqual(
-                        store.has_claimable_job(grace_ms=policy.lease_grace_ms()), claimable
+                        store.has_claimable_job("default", grace_ms=policy.lease_grace_ms()),
+                        claimable,
                     )
                     step = store.complete_and_claim(
-                        None, partial(claim, worker="B"), grace_ms=policy.lease_grace_ms()
+                        [],
+                        ClaimRequest(partial(claim, worker="B"), grace_ms=policy.lease_grace_ms()),
                     )
-                    self.assertEqual(step.claim is not None, claimable)
+                    self.assertEqual(bool(step.claims), claimable)
 
 
 class LongOutageTest(QueueTestCase):
@@ -189,4 +195,4 @@ class SignalTest(CommandTest):
         self.run_in_process("cancel", "a")  # faster than waiting for the lease to expire
         self.run_in_process("retry", "a")
         self.assertEqual(self.run_in_process("work", "true"), (0, "", ""))
-        self.assertEqual(self.query("SELECT state FROM leases_job"), [("done",)])
+        self.assertEqual(self.query("SELECT state FROM leases_queue"), [("done",)])

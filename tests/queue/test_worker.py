@@ -19,7 +19,7 @@ from leasekit.backends.sqlite import render_sql
 from leasekit.lease.keeper import acquire
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
-from leasekit.queue.sql import LOCK_NEXT_JOB
+from leasekit.queue.sql import LOCK_NEXT_JOBS
 from leasekit.queue.store import JobStore
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block, write_output
@@ -27,7 +27,7 @@ from tests.support.queues import QueueTestCase
 
 CRASHING_WORKER = """
 import os
-from leasekit.queue.worker import work
+from leasekit import work
 work(lambda held: os._exit(9), attempts=3, ttl=0.1)
 """
 
@@ -92,19 +92,19 @@ class WorkTest(QueueTestCase):
         self.work(succeed)
         add(*(f"open/{number}" for number in range(30)))
         numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)"
-        parameters = {"now": 0, "grace_ms": 0, "excluded_name": ""}
+        parameters = {"now": 0, "grace_ms": 0, "queue": "default", "count": 1}
         claim_steps = {}
         scan_steps = {}
         for completed in (1_000, 10_000):
             with closing(sqlite3.connect(self.db)) as connection, connection:
                 for into in (
                     "lease SELECT 'done/' || i, 'A', 1, 9, '' FROM n",
-                    "leases_job (name, state, due) SELECT 'done/' || i, 'done', 0 FROM n",
+                    "leases_queue (name, state, due) SELECT 'done/' || i, 'done', 0 FROM n",
                 ):
                     connection.execute(f"{numbers} INSERT OR IGNORE INTO {into}", (completed,))
-            claim_steps[completed] = self.count_vm_steps(render_sql(LOCK_NEXT_JOB), parameters)
+            claim_steps[completed] = self.count_vm_steps(render_sql(LOCK_NEXT_JOBS), parameters)
             scan_steps[completed] = self.count_vm_steps(
-                "SELECT 1 FROM leases_job WHERE reason = ''"
+                "SELECT 1 FROM leases_queue WHERE reason = ''"
             )
         self.assertEqual(claim_steps[1_000], claim_steps[10_000])
         # The table scan is a control: it shows that this measurement can detect growth.
@@ -129,7 +129,7 @@ class WorkTest(QueueTestCase):
     def test_update_ignored_by_a_trigger_raises(self):
         add("a")
         with closing(sqlite3.connect(self.db)) as connection, connection:
-            definition = "BEFORE UPDATE ON leases_job BEGIN SELECT RAISE(IGNORE); END"
+            definition = "BEFORE UPDATE ON leases_queue BEGIN SELECT RAISE(IGNORE); END"
             connection.execute(f"CREATE TRIGGER ignore_updates {definition}")
         self.assertRaisesRegex(LeasesError, "check the tables for triggers", self.work, succeed)
         self.assertEqual(self.rows("SELECT * FROM lease"), [])

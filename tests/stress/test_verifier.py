@@ -17,7 +17,7 @@ INSERT INTO lease VALUES
     ('held', 'A', 2, 100, NULL), ('released', 'A', 1, 0, NULL),
     ('job', 'A', 1, 100, 'done'), ('commit/1', 'A', 1, 100, NULL);
 INSERT INTO sink VALUES ('held', 2, 2, 1, 'new'), ('commit/1', 1, 1, 0, 'commit/1');
-INSERT INTO leases_job (name, state, due) VALUES ('job', 'done', 0), ('waiting', 'open', 0);
+INSERT INTO leases_queue (name, state, due) VALUES ('job', 'done', 0), ('waiting', 'open', 0);
 INSERT INTO ledger VALUES ('commit/1');
 UPDATE counter SET value = 1;
 """
@@ -106,13 +106,13 @@ class VerifierTest(unittest.TestCase):
         self.assertEqual(self.violations(), {"fence ahead of lease"})
 
     def test_job_done_without_running(self):
-        self.execute("UPDATE leases_job SET state = 'done'")
+        self.execute("UPDATE leases_queue SET state = 'done'")
         self.assertEqual(self.violations(), {"job done without running"})
 
     def test_job_may_be_given_up_only_after_its_last_attempt(self):
-        self.execute("UPDATE leases_job SET state = 'given up'")
+        self.execute("UPDATE leases_queue SET state = 'given up'")
         self.assertEqual(self.violations(), {"lost write"})
-        self.execute(f"UPDATE leases_job SET attempts = {MAX_JOB_ATTEMPTS}")
+        self.execute(f"UPDATE leases_queue SET attempts = {MAX_JOB_ATTEMPTS}")
         self.assertEqual(self.violations(), set())
 
     def test_wrong_journal_mode(self):

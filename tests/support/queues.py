@@ -10,7 +10,7 @@ from unittest import mock
 
 from leasekit import Held
 from leasekit.backends.urls import locate
-from leasekit.queue.worker import work
+from leasekit.queue.work import work
 from leases import Leases, Sink
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
@@ -47,7 +47,7 @@ class QueueTestCase(HoldTestCase):
 
     def jobs(self, columns: str = "name, state, attempts") -> list[tuple[str | int | None, ...]]:
         """Return `columns` of each job, in the order in which the jobs were added."""
-        return self.rows(f"SELECT {columns} FROM leases_job ORDER BY number")
+        return self.rows(f"SELECT {columns} FROM leases_queue ORDER BY number")
 
     @contextmanager
     def tables(self) -> Iterator[tuple[Leases, Sink]]:

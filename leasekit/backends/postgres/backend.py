@@ -5,15 +5,17 @@ from __future__ import annotations
 import os
 import socket
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, QUEUE_TABLE, Query, Snapshot
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, OLD_QUEUE_TABLE, Query, Snapshot
 from leasekit.backends.passwords import redact
 from leasekit.backends.postgres.session import PostgresSession, read_snapshot
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.urls import check_schema_name, split_schema, to_libpq
 
-HAS_TABLES: Final = f"SELECT 1 FROM {{tables}} WHERE name IN ('lease', '{QUEUE_TABLE}')"
+HAS_TABLES: Final = f"SELECT 1 FROM {{tables}} WHERE name IN ('lease', '{OLD_QUEUE_TABLE}')"
 
 
 class _ThreadConnections(threading.local):
@@ -57,9 +59,16 @@ class PostgresBackend:
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table."""
-        manager = _connections.get(self._conninfo, self._schema)
-        try:
-            manager.add_user(self)
+        with self.keep_connected() as manager:
             return read_snapshot(manager, queries, BUSY_TIMEOUT_SECONDS)
+
+    @contextmanager
+    def keep_connected(self) -> Iterator[ConnectionManager]:
+        """Keep the calling thread's connection open during the block, once it has been opened."""
+        manager = _connections.get(self._conninfo, self._schema)
+        user = object()
+        try:
+            manager.add_user(user)
+            yield manager
         finally:
-            manager.remove_user(self)
+            manager.remove_user(user)

@@ -7,6 +7,7 @@ from functools import cache
 from typing import Final
 
 from leasekit.backends.base import Dialect
+from leasekit.postgres.base import LOCK_FOR_CREATE
 
 _MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
 _NAMES: Final = "json_array_elements_text(%(names)s::json) AS added (name)"
@@ -22,6 +23,7 @@ DIALECT: Final = Dialect(
     tables=f'({_TABLES}) AS "all"',
     for_update="FOR UPDATE",
     skip_locked="FOR UPDATE SKIP LOCKED",
+    lock_schema=LOCK_FOR_CREATE,
     each_name="added.name",
     from_names=f"FROM {_NAMES}",
     in_names=f"IN (SELECT added.name FROM {_NAMES})",

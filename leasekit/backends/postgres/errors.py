@@ -26,6 +26,7 @@ TRANSIENT_SQLSTATES: Final = (  # codes, or classes of codes
 HINTS: Final = {  # each is appended to a message that contains its key
     "permission denied for schema": "ask its owner to GRANT USAGE, CREATE ON SCHEMA",
     "permission denied for table": "ask its owner to GRANT SELECT, INSERT, UPDATE, DELETE",
+    "must be owner of": "run `leases add` or `leases work` once as the owner, to migrate the queue",
     "index row": "the name is too long",
     "unsupported startup parameter": "pgbouncer needs ignore_startup_parameters = options",
     "query_wait_timeout": "pgbouncer had no free connection: increase its default_pool_size",

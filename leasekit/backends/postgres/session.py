@@ -15,39 +15,36 @@ from typing import Final
 
 import psycopg
 
-from leasekit.backends.base import Backend, Parameters, Query, Snapshot, clock
+from leasekit.backends.base import (
+    QUEUE_TABLE,
+    Backend,
+    BulkChange,
+    Parameters,
+    Query,
+    Snapshot,
+    clock,
+)
 from leasekit.backends.postgres.dialect import READ_CLOCK, render_sql
 from leasekit.backends.postgres.errors import describe_error, translate_errors
 from leasekit.backends.postgres.server_clock import ServerClockLeases
 from leasekit.errors import TransactionConflict
-from leasekit.postgres.base import LOCK_FOR_CREATE
-from leasekit.postgres.connection import BEGIN, ConnectionManager
+from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager
 from leasekit.postgres.tables import SinkOperations
-from leases import Lease, LeaseRow, SinkRow
+from leases import Lease
 
 # Without statistics for a new table, the planner would sort all jobs to find the first.
 BEGIN_WRITE: Final = BEGIN + "SET LOCAL enable_sort = off;"
 BEGIN_SNAPSHOT: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;"
 
-# Two bulk changes of the same names in different orders would deadlock. This lock mode conflicts
-# with itself, but does not block workers.
-LOCK_FOR_BULK_CHANGE: Final = "LOCK TABLE {} IN SHARE UPDATE EXCLUSIVE MODE"
+# Two bulk changes of the same names in different orders would deadlock. An advisory lock, unlike a
+# table lock, blocks neither workers nor autovacuum. Its first key is "leas" in ASCII.
+_BULK_CHANGE_KEY: Final = f"1818583411, '{QUEUE_TABLE}'::regclass::oid::integer"
+LOCK_BULK_CHANGES: Final = f"SELECT pg_advisory_xact_lock({_BULK_CHANGE_KEY})"
+SHARE_BULK_CHANGES: Final = f"SELECT pg_advisory_xact_lock_shared({_BULK_CHANGE_KEY})"
 COUNT_CHANGES: Final = "WITH changed AS ({} RETURNING 1) SELECT count(*) FROM changed"
-# Updates are compare-and-swaps, because `hold` and older workers do not lock the job's row. If no
-# row matches, a division by zero aborts the transaction before the COMMIT in the same round trip.
+# If a compare-and-swap matches no row, a division by zero aborts the transaction before the COMMIT
+# in the same round trip.
 REQUIRE_CHANGE: Final = "WITH changed AS ({} RETURNING 1) SELECT 1 / count(*) FROM changed"
-SWAP_LEASE: Final = """
-INSERT INTO lease VALUES ({resource}, {owner}, {epoch}, {deadline}, {result})
-ON CONFLICT (resource) DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch,
-deadline = excluded.deadline, result = excluded.result
-WHERE lease.epoch = {old_epoch} AND lease.deadline = {old_deadline} AND lease.result IS NULL
-"""
-SWAP_SINK: Final = """
-INSERT INTO sink VALUES ({resource}, {fence}, {epoch}, {seq}, {value})
-ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch,
-seq = excluded.seq, value = excluded.value
-WHERE (sink.fence, sink.epoch, sink.seq) = ({old_fence}, {old_epoch}, {old_seq})
-"""
 
 RENEW_UNLESS_LOCKED: Final = """
 UPDATE lease SET deadline = greatest(deadline, {now} + {ttl_ms}) WHERE resource = (
@@ -122,13 +119,20 @@ class PostgresSession:
             for (epoch,) in rows:
                 yield lease._replace(epoch=epoch, deadline=deadline)
 
-    def execute_for_names(self, table: str, names: Iterable[str], *statements: str) -> list[int]:
+    def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
-        parameters: Parameters = {"names": json.dumps(list(names))}
-        queries = [(COUNT_CHANGES.format(statement), parameters) for statement in statements]
-        with self.transaction((LOCK_FOR_BULK_CHANGE.format(table), {}), *queries) as transaction:
+        parameters = {**change.parameters, "names": json.dumps(change.names)}
+        templates = [COUNT_CHANGES.format(statement) for statement in change.statements]
+        if change.check:
+            templates.append(change.check[0])
+        lock: Query = (LOCK_BULK_CHANGES if change.is_exclusive else SHARE_BULK_CHANGES, {})
+        queries = [(template, parameters) for template in templates]
+        with self.transaction(lock, *queries) as transaction:
+            _, *results = transaction.results
+            if change.check:
+                change.check[1](results.pop())
             transaction.queries_changed_rows = True
-            return [count for ((count,),) in transaction.results]  # LOCK has no result set
+            return [count for ((count,),) in results]
 
 
 class PostgresTransaction:
@@ -141,24 +145,19 @@ class PostgresTransaction:
         self._manager = manager
         self._pending: list[str] = []
 
-    def create(self, statement: str) -> None:
-        """Create a table or an index at the commit."""
-        self._pending += [LOCK_FOR_CREATE, render_sql(statement)]
+    def change_schema(self, statements: Iterable[str]) -> None:
+        """Run DDL at the commit. Waits for locks keep their timeout."""
+        self._manager.lift_statement_timeout()
+        self._pending += map(render_sql, statements)
 
-    def update_row(self, statement: str, parameters: Parameters) -> None:
-        """Run a statement at the commit, which fails unless the statement changes a row."""
-        sql = render_sql(REQUIRE_CHANGE.format(statement))
-        self._pending.append(self._manager.bind(sql, self._escape_reason(parameters)))
+    def execute(self, statement: str, parameters: Parameters) -> None:
+        """Run a statement at the commit."""
+        self._pending.append(self._manager.bind(render_sql(statement), parameters))
 
-    def update_lease(self, old: LeaseRow, new: LeaseRow) -> None:
-        """Replace a row of the lease table, provided that it still matches `old`."""
-        expected = {"old_epoch": old.epoch, "old_deadline": old.deadline}
-        self.update_row(SWAP_LEASE, expected | new._asdict())
-
-    def update_sink(self, old: SinkRow, new: SinkRow) -> None:
-        """Replace a row of the sink, provided that it still matches `old`."""
-        expected = {"old_fence": old.fence, "old_epoch": old.epoch, "old_seq": old.seq}
-        self.update_row(SWAP_SINK, expected | new._asdict())
+    def update_rows(self, statement: str, rows: Sequence[Parameters]) -> None:
+        """Run a statement at the commit, which fails unless it changes a row each time."""
+        for parameters in rows:
+            self.execute(REQUIRE_CHANGE.format(statement), self._escape_reason(parameters))
 
     def commit(self) -> None:
         """Commit the changes, if any. Raise TransactionConflict if a row no longer matches."""
@@ -182,10 +181,10 @@ class PostgresTransaction:
 def read_snapshot(
     manager: ConnectionManager, queries: Sequence[Query], timeout_seconds: float
 ) -> Snapshot:
-    """Run queries in one read-only transaction."""
+    """Run queries in one read-only transaction, which takes one round trip."""
     with translate_errors():
         try:
-            return _begin(manager, BEGIN_SNAPSHOT, queries, timeout_seconds)
+            return _begin(manager, BEGIN_SNAPSHOT, [*queries, (COMMIT, {})], timeout_seconds)
         finally:
             manager.rollback()
 

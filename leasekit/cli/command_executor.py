@@ -1,0 +1,145 @@
+"""Run the commands of `leases work`. The worker's own thread supervises all of them."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from contextlib import closing
+from typing import Final
+
+from leasekit.cli.child import InvalidArguments, Supervision
+from leasekit.cli.execution import CommandOptions, supervise_command
+from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
+from leasekit.cli.job_files import JobFiles
+from leasekit.cli.messages import describe_error, print_message
+from leasekit.cli.progress import Progress
+from leasekit.cli.signals import Signals
+from leasekit.lease.block import Held
+from leasekit.queue.attempt import Attempt
+from leasekit.queue.names import NAME_PLACEHOLDER
+from leasekit.queue.outcomes import Failure, HandlerOutcome, Unfinished
+from leasekit.queue.settings import WorkerSettings
+from leasekit.queue.worker import Worker
+
+CANNOT_START_STATUSES: Final = ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE
+
+
+class CommandExecutor:
+    """An `Executor` that runs COMMAND for each attempt, and applies signals to the worker."""
+
+    def __init__(
+        self, worker: Worker, settings: WorkerSettings, options: CommandOptions, signals: Signals
+    ) -> None:
+        self.progress = Progress(worker, quiet=options.quiet)
+        self._worker = worker
+        self._settings = settings
+        self._options = options
+        self._signals = signals
+        self._running: dict[Attempt, Supervision[HandlerOutcome]] = {}
+        worker.sleep = self._sleep
+        worker.is_draining = self._is_draining
+
+    def submit(self, attempt: Attempt) -> None:
+        """Start COMMAND."""
+        self._running[attempt] = self._run_job(attempt.held)
+        self._resume(attempt, None)
+
+    def wait(self, timeout_seconds: float) -> None:
+        """Supervise the commands until one has ended, or until the timeout."""
+        deadline = time.monotonic() + timeout_seconds
+        count = len(self._running)
+        self.progress.update(count)
+        while self._running and len(self._running) == count and time.monotonic() < deadline:
+            self._supervise()
+
+    def stop(self) -> None:
+        """Have the commands terminated."""
+        for attempt in self._running:
+            attempt.interrupt()
+
+    def is_busy(self) -> bool:
+        """Return whether any command is running."""
+        return bool(self._running)
+
+    def _is_draining(self) -> bool:
+        return bool(self._signals.shutdown_signal()) or self._signals.grace_deadline is not None
+
+    def _sleep(self, seconds: float) -> None:
+        """Wait for a job or for the database. During an outage, commands may still be running."""
+        deadline = time.monotonic() + seconds
+        while self._running and time.monotonic() < deadline:
+            self._supervise()
+        if not self._running:
+            if not self._worker.retry.is_in_outage():
+                self.progress.update(0)
+            self._signals.sleep(max(0.0, deadline - time.monotonic()))
+            self._check_grace()
+
+    def _supervise(self) -> None:
+        signum = self._signals.poll()
+        self._check_grace()
+        for attempt in list(self._running):
+            self._resume(attempt, signum)
+
+    def _check_grace(self) -> None:
+        deadline = self._signals.grace_deadline
+        if deadline is not None and time.monotonic() >= deadline:
+            self._worker.interrupt()
+
+    def _resume(self, attempt: Attempt, signum: int | None) -> None:
+        """Let an attempt's generator continue, or start it if `signum` is None."""
+        supervision = self._running.pop(attempt)  # after an exception, it has ended
+        try:
+            next(supervision) if signum is None else supervision.send(signum)
+        except StopIteration as stop:
+            attempt.set_outcome(stop.value)
+        else:
+            self._running[attempt] = supervision
+
+    def _run_job(self, held: Held) -> Supervision[HandlerOutcome]:
+        try:
+            files = JobFiles(held.payload, self._settings.backend)
+        except OSError as error:  # every other job would fail in the same way
+            message = f"cannot create $LEASE_PAYLOAD: {describe_error(error)}; check $TMPDIR"
+            return Unfinished(CommandError(ExitStatus.FAILED, message))
+        variables = {
+            "LEASE_ATTEMPT": str(held.attempt),
+            "LEASE_PAYLOAD": files.payload_path,
+            "LEASE_RESULT": files.result_path,
+        }
+        # Several commands cannot share the terminal's input.
+        has_empty_stdin = self._settings.concurrency > 1 or not os.isatty(0)
+        with closing(files):
+            try:
+                yield from supervise_command(
+                    self._options, held, self._signals, variables, has_empty_stdin=has_empty_stdin
+                )
+            except (Interrupted, CommandError) as error:
+                return self._outcome_of(error)
+            except Exception as error:
+                return Failure.from_exception(error)
+            result = files.read_result()
+        if result.error and not held.lost.is_set():
+            print_message(f"warning: the result of {held.name!r} is not stored: {result.error}")
+        return result
+
+    def _outcome_of(self, error: Interrupted | CommandError) -> HandlerOutcome:
+        """Decide whether a command that did not succeed counts as the job's own failure."""
+        if self._signals.shutdown_signal():
+            return Unfinished()
+        if isinstance(error, Interrupted):
+            # Only COMMAND received SIGINT, and it could do so again after every restart.
+            return Failure("killed by SIGINT", error, stops_worker=True)
+        is_in_grace = self._signals.grace_deadline is not None
+        if is_in_grace and error.status == SIGNAL_STATUS_BASE + signal.SIGTERM:
+            return (
+                Unfinished()
+            )  # the supervisor signalled all processes, as systemd does by default
+        cannot_start = error.status in CANNOT_START_STATUSES and error.message
+        depends_on_job = self._options.command[0] == NAME_PLACEHOLDER or isinstance(
+            error, InvalidArguments
+        )
+        if cannot_start and not depends_on_job:
+            return Unfinished(error)  # every other job would fail in the same way
+        return Failure(error.message or f"exit status {error.status}")

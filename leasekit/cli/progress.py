@@ -1,0 +1,62 @@
+"""Show a worker's progress if standard error is a terminal."""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import Final
+
+from leasekit.backends.retry import DATABASE_ERRORS
+from leasekit.cli.messages import print_message
+from leasekit.queue.worker import Worker
+
+INTERVAL_SECONDS: Final = 1.0
+MAX_TIME_FRACTION: Final = 1 / 50  # for counting the jobs that are left, in a very long queue
+
+
+class Progress:
+    """Prints a line when the numbers have changed, at most once a second.
+
+    It does not redraw one line, because the commands write to the same terminal.
+    """
+
+    def __init__(self, worker: Worker, *, quiet: bool) -> None:
+        self._worker = worker
+        self._is_enabled = not quiet and os.isatty(2)
+        self._next_update = time.monotonic() + INTERVAL_SECONDS
+        self._shown = 0, 0, 0
+
+    def update(self, running_count: int) -> None:
+        """Print the progress if it is time to. Call this with no transaction open."""
+        if not self._is_enabled or (now := time.monotonic()) < self._next_update:
+            return
+        counts = self._worker.done_count, len(self._worker.given_up), running_count
+        if counts == self._shown or not _is_in_foreground():
+            return
+        self._shown = counts
+        try:
+            left = f", {self._worker.count_open_jobs():,} left in the queue"
+        except DATABASE_ERRORS:
+            left = ""
+        print_message(f"{self._describe_finished()}, {running_count} running{left}")
+        spent = time.monotonic() - now
+        self._next_update = now + max(INTERVAL_SECONDS, spent / MAX_TIME_FRACTION)
+
+    def finish(self) -> None:
+        """Print the final numbers, if the worker finished any job."""
+        has_finished_jobs = self._worker.done_count or self._worker.given_up
+        if self._is_enabled and has_finished_jobs and _is_in_foreground():
+            print_message(self._describe_finished())
+
+    def _describe_finished(self) -> str:
+        given_up = len(self._worker.given_up)
+        return f"{self._worker.done_count:,} done" + (
+            f", {given_up:,} given up" if given_up else ""
+        )
+
+
+def _is_in_foreground() -> bool:
+    try:
+        return os.tcgetpgrp(2) == os.getpgrp()
+    except OSError:  # it is not the controlling terminal, so job control does not apply
+        return True

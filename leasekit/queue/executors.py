@@ -1,0 +1,87 @@
+"""Run Python handlers for a worker, on its own thread or on a pool of threads."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import copy_context
+from queue import Empty, SimpleQueue
+
+from leasekit.lease.block import Held
+from leasekit.queue.attempt import Attempt
+from leasekit.queue.handlers import run_handler
+
+
+class InlineExecutor:
+    """An `Executor` that calls the handler on the worker's thread."""
+
+    def __init__(self, function: Callable[[Held], object]) -> None:
+        self._function = function
+
+    def submit(self, attempt: Attempt) -> None:
+        """Run the handler to its end."""
+        attempt.set_outcome(run_handler(self._function, attempt.held))
+
+    def wait(self, timeout_seconds: float) -> None:
+        """Return at once, because the handler has already ended."""
+
+    def stop(self) -> None:
+        """Do nothing."""
+
+    def is_busy(self) -> bool:
+        """Return False."""
+        return False
+
+
+class ThreadExecutor:
+    """An `Executor` that starts up to one thread per slot, as jobs need them.
+
+    The threads do not block signals, because a handler's subprocesses would inherit that.
+    """
+
+    def __init__(self, function: Callable[[Held], object]) -> None:
+        self._function = function
+        self._context = copy_context()  # of the caller of `work`; each handler gets a copy
+        self._threads: list[threading.Thread] = []
+        self._submitted: SimpleQueue[Attempt | None] = SimpleQueue()  # None ends the threads
+        self._ended: SimpleQueue[None] = SimpleQueue()  # only wakes the worker
+        self._running: set[Attempt] = set()
+
+    def submit(self, attempt: Attempt) -> None:
+        """Pass the attempt to an idle thread."""
+        self._running.add(attempt)
+        if len(self._running) > len(self._threads):
+            thread = threading.Thread(target=self._serve, name="leasekit-handler", daemon=True)
+            thread.start()
+            self._threads.append(thread)
+        self._submitted.put(attempt)
+
+    def wait(self, timeout_seconds: float) -> None:
+        """Return when a handler has ended, or after the timeout."""
+        with suppress(Empty):
+            self._ended.get(timeout=timeout_seconds)
+        while not self._ended.empty():
+            self._ended.get()
+
+    def stop(self) -> None:
+        """Set `held.lost` for the running handlers, and let the threads end after them."""
+        self._submitted.put(None)
+        for attempt in self._running.copy():
+            attempt.interrupt()
+
+    def is_busy(self) -> bool:
+        """Return whether any thread has yet to end."""
+        if not self._running:
+            for thread in self._threads:
+                thread.join()
+        return any(thread.is_alive() for thread in self._threads)
+
+    def _serve(self) -> None:
+        while attempt := self._submitted.get():
+            outcome = self._context.copy().run(run_handler, self._function, attempt.held)
+            attempt.set_outcome(outcome)
+            self._running.discard(attempt)
+            del attempt, outcome  # an idle thread must not keep a payload or a traceback alive
+            self._ended.put(None)
+        self._submitted.put(None)  # for the next thread

@@ -1,0 +1,108 @@
+"""Read a job's result, without modifying the database."""
+
+from __future__ import annotations
+
+import os
+import time
+from datetime import timedelta
+from typing import Any, Final
+
+from leasekit.backends.base import Row
+from leasekit.backends.retry import POLL_SECONDS, RetryPolicy, retry_briefly
+from leasekit.backends.urls import locate, require_existing
+from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable
+from leasekit.lease.durations import wait_seconds
+from leasekit.queue import schema, sql, values
+from leases import check_name
+
+MIN_POLL_SECONDS: Final = 0.01
+POLL_FRACTION: Final = 1 / 10  # of the time waited so far, which is then the most that polling adds
+
+
+def result(
+    name: str, *, wait: float | timedelta = 0.0, db: str | os.PathLike[str] | None = None
+) -> Any:
+    """Return the result of a job, without modifying the database.
+
+    The result is committed together with the job's completion, so it always comes from the attempt
+    that completed the job. It can be read any number of times, until the job is forgotten.
+
+    Args:
+        name: Name of the job, in any queue.
+        wait: Seconds to wait for an unfinished job or an unavailable database. `math.inf` waits
+            forever. The call does not wait for a job to be added.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        What the handler returned, or what the command wrote to `$LEASE_RESULT`, decoded from JSON.
+        `None` if the command wrote nothing, or if the job was completed by `hold(once=True)` or by
+        a release before 0.12.0.
+
+    Raises:
+        JobNotFound: No job has this name.
+        JobUnfinished: The job is still waiting or running after `wait`.
+        JobFailed: The job was given up or cancelled.
+        ResultUnavailable: The job succeeded, but its result could not be stored.
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
+    """
+    poller = ResultPoller(name, wait, db)
+    with poller.backend.keep_connected():
+        while (delay := poller.poll()) is not None:
+            time.sleep(delay)
+    return poller.value
+
+
+class ResultPoller:
+    """The steps of `result`, for callers that sleep in different ways."""
+
+    value: Any = None
+
+    def __init__(
+        self, name: str, wait: float | timedelta, db: str | os.PathLike[str] | None
+    ) -> None:
+        check_name("name", name)
+        self.backend = locate(db)
+        self._name = name
+        self._retry = RetryPolicy(wait_seconds(wait))
+        self._started = time.monotonic()
+        self._is_current_version = False
+
+    def poll(self) -> float | None:
+        """Set `value` and return None, or return the seconds to sleep before the next call."""
+        try:
+            self.value = self._parse(retry_briefly(self._read))
+            return None
+        except JobUnfinished:
+            if self._retry.has_expired():
+                raise
+        except Exception as error:
+            if not self._retry.should_retry(error):
+                raise
+        waited = time.monotonic() - self._started
+        interval = min(max(MIN_POLL_SECONDS, waited * POLL_FRACTION), POLL_SECONDS)
+        return min(interval, self._retry.next_delay())
+
+    def _read(self) -> list[Row]:
+        if self._is_current_version:
+            return self._read_version(schema.VERSION)
+        require_existing(self.backend)
+        return schema.read_any_version(self.backend, self._read_version)
+
+    def _read_version(self, version: int) -> list[Row]:
+        if version == schema.NO_QUEUE:
+            return []
+        self._is_current_version = version == schema.VERSION
+        query = schema.for_version(sql.GET_RESULT, version), {"name": self._name}
+        return self.backend.read(query).results[0]
+
+    def _parse(self, rows: list[Row]) -> Any:
+        if not rows:
+            raise JobNotFound(self._name)
+        ((state, reason, text, result_error),) = rows
+        if state in ("given up", "cancelled"):
+            raise JobFailed(self._name, state, reason)
+        if state != "done":
+            raise JobUnfinished(self._name)
+        if result_error is not None:
+            raise ResultUnavailable(self._name, result_error)
+        return values.decode("the result", text)

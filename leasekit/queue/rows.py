@@ -1,0 +1,116 @@
+"""Convert between a `JobRecord` and its rows in the queue table, the lease table and the sink."""
+
+from __future__ import annotations
+
+from leasekit.backends.base import Parameters, Query, Row, Transaction
+from leasekit.queue import sql
+from leasekit.queue.outcomes import NO_RESULT, JobResult
+from leasekit.queue.transitions import JobRecord
+from leases import LeaseRow, SinkRow
+
+
+def job_queries(name: str) -> list[Query]:
+    """Return the queries that lock a job's row, and read its lease and its sink row."""
+    return [(template, {"name": name}) for template in (sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK)]
+
+
+def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
+    """Combine the results of one or more calls of `job_queries` as a LEFT JOIN would."""
+    nulls = [(None, None, None, None)]
+    return [
+        parse_job((*job[0], *(lease or nulls)[0], *(sink or nulls)[0])) if job else None
+        for job, lease, sink in zip(results[0::3], results[1::3], results[2::3], strict=True)
+    ]
+
+
+def parse_job(row: Row) -> JobRecord:
+    """Parse the columns of a job, its lease and its sink row. Those of a missing row are NULL."""
+    name, state, due, attempts, epoch, worker, staging_dir, reason, ready_at = row[:9]
+    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value = row[9:]
+    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
+    sink = SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value)
+    return JobRecord(
+        name, state, due, attempts, epoch, worker, staging_dir, reason, lease, sink, ready_at
+    )
+
+
+class Changes:
+    """Collects compare-and-swap updates, so that each statement runs once for a batch of jobs."""
+
+    def __init__(self) -> None:
+        self._jobs: list[Parameters] = []
+        self._attempts: list[Parameters] = []
+        self._sinks: list[Parameters] = []
+        self._leases: list[Parameters] = []
+
+    def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
+        """Update the rows that differ, provided that they still match `old`.
+
+        Only the update that completes a job has a result. No later update changes that row.
+        """
+        if new == old:
+            return
+        parameters: dict[str, str | int | None] = {
+            "name": new.name,
+            "attempts": new.attempts,
+            "epoch": new.epoch,
+            "worker": new.worker,
+            "staging_dir": new.staging_dir,
+            "reason": new.reason,
+            "old_state": old.state,
+            "old_epoch": old.epoch,
+            "old_attempts": old.attempts,
+        }
+        if new.state == old.state and new.due == old.due and new.ready_at == old.ready_at:
+            self._attempts.append(parameters)
+        else:
+            parameters["state"] = new.state
+            parameters["due"] = new.due
+            parameters["ready_at"] = new.ready_at
+            parameters["result"] = result.json
+            parameters["result_error"] = result.error
+            self._jobs.append(parameters)
+        if new.sink != old.sink:
+            self.replace_sink(old.sink, new.sink)
+        if new.lease != old.lease:
+            self.replace_lease(old.lease, new.lease)
+
+    def replace_sink(self, old: SinkRow, new: SinkRow) -> None:
+        """Update or insert a row of the sink."""
+        self._sinks.append(
+            {
+                "resource": new.resource,
+                "fence": new.fence,
+                "epoch": new.epoch,
+                "seq": new.seq,
+                "value": new.value,
+                "old_fence": old.fence,
+                "old_epoch": old.epoch,
+                "old_seq": old.seq,
+            }
+        )
+
+    def replace_lease(self, old: LeaseRow, new: LeaseRow) -> None:
+        """Update or insert a row of the lease table."""
+        self._leases.append(
+            {
+                "resource": new.resource,
+                "owner": new.owner,
+                "epoch": new.epoch,
+                "deadline": new.deadline,
+                "result": new.result,
+                "old_epoch": old.epoch,
+                "old_deadline": old.deadline,
+            }
+        )
+
+    def save(self, transaction: Transaction) -> None:
+        """Add the updates to a transaction, which fails if any row has changed."""
+        for statement, rows in (
+            (sql.UPDATE_JOB, self._jobs),
+            (sql.UPDATE_ATTEMPT, self._attempts),
+            (sql.SWAP_SINK, self._sinks),
+            (sql.SWAP_LEASE, self._leases),
+        ):
+            if rows:
+                transaction.update_rows(statement, rows)

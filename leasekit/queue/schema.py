@@ -1,0 +1,157 @@
+"""Create and migrate the queue's tables, and read a queue without migrating it.
+
+    Version   Written by        Jobs are in      Version is recorded in
+    1         before 0.12.0     leases_job       nothing
+    2         0.12.0 or later   leases_queue     leases_schema
+
+Releases before 0.12.0 check no version, and would run jobs without their payloads. Version 2
+therefore keeps a table named `leases_job` that has none of their columns. Each of their queue
+statements fails on it, even on a connection that was opened before the migration, and they cannot
+create a second queue.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import Final, Protocol, TypeVar
+
+from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Query, Session, Snapshot
+from leasekit.backends.retry import DATABASE_ERRORS
+from leasekit.errors import SchemaTooNew
+
+NO_QUEUE: Final = 0
+OLD_VERSION: Final = 1
+VERSION: Final = 2
+VERSION_TABLE: Final = "leases_schema"
+DEFAULT_QUEUE: Final = "default"
+
+LIST_TABLES: Final = f"""
+SELECT name FROM {{tables}}
+WHERE name IN ('lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_TABLE}')
+"""
+GET_VERSION: Final = "SELECT max(version) FROM leases_schema"
+
+_STATE_CHECK: Final = "CHECK (state IN ('open', 'done', 'given up', 'cancelled', 'unknown'))"
+_OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
+# The JSON columns come last, because SQLite reads a row only as far as a query needs.
+_NEW_COLUMNS: Final = (
+    f"queue {{text}} NOT NULL DEFAULT '{DEFAULT_QUEUE}'",
+    "priority {integer} NOT NULL DEFAULT 0",
+    "ready_at {integer} NOT NULL DEFAULT 0",
+    "result_error {text}",
+    "result {text}",
+    "payload {text}",
+)
+_CREATE_QUEUE: Final = f"""
+CREATE TABLE leases_queue (
+    number {{serial}} PRIMARY KEY,
+    name {{text}} NOT NULL UNIQUE,
+    state {{text}} NOT NULL {_STATE_CHECK},
+    due {{integer}} NOT NULL,
+    attempts {{integer}} NOT NULL DEFAULT 0 CHECK (attempts >= 0),
+    epoch {{integer}} NOT NULL DEFAULT 0,
+    owner {{text}},
+    place {{text}},
+    reason {{text}},
+    {", ".join(_NEW_COLUMNS)}
+)
+"""
+# SQLite cannot change a CHECK constraint, so it copies the rows.
+_MIGRATE_SQLITE: Final = (
+    _CREATE_QUEUE,
+    f"INSERT INTO leases_queue ({_OLD_COLUMNS}) SELECT {_OLD_COLUMNS} FROM leases_job",
+    "DROP TABLE leases_job",
+)
+# Renaming keeps the table's owner and privileges.
+_MIGRATE_POSTGRES: Final = (
+    "ALTER TABLE leases_job RENAME TO leases_queue",
+    "DROP INDEX IF EXISTS leases_job_due",
+    "ALTER TABLE leases_queue DROP CONSTRAINT leases_job_state_check",
+    f"ALTER TABLE leases_queue ADD {_STATE_CHECK}, ADD {', ADD '.join(_NEW_COLUMNS)}",
+)
+_COMPLETE_SCHEMA: Final = (
+    """
+CREATE INDEX leases_queue_order ON leases_queue (state, queue, due, priority DESC, ready_at, number)
+""",
+    "CREATE TABLE leases_job (moved_to_leases_queue {integer})",
+    "CREATE TABLE leases_schema (version {integer} PRIMARY KEY)",
+    f"INSERT INTO leases_schema VALUES ({VERSION})",
+)
+# A role that could use the queue before the migration needs no further GRANT.
+_PUBLISH_VERSION: Final = "GRANT SELECT ON leases_schema TO PUBLIC"
+
+_OLD_QUEUE_AS_NEW: Final = f"""(
+SELECT {_OLD_COLUMNS}, '{DEFAULT_QUEUE}' AS queue, 0 AS priority, 0 AS ready_at,
+    NULL AS result_error, NULL AS result
+FROM leases_job
+)"""
+
+_Result = TypeVar("_Result")
+
+
+class Reader(Protocol):
+    """A `Backend` or a `Session`."""
+
+    def read(self, *queries: Query) -> Snapshot:
+        """Run queries on one snapshot."""
+
+
+def migrate(session: Session) -> None:
+    """Create the queue, or bring it to the current version, in one transaction."""
+    if read_version(session) == VERSION:
+        return
+    # Another process may have done it in the meantime, so look again under the lock.
+    with session.transaction(("{lock_schema}", {}), (LIST_TABLES, {})) as transaction:
+        tables = {name for (name,) in transaction.results[-1]}
+        if VERSION_TABLE in tables:
+            return
+        is_server = session.backend.is_server
+        if OLD_QUEUE_TABLE in tables:
+            statements = [*(_MIGRATE_POSTGRES if is_server else _MIGRATE_SQLITE)]
+        else:
+            statements = [_CREATE_QUEUE]
+        statements += _COMPLETE_SCHEMA
+        if is_server:
+            statements.append(_PUBLISH_VERSION)
+        transaction.change_schema(statements)
+
+
+def read_version(reader: Reader) -> int:
+    """Return the version of the queue, or NO_QUEUE. Raise SchemaTooNew if it is unsupported."""
+    tables = {name for (name,) in reader.read((LIST_TABLES, {})).results[0]}
+    return version_of(tables, lambda: reader.read((GET_VERSION, {})).results[0][0][0])
+
+
+def version_of(tables: Collection[str], get_recorded: Callable[[], int | None]) -> int:
+    """Like `read_version`, given the result of LIST_TABLES and a way to run GET_VERSION."""
+    if VERSION_TABLE in tables:
+        check_version(get_recorded())
+        return VERSION
+    return OLD_VERSION if OLD_QUEUE_TABLE in tables else NO_QUEUE
+
+
+def check_version(recorded: int | None) -> None:
+    """Raise SchemaTooNew for a later version. `leases salvage` can leave none recorded."""
+    if recorded is not None and recorded > VERSION:
+        raise SchemaTooNew(
+            f"the queue has schema version {recorded}, but this release supports only up to "
+            f"{VERSION}; upgrade leases"
+        )
+
+
+def read_any_version(reader: Reader, read: Callable[[int], _Result]) -> _Result:
+    """Call `read` with the queue's version, and again if a migration made it fail."""
+    version = read_version(reader)
+    try:
+        return read(version)
+    except DATABASE_ERRORS:
+        if version != OLD_VERSION or read_version(reader) == OLD_VERSION:
+            raise
+    return read(VERSION)
+
+
+def for_version(template: str, version: int) -> str:
+    """Adapt a read-only query from `leasekit.queue.sql` to the queue's version."""
+    if version == OLD_VERSION:
+        return template.replace("FROM leases_queue AS job", f"FROM {_OLD_QUEUE_AS_NEW} AS job")
+    return template

@@ -1,0 +1,84 @@
+"""Validate the options of a queue worker."""
+
+from __future__ import annotations
+
+import os
+from datetime import timedelta
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from leasekit.backends.base import Backend
+from leasekit.backends.urls import locate
+from leasekit.lease.durations import check_times
+from leasekit.lease.keeper import busy_timeout_seconds
+from leasekit.queue.names import check_queue_name
+from leases import to_seconds
+
+if TYPE_CHECKING:  # slow to import
+    from leasekit.queue.output_pattern import OutputPattern
+
+MAX_BUSY_TIMEOUT_SECONDS: Final = 1.0  # short, so that a blocked worker still reacts to signals
+MAX_CONCURRENCY: Final = 256  # one thread renews all the leases of a worker
+
+
+class WorkerSettings(NamedTuple):
+    """The validated options of a worker."""
+
+    backend: Backend
+    queue: str
+    concurrency: int
+    forever: bool
+    grace_seconds: float | None
+    output_pattern: OutputPattern | None
+    max_attempts: int
+    ttl_ms: int
+    limit_seconds: float | None
+    busy_timeout_seconds: float
+
+
+def check_settings(
+    *,
+    queue: str,
+    concurrency: int,
+    forever: bool,
+    grace: float | timedelta | None,
+    output: str | os.PathLike[str] | None,
+    attempts: int,
+    ttl: float | timedelta,
+    limit: float | timedelta | None,
+    db: str | os.PathLike[str] | None,
+) -> WorkerSettings:
+    """Validate the arguments of `leasekit.work`, which describes them."""
+    if type(attempts) is not int:
+        raise TypeError(f"attempts must be an int, not {type(attempts).__name__}")
+    if attempts < 1:
+        raise ValueError(f"attempts must be at least 1, not {attempts}")
+    check_queue_name(queue)
+    check_concurrency("concurrency", concurrency)
+    backend = locate(db)
+    ttl_seconds, limit_seconds = check_times(ttl, limit)
+    ttl_ms = round(ttl_seconds * 1000)
+    pattern = None
+    if output is not None:
+        from leasekit.queue.output_pattern import OutputPattern  # slow to import
+
+        pattern = OutputPattern(output)
+    return WorkerSettings(
+        backend=backend,
+        queue=queue,
+        concurrency=concurrency,
+        forever=bool(forever),
+        grace_seconds=None if grace is None else to_seconds("grace", grace),
+        output_pattern=pattern,
+        max_attempts=attempts,
+        ttl_ms=ttl_ms,
+        limit_seconds=limit_seconds,
+        busy_timeout_seconds=min(MAX_BUSY_TIMEOUT_SECONDS, busy_timeout_seconds(ttl_ms)),
+    )
+
+
+def check_concurrency(argument: str, concurrency: int) -> None:
+    """Raise TypeError or ValueError unless a worker can run that many jobs at once."""
+    if type(concurrency) is not int:
+        raise TypeError(f"{argument} must be an int, not {type(concurrency).__name__}")
+    if not 1 <= concurrency <= MAX_CONCURRENCY:
+        raise ValueError(f"{argument} must be from 1 to {MAX_CONCURRENCY}, not {concurrency}")

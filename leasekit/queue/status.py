@@ -1,0 +1,160 @@
+"""List jobs and held leases, without modifying the database."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from itertools import chain
+from typing import Final, NamedTuple
+
+from leasekit.backends.base import FILE_SCHEME, Backend, Query, Row
+from leasekit.backends.retry import retry_briefly
+from leasekit.backends.urls import locate_existing
+from leasekit.queue import schema, sql
+from leasekit.queue.names import check_queue_name
+
+STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
+
+
+class _JobFields(NamedTuple):
+    name: str
+    state: str
+    owner: str | None
+    attempts: int
+    seconds: float | None
+    reason: str | None
+
+
+class Job(_JobFields):
+    """One entry of `Status.jobs`: a job, or a name that is held outside the queue.
+
+    It is a named tuple of `name`, `state`, `owner`, `attempts`, `seconds` and `reason`. The other
+    attributes are not part of the tuple.
+
+    The states are:
+
+    - `"waiting"`: the job is queued for its first attempt, or its delay has not passed.
+    - `"running"`: a worker holds an unexpired lease on the job.
+    - `"free again"`: an attempt failed or its lease expired, and a worker can take the job now.
+    - `"done"`: completion is recorded.
+    - `"given up"`: the job failed permanently, and does not run again until `retry`.
+    - `"cancelled"`: the job was cancelled, and does not run again until `retry`.
+    - `"held"`: the name is not a job, but has an unexpired lease, for example from `hold`.
+
+    Attributes:
+        name: Name of the job or lease. An edit is listed under the path of its file.
+        state: One of the states above.
+        owner: The current holder, as `HOST:PID` for workers of `leasekit`. If a job's lease expired
+            during an attempt, the worker that made the attempt. Otherwise `None`.
+        attempts: Number of attempts counted, including a running one. 0 if the name is not a job.
+        seconds: Seconds until the lease expires (`"running"`, `"held"`) or the delay ends
+            (`"waiting"`). Otherwise `None`.
+        reason: The latest error, truncated after 4,000 characters, or why the job was skipped.
+            `None` if there is neither.
+        queue: Name of the job's queue, or `None` if the name is not a job.
+        priority: The job's priority. 0 if the name is not a job.
+    """
+
+    queue: str | None = None
+    priority: int = 0
+
+
+class Status(NamedTuple):
+    """The snapshot of the queue that `status` returns. A named tuple.
+
+    Attributes:
+        counts: The number of names in each state. It always has the keys `"done"`, `"running"`,
+            `"free again"`, `"waiting"`, `"given up"`, `"cancelled"` and `"held"`, which `Job`
+            defines. Jobs that are done are counted even if they are not listed.
+        jobs: A `Job` for each listed name: first the jobs in the queue, then other leases.
+    """
+
+    counts: dict[str, int]
+    jobs: list[Job]
+
+
+def status(
+    *names: str,
+    done: bool = False,
+    queue: str | None = None,
+    db: str | os.PathLike[str] | None = None,
+) -> Status:
+    """Return a snapshot of the jobs and of other held leases, without modifying the database.
+
+    Args:
+        *names: Count and list only these names, even if they are done. Unknown names are omitted. A
+            name that was completed outside the queue is reported only if it is given here.
+        done: Whether to list the jobs that are done. By default, they are only counted.
+        queue: Count and list only the jobs of this queue. The default is all queues, and the names
+            that are held outside them.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        A `Status`. Its `counts` maps each state to a number of names, and its `jobs` is a list of
+        `Job` tuples.
+
+    Raises:
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
+    """
+    if queue is not None:
+        check_queue_name(queue)
+    backend = locate_existing(db)
+    read = partial(_read_status, backend, names, queue, list_done=done or bool(names))
+    with backend.keep_connected():
+        return retry_briefly(partial(schema.read_any_version, backend, read))
+
+
+def _read_status(
+    backend: Backend, names: tuple[str, ...], queue: str | None, version: int, *, list_done: bool
+) -> Status:
+    def select(one: str, every: str) -> list[Query]:
+        return [(one, {"name": name, "queue": queue}) for name in names] or [
+            (every, {"queue": queue})
+        ]
+
+    has_queue = version != schema.NO_QUEUE
+    queries: list[Query] = []
+    if has_queue:
+        all_jobs = sql.STATUS_OF_ALL_JOBS if list_done else sql.STATUS_OF_JOBS_NOT_DONE
+        queries += select(sql.STATUS_OF_JOB, all_jobs)
+    if queue is None and backend.read((sql.HAS_LEASES, {})).results[0]:
+        queries += select(sql.STATUS_OF_LEASE, sql.STATUS_OF_HELD_LEASES)
+    must_count_done = has_queue and not list_done
+    if must_count_done:
+        queries.append((sql.COUNT_DONE, {"queue": queue}))
+    now, results = backend.read(
+        *((schema.for_version(template, version), values) for template, values in queries)
+    )
+
+    counts = dict.fromkeys(STATES, 0)
+    if must_count_done:
+        counts["done"] = results.pop()[0][0]
+    jobs: dict[str, Job] = {}
+    for row in chain.from_iterable(results):
+        job = _describe_job(row, now)
+        # A running job is also among the leases, and so is its output file.
+        if job.name not in jobs and not job.name.startswith(FILE_SCHEME):
+            jobs[job.name] = job
+            counts[job.state] = counts.get(job.state, 0) + 1  # the schema also allows "unknown"
+    return Status(counts, [job for job in jobs.values() if list_done or job.state != "done"])
+
+
+def _describe_job(row: Row, now: int) -> Job:
+    """Derive the state that users see from the stored state and the lease."""
+    name, state, attempts, due, worker, reason, queue, priority, owner, deadline, is_done = row
+    until = None
+    if is_done:
+        state = "done"
+    elif state == "open":
+        if deadline and deadline > now:
+            state, worker, until = "running", owner, deadline
+        elif due > now:
+            state, until = "waiting", due
+        else:
+            state = "free again" if attempts else "waiting"
+    elif state == "held":
+        worker, until = owner, deadline
+    seconds = None if until is None else (until - now) / 1000
+    job = Job(name, state, worker, attempts, seconds, reason)
+    job.queue, job.priority = queue, priority
+    return job

@@ -1,0 +1,80 @@
+"""Convert payloads and results to and from JSON.
+
+The stored text is ASCII, so that a database with any encoding accepts it. None is stored as NULL.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from leasekit.queue.outcomes import NO_RESULT, JobResult, storable_text
+
+MAX_JSON_BYTES: Final = 1024 * 1024  # as compact JSON in UTF-8
+MAX_SOURCE_BYTES: Final = 8 * MAX_JSON_BYTES  # of a file, which may have indentation and escapes
+
+_ASCII: Final = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
+_UNICODE: Final = json.JSONEncoder(separators=(",", ":"), allow_nan=False, ensure_ascii=False)
+
+
+def encode(what: str, value: object) -> str | None:
+    """Return the text to store. Raise TypeError or ValueError, which name the value as `what`."""
+    if value is None:
+        return None
+    try:
+        text = _ASCII.encode(value)
+    except TypeError as error:
+        raise TypeError(f"{what} is not JSON: {error}") from None
+    except ValueError as error:
+        raise ValueError(f"{what} is not JSON: {error}") from None
+    except RecursionError:
+        raise ValueError(f"{what} is nested too deeply") from None
+    if len(text) > MAX_JSON_BYTES and len(to_utf8(value)) > MAX_JSON_BYTES:
+        raise _too_large(what)
+    return text
+
+
+def to_utf8(value: object) -> bytes:
+    """Return a value as compact JSON in UTF-8. A lone surrogate becomes a JSON escape."""
+    return _UNICODE.encode(value).encode(errors="backslashreplace")
+
+
+def decode(what: str, text: str | bytes | None) -> Any:
+    """Return the value of stored JSON, or of a file's content. Raise ValueError if invalid."""
+    if text is None:
+        return None
+    if len(text) > MAX_SOURCE_BYTES:
+        raise _too_large(what)
+    try:
+        return json.loads(text)
+    except ValueError as error:
+        raise ValueError(f"{what} is not JSON: {error}") from None
+    except RecursionError:
+        raise ValueError(f"{what} is nested too deeply") from None
+
+
+def is_same_value(first: str | None, second: str | None) -> bool:
+    """Compare two stored values, ignoring the order of keys. Unlike in Python, true is not 1."""
+    one, other = (json.dumps(decode("payload", text), sort_keys=True) for text in (first, second))
+    return one == other
+
+
+def to_result(value: object) -> JobResult:
+    """Return what to store for a handler's return value, which can be anything."""
+    if value is None:
+        return NO_RESULT
+    try:
+        return JobResult(encode("the handler's return value", value))
+    except (TypeError, ValueError) as error:
+        return unstorable_result(str(error))
+    except Exception as error:  # from a subclass of dict or list, or a concurrent change
+        return unstorable_result(f"encoding the handler's return value raised {type(error)}")
+
+
+def unstorable_result(reason: str) -> JobResult:
+    """Return the result of a job that succeeded with a value that cannot be stored."""
+    return JobResult(None, storable_text(reason).encode("ascii", "backslashreplace").decode())
+
+
+def _too_large(what: str) -> ValueError:
+    return ValueError(f"{what} is larger than 1 MiB ({MAX_JSON_BYTES:,} bytes) as JSON")

@@ -1,0 +1,117 @@
+"""`work`: run a Python function for each job in a queue."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from datetime import timedelta
+
+from leasekit.lease.block import Held
+from leasekit.queue.executors import InlineExecutor, ThreadExecutor
+from leasekit.queue.handlers import check_handler
+from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.queue.settings import check_settings
+from leasekit.queue.sigterm import handle_sigterm
+from leasekit.queue.worker import LogReporter, Worker
+
+
+def work(
+    function: Callable[[Held], object],
+    *,
+    queue: str = DEFAULT_QUEUE,
+    concurrency: int = 1,
+    forever: bool = False,
+    grace: float | timedelta | None = None,
+    output: str | os.PathLike[str] | None = None,
+    attempts: int = 5,
+    ttl: float | timedelta = 30.0,
+    limit: float | timedelta | None = None,
+    db: str | os.PathLike[str] | None = None,
+) -> list[str]:
+    """Call `function` for each job in a queue, until all are done, given up or cancelled.
+
+        def summarize(held):
+            return {"words": len(held.payload["text"].split())}
+
+        work(summarize, concurrency=8, forever=True)
+
+    Any number of workers can share a queue. Each claims a job only when it has a free slot, taking
+    the highest priority first, and then the job that became due first. When `function` returns, the
+    worker publishes the output file, and then records the job's completion and its result in one
+    transaction. An idle worker waits for delayed jobs, and for jobs that other workers are running,
+    because those may fail.
+
+    Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
+    Even with `attempts=1`, a job runs again if its worker is shut down during the attempt.
+    Completion is recorded once, and a stale worker cannot overwrite its successor's result or file.
+
+    An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
+    required output, or if its worker dies. The job is retried with exponential backoff (1 s, 4 s,
+    16 s and so on, up to an hour), and is given up when it has no attempts left. Failures and lost
+    leases are logged as warnings on the `leasekit` logger instead of being raised. If `function`
+    itself calls `sys.exit()`, the attempt fails.
+
+    On Ctrl-C, or when a signal handler raises `SystemExit`, the worker sets `held.lost` and waits
+    for the running handlers to end. It requeues their jobs without counting the attempts, whatever
+    they return, and the exception propagates.
+
+    With `grace`, SIGTERM first stops new claims and gives the running jobs that long to finish. The
+    worker then stops as on Ctrl-C, and calls the program's own SIGTERM handler if there is one. A
+    worker with `forever` returns, and any other raises `SystemExit(143)`. Without `grace`, a worker
+    on the main thread with `forever` or `concurrency` above 1 behaves as with `grace=0`, unless the
+    program handles SIGTERM. Otherwise, an unhandled SIGTERM counts as the worker's death.
+
+    Database outages do not count against `attempts`. The worker waits up to an hour for a database
+    that is locked, full or unavailable, and then raises the database's error.
+
+    Args:
+        function: The handler, called with a `Held` for each attempt. It must finish its work before
+            it returns. Its return value is the job's `result`; if that is not JSON or exceeds 1
+            MiB, the job succeeds without one. The worker does not interrupt the handler, so a
+            long-running one should stop when `held.lost` is set.
+        queue: Name of the queue to serve.
+        concurrency: Maximum number of jobs to run at once, from 1 to 256. With 1, the handler runs
+            on the calling thread. Otherwise it runs on other threads, and must be thread-safe.
+        forever: Whether to wait for new jobs when none are left, instead of returning.
+        grace: Seconds that running jobs get to finish after SIGTERM. It requires the main thread.
+        output: Path pattern of each job's output file, which must contain `{name}`. A `/` in a
+            job's name creates subdirectories. A job is given up immediately if its name is absolute
+            or has an empty, `.` or `..` component, other than a leading `./`.
+        attempts: Maximum number of attempts per job, counted across all workers. At least 1.
+        ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
+        limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
+            `held.lost` is set and renewal stops.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The names of the jobs that this call gave up. Jobs that other workers gave up are not
+        included.
+
+    Raises:
+        TypeError: `function` is not callable, or is a coroutine or generator function. Also raised
+            if it returns an unstarted coroutine or generator; the job is then requeued without
+            counting the attempt.
+        FileNotFoundError: The directory before `{name}` in `output` does not exist.
+        OSError: The output could not be set up three times in a row, for example because the disk
+            is full. The jobs stay in the queue.
+        SystemExit: SIGTERM stopped a worker without `forever`. Also raised if `function` called
+            `sys.exit()` with no status, or with 0, 130 or 143. After any other status, the worker
+            continues.
+    """
+    check_handler(function)
+    settings = check_settings(
+        queue=queue,
+        concurrency=concurrency,
+        forever=forever,
+        grace=grace,
+        output=output,
+        attempts=attempts,
+        ttl=ttl,
+        limit=limit,
+        db=db,
+    )
+    worker = Worker(settings, LogReporter())
+    executor = InlineExecutor(function) if concurrency == 1 else ThreadExecutor(function)
+    # A program written for 0.11 or earlier uses neither option, and expects SIGTERM to kill it.
+    with handle_sigterm(worker, settings, by_default=settings.forever or concurrency > 1):
+        return worker.run(executor)
