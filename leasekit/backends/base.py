@@ -20,6 +20,7 @@ QUEUE_TABLE: Final = "leases_queue"
 OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.queue.schema`
 
 Parameters = Mapping[str, str | int | None]
+Values = tuple[str | int | None, ...]
 Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its parameters
 Row = tuple[Any, ...]
 
@@ -81,12 +82,15 @@ class Transaction(Protocol):
     def execute(self, statement: str, parameters: Parameters) -> None:
         """Run a statement that may change any number of rows."""
 
-    def update_rows(self, statement: str, rows: Sequence[Parameters]) -> None:
-        """Run a compare-and-swap once for each set of parameters.
+    def update_rows(self, statement: str, rows: Sequence[Values]) -> None:
+        """Run a compare-and-swap, whose placeholders are `?`, once for each tuple of values.
 
         If one of them changes no row, `TransactionConflict` is raised, either immediately or at the
         commit, and the whole transaction is rolled back.
         """
+
+    def make_storable(self, text: str) -> str:
+        """Return `text`, escaped to ASCII unless the database can store any character."""
 
 
 class Session(Protocol):

@@ -20,6 +20,7 @@ from leasekit.backends.base import (
     Query,
     Row,
     Snapshot,
+    Values,
     clock,
 )
 from leasekit.errors import TransactionConflict
@@ -110,7 +111,7 @@ class _SessionLeaseTable(LeaseTable):
         """Return the rows of a query."""
         return self._db.query(statement, **parameters)
 
-    def execute_in_block(self, statement: str, rows: Iterable[Parameters]) -> int:
+    def execute_in_block(self, statement: str, rows: Iterable[Parameters | Values]) -> int:
         """Run a statement for all rows in the open `together` block; return the changed row count.
 
         Unlike the block's own SQL, the statement may change leases and fences.
@@ -217,10 +218,14 @@ class SQLiteTransaction:
         """Run a statement that may change any number of rows."""
         self._table.execute_in_block(render_sql(statement), [{**parameters, "now": self.now}])
 
-    def update_rows(self, statement: str, rows: Sequence[Parameters]) -> None:
-        """Run a statement that must change one row for each set of parameters."""
-        if self._table.execute_in_block(render_sql(statement), rows) != len(rows):
+    def update_rows(self, statement: str, rows: Sequence[Values]) -> None:
+        """Run a statement that must change one row for each tuple of values."""
+        if self._table.execute_in_block(statement, rows) != len(rows):
             raise TransactionConflict
+
+    def make_storable(self, text: str) -> str:
+        """Return `text`."""
+        return text
 
 
 @contextmanager

@@ -194,7 +194,7 @@ class ConnectionManager:
 
     # ---- Running statements
 
-    def bind(self, statement: str, values: NamedValues) -> str:
+    def bind(self, statement: str, values: Values | NamedValues) -> str:
         """Return `statement` with its values inlined, so that it can be sent with others."""
         return self._binding_cursor.mogrify(statement, values) if values else statement
 

@@ -80,11 +80,10 @@ class Attempt:
         self._block = LeasedBlock(
             self.name, self._keeper, self._cancellation, settings.limit_seconds
         )
-        self._cleanup = ExitStack()
-        self._cleanup.callback(self._keeper.stop_renewal)
+        self._cleanup = ExitStack()  # of the output file and the time limit
 
     def start_renewal(self) -> None:
-        """Keep the lease until the attempt ends."""
+        """Keep the lease until the outcome is about to be recorded, or the worker closes."""
         self._scheduler.add(self._keeper)
 
     def start(self) -> AttemptOutcome | None:
@@ -159,6 +158,7 @@ class Attempt:
     def abandon(self) -> None:
         """Clean up without releasing the job, whose handler may be running. Its lease expires."""
         self.state = AttemptState.ENDED
+        self._keeper.stop_renewal()
         self._cleanup.close()
 
     def success(self) -> Success:
@@ -239,6 +239,7 @@ class Attempt:
             reason = Failure(str(error)).storable_reason()
             outcome = given_up_outcome(self.name, reason, error)
             return self._record_unless_lost(partial(transitions.reject, reason=reason), outcome)
+        self._keeper.stop_renewal()
         raise error
 
     def _record_failure(self, failure: Failure) -> AttemptOutcome:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from leasekit.backends.base import Parameters, Query, Row, Transaction
+from leasekit.backends.base import Query, Row, Transaction, Values
 from leasekit.queue import sql
 from leasekit.queue.outcomes import NO_RESULT, JobResult
 from leasekit.queue.transitions import JobRecord
@@ -37,11 +37,13 @@ def parse_job(row: Row) -> JobRecord:
 class Changes:
     """Collects compare-and-swap updates, so that each statement runs once for a batch of jobs."""
 
-    def __init__(self) -> None:
-        self._jobs: list[Parameters] = []
-        self._attempts: list[Parameters] = []
-        self._sinks: list[Parameters] = []
-        self._leases: list[Parameters] = []
+    def __init__(self, transaction: Transaction) -> None:
+        self.now = transaction.now
+        self._transaction = transaction
+        self._jobs: list[Values] = []
+        self._attempts: list[Values] = []
+        self._sinks: list[Values] = []
+        self._leases: list[Values] = []
 
     def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
         """Update the rows that differ, provided that they still match `old`.
@@ -50,26 +52,14 @@ class Changes:
         """
         if new == old:
             return
-        parameters: dict[str, str | int | None] = {
-            "name": new.name,
-            "attempts": new.attempts,
-            "epoch": new.epoch,
-            "worker": new.worker,
-            "staging_dir": new.staging_dir,
-            "reason": new.reason,
-            "old_state": old.state,
-            "old_epoch": old.epoch,
-            "old_attempts": old.attempts,
-        }
-        if new.state == old.state and new.due == old.due and new.ready_at == old.ready_at:
-            self._attempts.append(parameters)
+        reason = new.reason and self._transaction.make_storable(new.reason)
+        attempt = new.attempts, new.epoch, new.worker, new.staging_dir, reason
+        expected = old.name, old.state, old.epoch, old.attempts
+        indexed = new.state, new.due, new.ready_at
+        if indexed == (old.state, old.due, old.ready_at):
+            self._attempts.append(attempt + expected)
         else:
-            parameters["state"] = new.state
-            parameters["due"] = new.due
-            parameters["ready_at"] = new.ready_at
-            parameters["result"] = result.json
-            parameters["result_error"] = result.error
-            self._jobs.append(parameters)
+            self._jobs.append(indexed + result + attempt + expected)
         if new.sink != old.sink:
             self.replace_sink(old.sink, new.sink)
         if new.lease != old.lease:
@@ -77,35 +67,14 @@ class Changes:
 
     def replace_sink(self, old: SinkRow, new: SinkRow) -> None:
         """Update or insert a row of the sink."""
-        self._sinks.append(
-            {
-                "resource": new.resource,
-                "fence": new.fence,
-                "epoch": new.epoch,
-                "seq": new.seq,
-                "value": new.value,
-                "old_fence": old.fence,
-                "old_epoch": old.epoch,
-                "old_seq": old.seq,
-            }
-        )
+        self._sinks.append((*new, old.fence, old.epoch, old.seq))
 
     def replace_lease(self, old: LeaseRow, new: LeaseRow) -> None:
         """Update or insert a row of the lease table."""
-        self._leases.append(
-            {
-                "resource": new.resource,
-                "owner": new.owner,
-                "epoch": new.epoch,
-                "deadline": new.deadline,
-                "result": new.result,
-                "old_epoch": old.epoch,
-                "old_deadline": old.deadline,
-            }
-        )
+        self._leases.append((*new, old.epoch, old.deadline))
 
-    def save(self, transaction: Transaction) -> None:
-        """Add the updates to a transaction, which fails if any row has changed."""
+    def save(self) -> None:
+        """Add the updates to the transaction, which fails if any row has changed."""
         for statement, rows in (
             (sql.UPDATE_JOB, self._jobs),
             (sql.UPDATE_ATTEMPT, self._attempts),
@@ -113,4 +82,4 @@ class Changes:
             (sql.SWAP_LEASE, self._leases),
         ):
             if rows:
-                transaction.update_rows(statement, rows)
+                self._transaction.update_rows(statement, rows)

@@ -31,7 +31,11 @@ WHERE name IN ('lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_
 """
 GET_VERSION: Final = "SELECT max(version) FROM leases_schema"
 
-_STATE_CHECK: Final = "CHECK (state IN ('open', 'done', 'given up', 'cancelled', 'unknown'))"
+# For a list after IN, SQLite would build a temporary index on every update.
+_STATE_CHECK: Final = """CHECK (
+    state = 'open' OR state = 'done' OR state = 'given up' OR state = 'cancelled'
+    OR state = 'unknown'
+)"""
 _OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
 # The JSON columns come last, because SQLite reads a row only as far as a query needs.
 _NEW_COLUMNS: Final = (
@@ -71,7 +75,8 @@ _MIGRATE_POSTGRES: Final = (
 )
 _COMPLETE_SCHEMA: Final = (
     """
-CREATE INDEX leases_queue_order ON leases_queue (state, queue, due, priority DESC, ready_at, number)
+CREATE INDEX leases_queue_order
+ON leases_queue (state, queue, due DESC, priority DESC, ready_at, number)
 """,
     "CREATE TABLE leases_job (moved_to_leases_queue {integer})",
     "CREATE TABLE leases_schema (version {integer} PRIMARY KEY)",

@@ -26,34 +26,36 @@ FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
 
 # Every update is a compare-and-swap, because `hold` changes a lease without locking the job's row.
+# These statements run for every job, and positional parameters are faster to bind.
 _SET_ATTEMPT_IF_UNCHANGED: Final = """
-attempts = {attempts}, epoch = {epoch}, owner = {worker}, place = {staging_dir}, reason = {reason}
-WHERE name = {name} AND state = {old_state} AND epoch = {old_epoch} AND attempts = {old_attempts}
+attempts = ?, epoch = ?, owner = ?, place = ?, reason = ?
+WHERE name = ? AND state = ? AND epoch = ? AND attempts = ?
 """
 # Assigning to an indexed column rewrites the index entry, even if the value is the same.
 UPDATE_ATTEMPT: Final = "UPDATE leases_queue SET" + _SET_ATTEMPT_IF_UNCHANGED
 UPDATE_JOB: Final = (
-    "UPDATE leases_queue SET state = {state}, due = {due}, ready_at = {ready_at},"
-    " result = {result}, result_error = {result_error}," + _SET_ATTEMPT_IF_UNCHANGED
+    "UPDATE leases_queue SET state = ?, due = ?, ready_at = ?, result = ?, result_error = ?,"
+    + _SET_ATTEMPT_IF_UNCHANGED
 )
 SWAP_LEASE: Final = """
-INSERT INTO lease VALUES ({resource}, {owner}, {epoch}, {deadline}, {result})
+INSERT INTO lease VALUES (?, ?, ?, ?, ?)
 ON CONFLICT (resource) DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch,
 deadline = excluded.deadline, result = excluded.result
-WHERE lease.epoch = {old_epoch} AND lease.deadline = {old_deadline} AND lease.result IS NULL
+WHERE lease.epoch = ? AND lease.deadline = ? AND lease.result IS NULL
 """
 SWAP_SINK: Final = """
-INSERT INTO sink VALUES ({resource}, {fence}, {epoch}, {seq}, {value})
+INSERT INTO sink VALUES (?, ?, ?, ?, ?)
 ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch,
 seq = excluded.seq, value = excluded.value
-WHERE (sink.fence, sink.epoch, sink.seq) = ({old_fence}, {old_epoch}, {old_seq})
+WHERE (sink.fence, sink.epoch, sink.seq) = (?, ?, ?)
 """
 
 # ---- Finding work
 #
-# An open job is *ready* if `due` is 0, and *delayed* otherwise. The index lists the ready jobs of a
-# queue in the order in which they run, and the delayed ones by time. A worker *promotes* the
-# delayed jobs that have become due before it claims, so no search reads a job that must still wait.
+# An open job is *ready* if `due` is 0, and *delayed* otherwise. The index lists the delayed jobs of
+# a queue, latest first, and then the ready ones in the order in which they run. A search starts at
+# the current time, so it reads no job that must still wait. If it first finds a delayed job that
+# has become due, the worker *promotes* all such jobs to ready, and searches again.
 
 PROMOTION_PAGE_SIZE: Final = 1000
 _FROM_OPEN: Final = """
@@ -65,32 +67,29 @@ _IS_FREE: Final = """coalesce((
     SELECT deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL
     FROM lease WHERE resource = name
 ), TRUE)"""
-_PAGE_TO_PROMOTE: Final = f"""
-SELECT number {_FROM_OPEN} AND due BETWEEN 1 AND {{now}} ORDER BY due LIMIT {PROMOTION_PAGE_SIZE}
-"""
 HAS_CLAIMABLE_JOB: Final = f"""
-SELECT 1 {_FROM_OPEN} AND due <= {{now}} AND {_IS_FREE} ORDER BY due LIMIT 1
-"""
-GET_VERSION_AND_COUNT_TO_PROMOTE: Final = f"""
-SELECT (SELECT max(version) FROM leases_schema), count(*) FROM ({_PAGE_TO_PROMOTE}) AS page
+SELECT 1 {_FROM_OPEN} AND due <= {{now}} AND {_IS_FREE} ORDER BY due DESC LIMIT 1
 """
 PROMOTE: Final = f"""
-UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN ({_PAGE_TO_PROMOTE} {{skip_locked}})
+UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
+    SELECT number {_FROM_OPEN} AND due BETWEEN 1 AND {{due_by}}
+    ORDER BY due DESC LIMIT {PROMOTION_PAGE_SIZE} {{skip_locked}})
 """
-# The rows are sorted by the caller, because SQL does not keep the order of a subquery.
+# The caller sorts by the first three columns, because SQL does not keep the order of a subquery.
 LOCK_NEXT_JOBS: Final = f"""
 SELECT job.*, lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 FROM (
-    SELECT -priority, ready_at AS since, number, payload, {_JOB_COLUMNS}
-    {_FROM_OPEN} AND due = 0 AND {_IS_FREE}
-    ORDER BY priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
+    SELECT -priority AS rank, ready_at AS since, number,
+        (SELECT max(version) FROM leases_schema) AS version, payload, {_JOB_COLUMNS}
+    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_FREE}
+    ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job
 LEFT JOIN lease ON lease.resource = name
 LEFT JOIN sink ON sink.resource = name
 """
 HAS_OPEN_JOB: Final = f"""
 SELECT 1 {_FROM_OPEN} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
-ORDER BY due LIMIT 1
+ORDER BY due DESC LIMIT 1
 """
 COUNT_OPEN_JOBS: Final = f"SELECT count(*) {_FROM_OPEN}"
 HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND name < {high} LIMIT 1"

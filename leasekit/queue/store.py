@@ -88,7 +88,7 @@ class JobStore:
     def __init__(self, session: Session) -> None:
         self.session = session
         self.pending: QueueStep | None = None
-        self._has_promoted_all = False  # in the previous step
+        self._due_by: int | None = None  # set while delayed jobs are being promoted
         self._excluded_count = 0  # of the jobs that the previous step found
         try:
             schema.migrate(session)
@@ -114,27 +114,25 @@ class JobStore:
             "queue": request.queue,
             "grace_ms": request.grace_ms,
             "count": request.slots + self._excluded_count,
+            "due_by": self._due_by,
         }
-        queries: list[Query] = [
-            (sql.GET_VERSION_AND_COUNT_TO_PROMOTE, parameters),
-            (sql.LOCK_NEXT_JOBS, parameters),
-        ]
+        lock_next: Query = sql.LOCK_NEXT_JOBS, parameters
         started_ms = clock()
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
         if all(success.job.is_held_by(success.lease) for success in successes):
             try:
-                with self.session.transaction(*queries) as transaction:
+                with self.session.transaction(lock_next) as transaction:
                     jobs = [success.job for success in successes]
                     return self._step(transaction, successes, jobs, request, started_ms)
             except TransactionConflict:
                 pass
 
         def apply(transaction: Transaction) -> QueueStep:
-            jobs = join_jobs(transaction.results[len(queries) :])
+            jobs = join_jobs(transaction.results[1:])
             return self._step(transaction, successes, jobs, request, started_ms)
 
-        return self._transact([*queries, *_queries_for(successes)], apply)
+        return self._transact([lock_next, *_queries_for(successes)], apply)
 
     def _step(
         self,
@@ -144,26 +142,25 @@ class JobStore:
         request: ClaimRequest,
         started_ms: int,
     ) -> QueueStep:
-        """Complete `jobs`, and claim from those that the transaction's queries have locked."""
+        """Complete `jobs`, and claim from those that the transaction's first query has locked."""
         self.pending = None  # from a transaction that ended in a conflict
-        ((version, count_to_promote),), candidates = transaction.results[:2]
-        schema.check_version(version)
-        changes = Changes()
-        completions = _complete(changes, transaction.now, successes, jobs)
+        rows = sorted(transaction.results[0])
+        if rows:
+            schema.check_version(rows[0][3])
+        candidates = [(parse_job(row[5:]), row[4]) for row in rows]
+        changes = Changes(transaction)
+        completions = _complete(changes, successes, jobs)
 
-        # A delayed job that has become due may outrank the candidates. After promoting all such
-        # jobs, claim in any case, or a steady stream of them would keep the worker from starting.
-        if count_to_promote and not self._has_promoted_all:
-            changes.save(transaction)
-            transaction.execute(sql.PROMOTE, {"queue": request.queue})
-            self._has_promoted_all = count_to_promote < sql.PROMOTION_PAGE_SIZE
+        if any(job.due for job, _ in candidates):
+            # Keep one cutoff, or a steady stream of delayed jobs would prevent all claims.
+            self._due_by = self._due_by or transaction.now
+            changes.save()
+            transaction.execute(sql.PROMOTE, {"queue": request.queue, "due_by": self._due_by})
             return QueueStep(completions, has_more=True)
-        self._has_promoted_all = False
+        self._due_by = None
 
-        claims, given_up, excluded_count = _claim(
-            changes, transaction.now, candidates, request, started_ms
-        )
-        changes.save(transaction)
+        claims, given_up, excluded_count = _claim(changes, candidates, request, started_ms)
+        changes.save()
         has_more = len(candidates) == request.slots + self._excluded_count
         self._excluded_count = excluded_count
         self.pending = QueueStep(completions, claims, given_up, has_more)
@@ -194,10 +191,10 @@ class JobStore:
         """Record successful attempts without claiming other jobs. The call is idempotent."""
 
         def apply(transaction: Transaction) -> list[Completion]:
-            changes = Changes()
+            changes = Changes(transaction)
             jobs = join_jobs(transaction.results)
-            completions = _complete(changes, transaction.now, successes, jobs)
-            changes.save(transaction)
+            completions = _complete(changes, successes, jobs)
+            changes.save()
             return completions
 
         return self._transact(_queries_for(successes), apply) if successes else []
@@ -210,9 +207,9 @@ class JobStore:
             if old is None:
                 return None
             new = transition(old, transaction.now)
-            changes = Changes()
+            changes = Changes(transaction)
             changes.replace_job(old, new)
-            changes.save(transaction)
+            changes.save()
             return new
 
         return self._transact(job_queries(name), apply)
@@ -242,10 +239,10 @@ class JobStore:
                 return lease
             sink = SinkRow(name, *sink_rows[0]) if sink_rows else SinkRow(name, 0, 0, 0, None)
             new_lease, new_sink = transitions.revoke(lease, sink)
-            changes = Changes()
+            changes = Changes(transaction)
             changes.replace_sink(sink, new_sink)
             changes.replace_lease(lease, new_lease)
-            changes.save(transaction)
+            changes.save()
             return new_lease
 
         return self._transact(job_queries(name), apply)
@@ -308,7 +305,7 @@ def _queries_for(successes: Sequence[Success]) -> list[Query]:
 
 
 def _complete(
-    changes: Changes, now: int, successes: Sequence[Success], jobs: Sequence[JobRecord | None]
+    changes: Changes, successes: Sequence[Success], jobs: Sequence[JobRecord | None]
 ) -> list[Completion]:
     """Complete each job whose attempt is still current. A job is None if it was forgotten."""
     completions = []
@@ -318,7 +315,7 @@ def _complete(
             continue
         new = job
         if job.can_be_completed_by(success.lease):
-            new = transitions.complete(job, now)
+            new = transitions.complete(job, changes.now)
             changes.replace_job(job, new, success.result)
         # Judge by the stored job, because an earlier call may have committed and lost its reply.
         is_same_attempt = new.epoch == success.job.epoch and new.lease.owner == success.lease.owner
@@ -329,16 +326,19 @@ def _complete(
 
 
 def _claim(
-    changes: Changes, now: int, candidates: list[Row], request: ClaimRequest, started_ms: int
+    changes: Changes,
+    candidates: list[tuple[JobRecord, str | None]],
+    request: ClaimRequest,
+    started_ms: int,
 ) -> tuple[list[Claim], list[JobRecord], int]:
-    """Claim rows of `sql.LOCK_NEXT_JOBS`. Also return the jobs given up, and the count excluded."""
+    """Claim jobs with their payloads. Also return those given up, and the number excluded."""
+    now = changes.now
     claims: list[Claim] = []
     given_up = []
     excluded_count = 0
-    for row in sorted(candidates):  # the first three columns are a unique sort key
+    for old, payload in candidates:
         if len(claims) == request.slots:
             break
-        payload, old = row[3], parse_job(row[4:])
         if old.name in request.excluded:
             excluded_count += 1
             continue

@@ -83,26 +83,41 @@ def claim(
     attempts = job.attempts + 1
     # Store the backoff now, in case the job kills its worker. The lease itself covers a short one.
     delay_ms = backoff_ms(attempts)
-    return job._replace(
+    sink = job.sink
+    return JobRecord(  # here and in `complete`, which run for every job, `_replace` is too slow
+        name=job.name,
+        state=job.state,
         due=now + delay_ms if delay_ms > ttl_ms else job.due,
         attempts=attempts,
         epoch=epoch,
         worker=worker,
         staging_dir=staging_dir,
-        lease=LeaseRow(job.name, worker, epoch, deadline=now + ttl_ms, result=None),
-        sink=job.sink._replace(fence=epoch),
+        reason=job.reason,
+        lease=LeaseRow(job.name, worker, epoch, now + ttl_ms, None),
+        sink=SinkRow(job.name, epoch, sink.epoch, sink.seq, sink.value),
+        ready_at=job.ready_at,
     )
 
 
 def complete(job: JobRecord, now: int) -> JobRecord:
     """Record the job as done, with the value that its handler wrote to the sink, if any."""
-    lease, sink = job.lease, job.sink
-    if lease.deadline <= now:  # only a held lease can be completed, so claim it again
-        lease = lease._replace(epoch=lease.epoch + 1, deadline=now + 1)
-    result = result_of(sink, job.epoch)
-    if sink.epoch != lease.epoch:
-        sink = SinkRow(job.name, fence=lease.epoch, epoch=lease.epoch, seq=0, value=result)
-    return _set_state(job, "done")._replace(lease=lease._replace(result=result), sink=sink)
+    name, owner, epoch, deadline, _ = job.lease
+    if deadline <= now:  # only a held lease can be completed, so claim it again
+        epoch, deadline = epoch + 1, now + 1
+    value = result_of(job.sink, job.epoch)
+    return JobRecord(
+        name=name,
+        state="done",
+        due=job.due,
+        attempts=job.attempts,
+        epoch=job.epoch,
+        worker=None,
+        staging_dir=None,
+        reason=None,
+        lease=LeaseRow(name, owner, epoch, deadline, value),
+        sink=job.sink if job.sink.epoch == epoch else SinkRow(name, epoch, epoch, 0, value),
+        ready_at=job.ready_at,
+    )
 
 
 def fail(job: JobRecord, now: int, *, reason: str, max_attempts: int) -> JobRecord:

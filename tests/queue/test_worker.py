@@ -87,12 +87,12 @@ class WorkTest(QueueTestCase):
         self.work(succeed)
         self.assertEqual((self.jobs(), self.clock.offset_ns), ([("a", "done", 1)], 0))
 
-    def test_claim_cost_does_not_grow_with_completed_jobs(self):
+    def test_claim_cost_does_not_grow_with_completed_delayed_or_other_jobs(self):
         add("a")
         self.work(succeed)
         add(*(f"open/{number}" for number in range(30)))
         numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)"
-        parameters = {"now": 0, "grace_ms": 0, "queue": "default", "count": 1}
+        parameters = {"now": 0, "grace_ms": 0, "queue": "default", "count": 1, "due_by": None}
         claim_steps = {}
         scan_steps = {}
         for completed in (1_000, 10_000):
@@ -100,6 +100,10 @@ class WorkTest(QueueTestCase):
                 for into in (
                     "lease SELECT 'done/' || i, 'A', 1, 9, '' FROM n",
                     "leases_queue (name, state, due) SELECT 'done/' || i, 'done', 0 FROM n",
+                    "leases_queue (name, state, due, priority) "
+                    "SELECT 'delayed/' || i, 'open', i, i FROM n",
+                    "leases_queue (name, state, due, queue) "
+                    "SELECT 'other/' || i, 'open', 0, 'other' FROM n",
                 ):
                     connection.execute(f"{numbers} INSERT OR IGNORE INTO {into}", (completed,))
             claim_steps[completed] = self.count_vm_steps(render_sql(LOCK_NEXT_JOBS), parameters)

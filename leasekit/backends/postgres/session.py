@@ -22,6 +22,7 @@ from leasekit.backends.base import (
     Parameters,
     Query,
     Snapshot,
+    Values,
     clock,
 )
 from leasekit.backends.postgres.dialect import READ_CLOCK, render_sql
@@ -154,10 +155,16 @@ class PostgresTransaction:
         """Run a statement at the commit."""
         self._pending.append(self._manager.bind(render_sql(statement), parameters))
 
-    def update_rows(self, statement: str, rows: Sequence[Parameters]) -> None:
+    def update_rows(self, statement: str, rows: Sequence[Values]) -> None:
         """Run a statement at the commit, which fails unless it changes a row each time."""
-        for parameters in rows:
-            self.execute(REQUIRE_CHANGE.format(statement), self._escape_reason(parameters))
+        checked = REQUIRE_CHANGE.format(statement.replace("?", "%s"))
+        self._pending += (self._manager.bind(checked, values) for values in rows)
+
+    def make_storable(self, text: str) -> str:
+        """Escape `text` to ASCII, unless the database can store any character."""
+        if self._manager.connection.info.parameter_status("server_encoding") == "UTF8":
+            return text
+        return text.encode("ascii", "backslashreplace").decode()
 
     def commit(self) -> None:
         """Commit the changes, if any. Raise TransactionConflict if a row no longer matches."""
@@ -167,15 +174,6 @@ class PostgresTransaction:
             self._manager.commit_batch(self._pending, describe_error)
         except psycopg.errors.DivisionByZero:  # see REQUIRE_CHANGE
             raise TransactionConflict from None
-
-    def _escape_reason(self, parameters: Parameters) -> Parameters:
-        """Escape a job's failure reason to ASCII, unless the database can store any text."""
-        reason = parameters.get("reason")
-        if not isinstance(reason, str):
-            return parameters
-        if self._manager.connection.info.parameter_status("server_encoding") == "UTF8":
-            return parameters
-        return {**parameters, "reason": reason.encode("ascii", "backslashreplace").decode()}
 
 
 def read_snapshot(
