@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import socket
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -35,8 +36,12 @@ from tests.cli import test_status, test_work
 from tests.integration.test_server_hold import PostgresMixin
 from tests.queue import (
     test_async_worker,
+    test_concurrency,
     test_handlers,
     test_job_names,
+    test_order,
+    test_payloads,
+    test_sigterm,
     test_stalled_workers,
     test_worker,
 )
@@ -108,6 +113,30 @@ class ConcurrencyTest(PostgresQueueTestCase, test_async_worker.ConcurrencyTest):
     pass
 
 
+class PayloadTest(PostgresQueueTestCase, test_payloads.PayloadTest):
+    pass
+
+
+class ResultTest(PostgresQueueTestCase, test_payloads.ResultTest):
+    pass
+
+
+class OrderTest(PostgresQueueTestCase, test_order.OrderTest):
+    pass
+
+
+class ThreadTest(PostgresQueueTestCase, test_concurrency.ThreadTest):
+    pass
+
+
+class BatchTest(test_concurrency.BatchTest, PostgresQueueTestCase):
+    pass
+
+
+class SigtermTest(PostgresQueueTestCase, test_sigterm.SigtermTest):
+    pass
+
+
 class CancelTest(PostgresQueueTestCase, test_worker.CancelTest):
     pass
 
@@ -141,7 +170,7 @@ class StateTest(PostgresQueueTestCase, test_status.StateTest):
 class QueryPlanTest(PostgresQueueTestCase):
     def test_next_job_is_found_by_index_with_or_without_statistics(self) -> None:
         add("first")
-        parameters = {"queue": "'default'", "grace_ms": 0, "count": 8}
+        parameters = {"queue": "'default'", "grace_ms": 0, "count": 8, "due_by": "NULL"}
         query = dialect.render_sql(sql.LOCK_NEXT_JOBS) % parameters
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             connection.execute(INSERT_MANY_JOBS)
@@ -217,6 +246,37 @@ class PostgresQueueTest(PostgresQueueTestCase):
             job = self.claim_next()
         self.assertEqual((job and job.name, self.jobs()[0]), ("b", ("a", "cancelled", 0)))
 
+    def test_locked_output_file_does_not_block_later_jobs(self) -> None:
+        output = self.folder / "{name}.md"
+        with hold("earlier", output=self.folder / "a.md") as held:
+            held.output.touch()
+        add("a", "b")
+        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+            connection.execute("SELECT 1 FROM lease WHERE resource LIKE 'file:%' FOR UPDATE")
+            watchdog = threading.Timer(TIMEOUT_SECONDS, connection.rollback)
+            watchdog.start()
+            names = []
+
+            def handler(held: Held) -> None:
+                names.append(held.name)
+                watchdog.cancel()
+                connection.rollback()
+                held.output.touch()
+
+            self.assertEqual(self.work(handler, output=output, attempts=1), [])
+        self.assertEqual(names, ["b", "a"])
+
+    def test_single_add_does_not_wait_for_another(self) -> None:
+        add("first")
+        with ThreadPoolExecutor() as pool:
+            with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+                row = "INSERT INTO leases_queue (name, state, due) VALUES ('m', 'open', 0)"
+                connection.execute(row)
+                blocked = pool.submit(add, "m")
+                self.wait_for_locks(1)
+                self.assertEqual((add("other"), blocked.done()), (1, False))
+            self.assertEqual(blocked.result(TIMEOUT_SECONDS), 0)
+
     def test_concurrently_claimed_lease_is_not_overwritten(self) -> None:
         add("a")
         commit = PostgresTransaction.commit
@@ -238,7 +298,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         self.addCleanup(session.close)
         with self.assertRaises((ServerError, OutcomeUnknown)):
             with session.transaction(*job_queries("a")) as transaction:
-                transaction.update_rows("UPDATE leases_queue SET attempts = 9", [{}])
+                transaction.update_rows("UPDATE leases_queue SET attempts = 9", [()])
                 with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
                     connection.execute(
                         "UPDATE leases_queue SET attempts = 7"
@@ -249,7 +309,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         add("a")
         session = PostgresBackend(self.url).session(1)
         self.addCleanup(session.close)
-        change = "UPDATE leases_queue SET attempts = {attempts}", [{"attempts": 9}]
+        change = "UPDATE leases_queue SET attempts = ?", [(9,)]
         for already_detected in False, True:
             with self.assertRaises((ServerError, OutcomeUnknown)):
                 with session.transaction(*job_queries("a")) as transaction:

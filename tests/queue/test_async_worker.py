@@ -102,6 +102,8 @@ class ConcurrencyTest(AsyncWorkerTestCase):
         for option, value in [*invalid, ("attempts", 0), ("output", "report.md"), ("ttl", 0)]:
             with self.subTest(option, value=value), self.assertRaises((TypeError, ValueError)):
                 self.run_worker(succeed, **{option: value})
+        self.assertRaises(ValueError, self.run_worker, succeed, concurrency=0)
+        self.assertRaises(TypeError, self.run_worker, succeed, concurrency=2, together=3)
         with self.assertRaisesRegex(TypeError, "must be a coroutine function"):
             self.run_worker(mock.Mock())
         self.assertEqual(self.jobs(), [("a", "open", 0)])

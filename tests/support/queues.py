@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager
 from unittest import mock
 
 from leasekit import Held
+from leasekit.backends.base import Session
 from leasekit.backends.urls import locate
 from leasekit.queue.work import work
 from leases import Leases, Sink
@@ -54,6 +55,18 @@ class QueueTestCase(HoldTestCase):
         """Open the lease table and the sink."""
         with closing(locate().session(TIMEOUT_SECONDS)) as session:
             yield session.leases, session.sink
+
+    def session(self) -> Session:
+        """Open a session that is closed when the test ends."""
+        session = locate().session(TIMEOUT_SECONDS)
+        self.addCleanup(session.close)
+        return session
+
+    def execute(self, statement: str) -> None:
+        """Run a statement in a transaction of its own."""
+        with closing(locate().session(TIMEOUT_SECONDS)) as session:
+            with session.transaction() as transaction:
+                transaction.execute(statement, {})
 
     def work(self, handler: Callable[[Held], object], **options) -> list[str]:
         """Run a worker, and return the names of the jobs that it gave up."""

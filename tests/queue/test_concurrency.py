@@ -1,0 +1,231 @@
+"""A worker that runs several handlers on threads, and records their outcomes in batches."""
+
+import threading
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
+from unittest import mock
+
+from leasekit import JobFailed, OutcomeUnknown, ServerBusy, add, cancel, result, status
+from leasekit.queue import transitions
+from leasekit.queue.outcomes import JobResult
+from leasekit.queue.store import ClaimRequest, JobStore, Success
+from tests.support.holds import TIMEOUT_SECONDS, write_output
+from tests.support.queues import QueueTestCase
+
+CLAIM = partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_000)
+
+
+class ThreadTest(QueueTestCase):
+    def test_one_job_at_a_time_runs_on_the_calling_thread(self):
+        add("a")
+        self.work(lambda held: threading.get_ident(), concurrency=1)
+        self.assertEqual(result("a"), threading.get_ident())
+
+    def test_jobs_are_claimed_only_for_free_slots(self):
+        slots = 20  # more than one transaction claims
+        add(*map(str, range(2 * slots)))
+        counts = []
+        barrier = threading.Barrier(slots, lambda: counts.append(status().counts))
+        threads = set(threading.enumerate())
+        self.work(lambda held: barrier.wait(TIMEOUT_SECONDS), concurrency=slots, attempts=1)
+        rounds = [(each["running"], each["waiting"], each["done"]) for each in counts]
+        self.assertEqual(rounds, [(slots, slots, 0), (slots, 0, slots)])
+        self.assertLessEqual(set(threading.enumerate()), threads)
+
+    def test_slow_job_delays_neither_other_results_nor_new_jobs(self):
+        def handler(held):
+            if held.name != "slow":
+                return held.name
+            add("later")
+            return [result(name, wait=TIMEOUT_SECONDS) for name in ("quick", "later")]
+
+        add("slow", "quick")
+        self.work(handler, concurrency=2, attempts=1)
+        self.assertEqual(result("slow"), ["quick", "later"])
+
+    def test_each_job_has_its_own_outcome_and_file(self):
+        def handler(held):
+            write_output(held, held.name)
+            if held.name == "cancelled":
+                cancel(held.name)
+            barrier.wait(TIMEOUT_SECONDS)
+            return 1 / (held.name != "failed")
+
+        barrier = threading.Barrier(4)
+        add("a", "failed", "cancelled", "b")
+        output = self.folder / "{name}.md"
+        self.assertEqual(self.work(handler, concurrency=4, attempts=1, output=output), ["failed"])
+        self.assertEqual(self.jobs("state"), [("done",), ("given up",), ("cancelled",), ("done",)])
+        self.assertEqual(sorted(path.read_text() for path in self.folder.glob("*.md")), ["a", "b"])
+
+    def test_handlers_get_a_copy_of_the_callers_context(self):
+        variable = ContextVar("variable")
+        variable.set("caller")
+        add(*"abcd")
+        self.work(lambda held: [variable.get(), variable.set(held.name)][0], concurrency=2)
+        self.assertEqual({result(name) for name in "abcd"}, {"caller"})
+
+    def test_worker_does_not_take_over_its_own_job_after_a_pause(self):
+        def handler(held):
+            if held.name == "paused":
+                self.clock.sleep(3600)  # the lease expires long before its next renewal
+                add("next")
+                result("next", wait=TIMEOUT_SECONDS)
+
+        add("paused")
+        with self.assertNoLogs("leasekit"):
+            self.assertEqual(self.work(handler, concurrency=2, ttl=600, attempts=1), [])
+        self.assertEqual(self.jobs(), [("paused", "done", 1), ("next", "done", 1)])
+
+    def test_forever_waits_for_new_jobs(self):
+        def sleep(seconds):
+            sleeps.append(seconds)
+            if len(sleeps) == 10:
+                add("late")
+            if len(sleeps) == 20:
+                raise KeyboardInterrupt
+
+        sleeps = []
+        with mock.patch.object(self.clock, "sleep", sleep), self.assertRaises(KeyboardInterrupt):
+            self.work(lambda held: "ran", forever=True, concurrency=2)
+        self.assertEqual(result("late"), "ran")
+
+    def test_stopping_worker_releases_a_job_only_after_its_handler_returns(self):
+        seen = []
+
+        def handler(held):
+            barrier.wait(TIMEOUT_SECONDS)
+            if held.name == "interrupt":
+                raise KeyboardInterrupt
+            seen.append(held.lost.wait(TIMEOUT_SECONDS))
+            ((deadline,),) = self.rows("SELECT deadline FROM lease WHERE resource = 'slow'")
+            renewed = f"SELECT 1 FROM lease WHERE resource = 'slow' AND deadline > {deadline}"
+            self.wait_until(lambda: self.rows(renewed))
+            seen.append(self.jobs("attempts"))
+            return "returned early"
+
+        barrier = threading.Barrier(2)
+        add("interrupt", "slow", "unclaimed")
+        self.assertRaises(KeyboardInterrupt, self.work, handler, concurrency=2, ttl=0.6)
+        self.assertEqual(seen, [True, [(0,), (1,), (0,)]])
+        self.assertEqual(self.jobs("state, attempts, result"), [("open", 0, None)] * 3)
+        self.assert_released("interrupt", "slow")
+
+    def test_removed_output_directory_fails_only_its_attempt(self):
+        def handler(held):
+            if held.attempt == 1:
+                held.output.parent.rmdir()
+                held.output.parent.parent.rmdir()
+            write_output(held, "text")
+
+        add("sub/a")
+        self.assertEqual(self.work(handler, output=self.folder / "{name}.md"), [])
+        self.assertEqual(self.jobs(), [("sub/a", "done", 2)])
+
+    def test_invalid_arguments_claim_no_job(self):
+        add("a")
+        invalid = {"concurrency": [0, 257, True, "2"], "grace": [-1, "5"], "queue": ["", None]}
+        for option, values in invalid.items():
+            for value in values:
+                with self.subTest(option, value=value):
+                    with self.assertRaisesRegex((TypeError, ValueError), option):
+                        self.work(self.fail, **{option: value})
+        self.assertEqual(self.jobs(), [("a", "open", 0)])
+
+
+class BatchTest(QueueTestCase):
+    """Jobs a, b and c have succeeded, and d, e and f are waiting."""
+
+    def setUp(self):
+        super().setUp()
+        add(*"abcdef")
+        self.store = JobStore(self.session())
+        self.request = ClaimRequest(CLAIM, slots=3)
+        claims = self.store.complete_and_claim([], self.request).claims
+        self.store.pending = None
+        self.successes = [
+            Success(each.job, each.lease, JobResult(f'"{each.job.name}"')) for each in claims
+        ]
+
+    def step(self):
+        """Return which completions were recorded, and which jobs were claimed."""
+        step = self.store.complete_and_claim(self.successes, self.request)
+        claimed = "".join(claim.job.name for claim in step.claims)
+        return [completion.is_recorded for completion in step.completions], claimed
+
+    def lose_reply(self, *, committed):
+        @contextmanager
+        def transaction(*queries, begin=self.store.session.transaction):
+            with begin(*queries) as transaction:
+                yield transaction
+                if not committed:
+                    raise OutcomeUnknown("the reply was lost")
+            raise OutcomeUnknown("the reply was lost")
+
+        with mock.patch.object(self.store.session, "transaction", transaction):
+            self.assertRaises(OutcomeUnknown, self.step)
+
+    def test_batch_takes_one_transaction(self):
+        session = self.store.session
+        with mock.patch.object(session, "transaction", wraps=session.transaction) as transaction:
+            self.assertEqual(self.step(), ([True] * 3, "def"))
+        self.assertEqual((transaction.call_count, [*map(result, "abc")]), (1, [*"abc"]))
+
+    def test_stale_job_fails_alone(self):
+        cancel("b")
+        self.assertEqual(self.step(), ([True, False, True], "def"))
+        self.assertEqual([*map(result, "ac")], [*"ac"])
+        self.assertRaises(JobFailed, result, "b")
+
+    def test_each_job_is_read_again_after_a_lost_reply(self):
+        self.lose_reply(committed=True)
+        cancel("e")
+        self.assertEqual(self.step(), ([True] * 3, "df"))
+        self.assertEqual(self.jobs("attempts"), [(1,)] * 4 + [(0,), (1,)])
+
+    def test_batch_that_was_rolled_back_is_repeated(self):
+        self.lose_reply(committed=False)
+        cancel("a")
+        self.assertEqual(self.step(), ([False, True, True], "def"))
+        self.assertEqual([*map(result, "bc")], [*"bc"])
+
+    def test_job_given_up_in_a_batch_with_a_lost_reply_is_reported(self):
+        self.execute("UPDATE leases_queue SET attempts = 5 WHERE name = 'd'")
+        self.lose_reply(committed=True)
+        step = self.store.complete_and_claim(self.successes, self.request)
+        self.assertEqual([job.name for job in step.given_up], ["d"])
+
+    def test_stopping_worker_requeues_every_claim_of_a_lost_reply(self):
+        self.lose_reply(committed=True)
+        self.store.requeue_pending_claims()
+        self.assertEqual(self.jobs("state, attempts"), [("done", 1)] * 3 + [("open", 0)] * 3)
+
+
+class BlockedJobTest(QueueTestCase):
+    def test_job_whose_rows_are_locked_does_not_block_the_rest_of_its_batch(self):
+        def refuse_locked(method):
+            def call(store, successes, *arguments):
+                names = [each.job.name for each in successes]
+                if "locked" in names and status("free").counts["done"] == 0:
+                    refusals.append(len(names))
+                    self.assertLess(len(refusals), 10)
+                    raise ServerBusy("lock timeout")
+                return method(store, successes, *arguments)
+
+            return call
+
+        def end_both(executor, timeout_seconds):
+            self.wait_until(lambda: not executor._running)
+
+        refusals = []
+        add("locked", "free")
+        with (
+            mock.patch.object(JobStore, "complete", refuse_locked(JobStore.complete)),
+            mock.patch.object(
+                JobStore, "complete_and_claim", refuse_locked(JobStore.complete_and_claim)
+            ),
+            mock.patch("leasekit.queue.executors.ThreadExecutor.wait", end_both),
+        ):
+            self.work(lambda held: None, concurrency=2)
+        self.assertEqual((refusals, self.jobs("state")), ([2], [("done",)] * 2))

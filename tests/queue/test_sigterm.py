@@ -1,0 +1,179 @@
+"""SIGTERM and Ctrl-C in a real process whose worker runs Python handlers."""
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+import unittest
+
+from leasekit import JobUnfinished, add, result
+from tests.support.holds import ROOT, TIMEOUT_SECONDS
+from tests.support.queues import QueueTestCase
+
+# A handler runs until the file `go` exists. Unless it is stubborn, it also stops on `held.lost`.
+PRELUDE = """
+import asyncio, os, signal, sys, time
+from leasekit import coroutines, work
+
+def say(text):
+    os.write(1, f"{text}\\n".encode())
+
+def handler(held):
+    say("started")
+    while not os.path.exists("go"):
+        if held.lost.wait(0.01):
+            say("lost")
+            return "returned early"
+    return "finished"
+
+def stubborn(held):
+    handler(held)
+    while not os.path.exists("go"):
+        time.sleep(0.01)
+
+async def coroutine(held):
+    say("started")
+    try:
+        while not os.path.exists("go"):
+            await asyncio.sleep(0.01)
+    except asyncio.CancelledError:
+        say("lost" if held.lost.is_set() else "cancelled")
+    return "finished"
+
+signal.signal(signal.SIGINT, signal.default_int_handler)  # background processes ignore SIGINT
+"""
+# Each call, and the number of jobs that it runs at once.
+CALLS = (
+    ("work(handler, {})", 1),
+    ("work(handler, concurrency=2, {})", 2),
+    ("asyncio.run(coroutines.work(coroutine, concurrency=2, {}))", 2),
+)
+
+
+@unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+class SigtermTest(QueueTestCase):
+    def start(self, program, started=0):
+        """Start a program, and wait until that many handlers have started."""
+        process = subprocess.Popen(
+            [sys.executable, "-c", PRELUDE + program],
+            cwd=self.folder,
+            env={**os.environ, "PYTHONPATH": str(ROOT)},
+            stdout=subprocess.PIPE,
+            bufsize=0,
+        )
+        self.addCleanup(process.__exit__, None, None, None)
+        self.addCleanup(process.kill)
+        watchdog = threading.Timer(TIMEOUT_SECONDS, process.kill)
+        watchdog.start()
+        self.addCleanup(watchdog.cancel)
+        self.expect(process, *["started"] * started)
+        return process
+
+    def expect(self, process, *lines):
+        self.assertEqual([process.stdout.readline().decode().strip() for _ in lines], [*lines])
+
+    def end(self, process):
+        """Return the exit status and the rest of the output."""
+        output = process.stdout.read().decode().split()
+        return process.wait(), output
+
+    def test_running_jobs_finish_during_the_grace_period_and_no_more_start(self):
+        for index, (call, slots) in enumerate(CALLS):
+            with self.subTest(call):
+                names = [f"{index}/{number}" for number in range(slots + 1)]
+                add(*names, queue=str(index))
+                process = self.start(call.format(f"grace=600, queue='{index}'"), slots)
+                for _ in range(2):  # a repeated signal does not end the grace period
+                    process.terminate()
+                (self.folder / "go").touch()
+                self.assertEqual(self.end(process), (143, []))
+                (self.folder / "go").unlink()
+                self.assertEqual([*map(result, names[:slots])], ["finished"] * slots)
+                self.assertRaises(JobUnfinished, result, names[-1])
+
+    def test_jobs_are_requeued_when_the_grace_period_ends(self):
+        add("a", "b")
+        for call, slots in CALLS:
+            with self.subTest(call):
+                process = self.start(f"say({call.format('grace=0.05, forever=True')})", slots)
+                process.terminate()
+                self.assertEqual(self.end(process), (0, ["lost"] * slots + ["[]"]))
+                self.assertEqual(self.jobs("state, attempts, result"), [("open", 0, None)] * 2)
+                self.assert_released("a")
+
+    def test_concurrent_worker_without_grace_stops_its_handlers_at_once(self):
+        add("a", "b")
+        for call, slots in CALLS[1:]:
+            process = self.start(call.format(""), slots)
+            process.terminate()
+            self.assertEqual(self.end(process), (143, ["lost"] * slots))
+            self.assertEqual(self.jobs("attempts"), [(0,)] * 2)
+
+    def test_program_for_an_earlier_release_is_still_killed(self):
+        add("a", "b")
+        for call in "work(handler)", "asyncio.run(coroutines.work(coroutine, together=2))":
+            process = self.start(call, 1)
+            process.terminate()
+            self.assertEqual(self.end(process), (-signal.SIGTERM, []))
+
+    def test_programs_own_handler_runs_after_the_grace_period_or_else_at_once(self):
+        add("a")
+        setup = "signal.signal(signal.SIGTERM, lambda *_: (say('handled'), sys.exit(7)))\n"
+        for options, output in ("grace=0", ["lost", "handled"]), ("", ["handled", "lost"]):
+            process = self.start(f"{setup}work(handler, concurrency=2, {options})", 1)
+            process.terminate()
+            self.assertEqual((self.end(process), self.jobs("attempts")), ((7, output), [(0,)]))
+
+    def test_all_workers_of_a_process_stop(self):
+        add("a")
+        add("b", queue="other")
+        program = """
+async def main():
+    queues = "default", "other", "idle"
+    await asyncio.gather(*(coroutines.work(coroutine, queue=q, forever=True) for q in queues))
+asyncio.run(main())
+say(signal.getsignal(signal.SIGTERM) == signal.SIG_DFL)
+"""
+        process = self.start(program, 2)
+        process.terminate()
+        self.assertEqual(self.end(process), (0, ["lost", "lost", "True"]))
+
+    def test_process_forked_by_a_handler_can_be_terminated(self):
+        add("a")
+        program = """
+import warnings
+warnings.simplefilter("ignore")  # about forking with threads
+def fork(held):
+    if not (pid := os.fork()):
+        os.kill(os.getpid(), signal.SIGTERM)
+        os._exit(0)
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+work(fork, grace=600)
+"""
+        self.assertEqual(self.end(self.start(program)), (0, []))
+        self.assertEqual(result("a"), -signal.SIGTERM)
+
+    def test_second_ctrl_c_does_not_release_a_job_whose_handler_is_running(self):
+        add("a")
+        process = self.start("sys.excepthook = lambda *_: None; work(stubborn, concurrency=2)", 1)
+        process.send_signal(signal.SIGINT)
+        self.expect(process, "lost")
+        process.send_signal(signal.SIGINT)
+        self.assertEqual(self.end(process), (-signal.SIGINT, []))
+        self.assertEqual(self.rows("SELECT count(*) FROM lease WHERE deadline > 0"), [(1,)])
+
+    def test_grace_is_refused_outside_the_main_thread(self):
+        errors = []
+
+        def run():
+            self.work(lambda held: None, concurrency=2)
+            try:
+                self.work(self.fail, grace=1)
+            except ValueError as error:
+                errors.append(str(error))
+
+        thread = threading.Thread(target=run)
+        thread.start()
+        thread.join(TIMEOUT_SECONDS)
+        self.assertRegex(str(errors), "grace requires the main thread")
