@@ -11,8 +11,8 @@ import asyncio
 import sys
 from pathlib import Path
 
-from leasekit import Held, add
-from leasekit.coroutines import work
+from leasekit import Held
+from leasekit.coroutines import add, work
 
 PAGES = [f"page-{number}" for number in range(10)]
 CONCURRENCY = 5
@@ -35,9 +35,9 @@ async def save_page(held: Held) -> None:
 async def save_pages(directory: Path) -> list[str]:
     """Queue all pages and fetch them. Return the names of the jobs that were given up."""
     database = directory / "jobs.db"
-    await asyncio.to_thread(add, *PAGES, db=database)  # `add` blocks while the database is busy
+    await add(*PAGES, db=database)
     return await work(
-        save_page, output=directory / "{name}.html", together=CONCURRENCY, db=database
+        save_page, output=directory / "{name}.html", concurrency=CONCURRENCY, db=database
     )
 
 
