@@ -3,6 +3,8 @@
 import os
 import re
 import shutil
+import signal
+import subprocess
 import sys
 import unittest
 
@@ -22,12 +24,12 @@ class PythonExamplesTest(ExampleTest):
     def test_first_readme_example_needs_only_leases_py(self):
         shutil.copy(ROOT / "leases.py", self.folder)
         del self.environment["PYTHONPATH"]
-        program, _ = code_blocks("README.md", "python")
+        program, _, _ = code_blocks("README.md", "python")
         self.assertIn("# prints: stale", program)
         self.check_program(program)
 
     def test_readme_hold_example_publishes_unless_the_name_is_taken(self):
-        _, program = code_blocks("README.md", "python")
+        _, program, _ = code_blocks("README.md", "python")
         report = self.folder / "report.md"
         with hold("report", db=self.db):
             message = re.search(r'except Taken:\s+print\("(.*)"\)', program)[1]
@@ -35,6 +37,12 @@ class PythonExamplesTest(ExampleTest):
         self.assertFalse(report.exists())
         self.check_program(program)
         self.assertEqual(report.read_text(), "All is well.")
+
+    def test_readme_queue_example_needs_no_environment(self):
+        del self.environment["LEASES_DB"]
+        _, _, program = code_blocks("README.md", "python")
+        self.assertIn("# prints:", program)
+        self.check_program(program)
 
     def test_concepts(self):
         self.check_page("docs/concepts/leases-and-fencing.md")
@@ -51,6 +59,15 @@ class PythonExamplesTest(ExampleTest):
 
     def test_queue_guide(self):
         self.check_page("docs/guides/queue.md")
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_services_guide(self):
+        worker_program, client_program = code_blocks("docs/guides/services.md", "python")
+        worker = self.start("-c", worker_program, program=(sys.executable,))
+        self.check_program(client_program)
+        self.assertIsNone(worker.poll())
+        worker.terminate()
+        self.assertEqual((*worker.communicate(timeout=30), worker.returncode), ("", "", 0))
 
     @unittest.skipUnless(os.name == "posix", "`edit` requires POSIX")
     def test_shared_edits_guide(self):
@@ -87,6 +104,20 @@ class ShellExamplesTest(ExampleTest):
         self.assertEqual(self.wait_for_text("runs"), "first\nsecond\n")
         (job,) = status("a", db=self.db).jobs
         self.assertEqual((job.state, job.attempts), ("done", 1))
+
+    def test_systemd_command_finishes_its_job_after_sigterm(self):
+        (unit,) = code_blocks("docs/guides/services.md", "ini")
+        _leases, *arguments, _command = re.search(r"ExecStart=(.*)", unit)[1].split()
+        self.leases("add", "a")
+        script = "echo started > log; until [ -e signalled ]; do sleep 0.05; done"
+        worker = self.start(*arguments, "sh", "-c", script)
+        self.wait_for_text("log")
+        worker.terminate()
+        with self.assertRaises(subprocess.TimeoutExpired):
+            worker.wait(0.3)
+        (self.folder / "signalled").touch()
+        self.assertEqual(worker.wait(30), -signal.SIGTERM)  # a clean exit for systemd
+        self.assertEqual(status("a", db=self.db).jobs[0].state, "done")
 
     @unittest.skipUnless(sys.platform == "linux", "it requires GNU date")
     def test_crontab_names_stay_distinct_when_daylight_saving_ends(self):
