@@ -1,0 +1,54 @@
+"""A web service that runs jobs in the background: submit a text, then fetch its word count.
+
+    LEASES_DB=/tmp/leases-service.db uvicorn examples.fastapi_service:app
+
+The API and the worker share one process and one database. On shutdown, the running jobs are
+requeued, and the next start runs them again.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from fastapi import FastAPI, HTTPException
+
+from leasekit import Held, JobConflict, JobFailed, JobNotFound, JobUnfinished
+from leasekit.coroutines import add, result, work
+
+
+async def count_words(held: Held) -> dict[str, int]:
+    """Run one job. The return value is stored as its result."""
+    return {"words": len(held.payload["text"].split())}
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    """Run a worker for as long as the server runs."""
+    await add()  # creates the database, so that a wrong LEASES_DB stops the server at startup
+    worker = asyncio.create_task(work(count_words, forever=True))
+    yield
+    worker.cancel()
+    with suppress(asyncio.CancelledError):
+        await worker
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.put("/jobs/{name}", status_code=202)
+async def submit(name: str, payload: dict[str, str]) -> None:
+    """Add a job. A client can safely repeat the request."""
+    try:
+        await add(name, payload=payload)
+    except ValueError as error:
+        raise HTTPException(409 if isinstance(error, JobConflict) else 422, str(error)) from None
+
+
+@app.get("/jobs/{name}")
+async def fetch(name: str) -> object:
+    """Return a job's result, waiting up to a second for it."""
+    try:
+        return await result(name, wait=1)
+    except (JobUnfinished, JobNotFound, JobFailed, ValueError) as error:
+        status = {JobUnfinished: 202, JobNotFound: 404, JobFailed: 500}.get(type(error), 422)
+        raise HTTPException(status, str(error)) from None
