@@ -8,12 +8,15 @@ requeued, and the next start runs them again.
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 
-from fastapi import FastAPI, HTTPException
+from fastapi import FastAPI, Request
+from fastapi.responses import JSONResponse
 
 from leasekit import Held, JobConflict, JobFailed, JobNotFound, JobUnfinished
 from leasekit.coroutines import add, result, work
+
+STATUSES = {JobUnfinished: 202, JobNotFound: 404, JobConflict: 409, ValueError: 422, JobFailed: 500}
 
 
 async def count_words(held: Held) -> dict[str, int]:
@@ -28,8 +31,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     worker = asyncio.create_task(work(count_words, forever=True))
     yield
     worker.cancel()
-    with suppress(asyncio.CancelledError):
-        await worker
+    await asyncio.wait([worker])
 
 
 app = FastAPI(lifespan=lifespan)
@@ -38,17 +40,19 @@ app = FastAPI(lifespan=lifespan)
 @app.put("/jobs/{name}", status_code=202)
 async def submit(name: str, payload: dict[str, str]) -> None:
     """Add a job. A client can safely repeat the request."""
-    try:
-        await add(name, payload=payload)
-    except ValueError as error:
-        raise HTTPException(409 if isinstance(error, JobConflict) else 422, str(error)) from None
+    await add(name, payload=payload)
 
 
 @app.get("/jobs/{name}")
 async def fetch(name: str) -> object:
     """Return a job's result, waiting up to a second for it."""
-    try:
-        return await result(name, wait=1)
-    except (JobUnfinished, JobNotFound, JobFailed, ValueError) as error:
-        status = {JobUnfinished: 202, JobNotFound: 404, JobFailed: 500}.get(type(error), 422)
-        raise HTTPException(status, str(error)) from None
+    return await result(name, wait=1)
+
+
+async def report(request: Request, error: Exception) -> JSONResponse:
+    """Give each outcome its own HTTP status."""
+    return JSONResponse({"detail": str(error)}, STATUSES.get(type(error), 422))
+
+
+for error_type in STATUSES:
+    app.add_exception_handler(error_type, report)
