@@ -53,13 +53,12 @@ _Parameters = ParamSpec("_Parameters")
 # SQLite has one writer at a time, so more threads would only compete with the event loop. Each hold
 # stays on one of them, because a connection belongs to the thread that opened it.
 HOLD_THREADS: Final = 3
-RESULT_THREAD: Final = HOLD_THREADS  # one more, on whose connection all calls of `result` poll
 DEFAULT_CONCURRENCY: Final = 10
 _hold_counter: Final = count()
 
 
 @cache
-def _shared_thread(pid: int, index: int) -> ThreadPoolExecutor:
+def _shared_thread(pid: int, key: int | str) -> ThreadPoolExecutor:
     """Return one of the shared threads. `pid` is in the cache key because of forks."""
     return ThreadPoolExecutor(1)
 
@@ -216,7 +215,8 @@ async def result(
 ) -> Any:
     """Return the result of a job, as `leasekit.result` does, with the same exceptions.
 
-    Waiting can be cancelled. All waiting calls share one thread and one server connection.
+    Waiting can be cancelled. The calls that wait on one database take turns on one thread, so they
+    need only one server connection.
 
     Args:
         name: Name of the job, in any queue.
@@ -227,10 +227,11 @@ async def result(
         The job's result, decoded from JSON.
     """
     poller = ResultPoller(name, wait, db)
-    thread = _shared_thread(os.getpid(), RESULT_THREAD)
+    backend = poller.backend
+    thread = _shared_thread(os.getpid(), backend.address if backend.is_server else "SQLite")
     connection = ExitStack()
     try:
-        thread.submit(connection.enter_context, poller.backend.keep_connected())
+        thread.submit(connection.enter_context, backend.keep_connected())
         while (delay := await asyncio.wrap_future(thread.submit(poller.poll))) is not None:
             await asyncio.sleep(delay)
     finally:

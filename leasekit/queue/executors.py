@@ -53,8 +53,8 @@ class ThreadExecutor:
         self._running.add(attempt)
         if len(self._running) > len(self._threads):
             thread = threading.Thread(target=self._serve, name="leasekit-handler", daemon=True)
-            thread.start()
             self._threads.append(thread)
+            thread.start()
         self._submitted.put(attempt)
 
     def wait(self, timeout_seconds: float) -> None:
@@ -71,11 +71,13 @@ class ThreadExecutor:
             attempt.interrupt()
 
     def is_busy(self) -> bool:
-        """Return whether any thread has yet to end."""
-        if not self._running:
-            for thread in self._threads:
-                thread.join()
-        return any(thread.is_alive() for thread in self._threads)
+        """Return whether a handler may still be running."""
+        alive = [thread for thread in self._threads if thread.is_alive()]
+        if self._running:
+            return bool(alive)
+        for thread in alive:  # they are idle, so they end at once
+            thread.join()
+        return False
 
     def _serve(self) -> None:
         while attempt := self._submitted.get():

@@ -7,10 +7,10 @@ import time
 from datetime import timedelta
 from typing import Any, Final
 
-from leasekit.backends.base import Row
-from leasekit.backends.retry import POLL_SECONDS, RetryPolicy, retry_briefly
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Row
+from leasekit.backends.retry import POLL_SECONDS, RetryPolicy
 from leasekit.backends.urls import locate, require_existing
-from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable
+from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerBusy
 from leasekit.lease.durations import wait_seconds
 from leasekit.queue import schema, sql, values
 from leases import check_name
@@ -64,18 +64,22 @@ class ResultPoller:
         self.backend = locate(db)
         self._name = name
         self._retry = RetryPolicy(wait_seconds(wait))
+        self._busy_retry = RetryPolicy(BUSY_TIMEOUT_SECONDS)
         self._started = time.monotonic()
         self._is_current_version = False
 
     def poll(self) -> float | None:
         """Set `value` and return None, or return the seconds to sleep before the next call."""
         try:
-            self.value = self._parse(retry_briefly(self._read))
+            self.value = self._parse(self._read())
             return None
         except JobUnfinished:
             if self._retry.has_expired():
                 raise
         except Exception as error:
+            # Like `retry_briefly`, but without sleeping on a thread that other calls share.
+            if isinstance(error, ServerBusy) and not self._busy_retry.has_expired():
+                return self._busy_retry.next_delay()
             if not self._retry.should_retry(error):
                 raise
         waited = time.monotonic() - self._started

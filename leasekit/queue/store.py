@@ -152,8 +152,9 @@ class JobStore:
         completions = _complete(changes, successes, jobs)
 
         if any(job.due for job, _ in candidates):
-            # Keep one cutoff, or a steady stream of delayed jobs would prevent all claims.
-            self._due_by = self._due_by or transaction.now
+            # The next step ignores jobs that become due later, or a steady stream of delayed jobs
+            # would prevent all claims.
+            self._due_by = transaction.now
             changes.save()
             transaction.execute(sql.PROMOTE, {"queue": request.queue, "due_by": self._due_by})
             return QueueStep(completions, has_more=True)
@@ -180,12 +181,13 @@ class JobStore:
         job = self.find(claim.job.name)
         return job is not None and job.lease == claim.job.lease
 
-    def requeue_pending_claims(self) -> None:
-        """Undo the pending claims, if they were committed."""
-        if step := self._recover_pending():
-            for claim in step.claims:
-                self.update_attempt(claim.lease, transitions.requeue)
-            self.pending = None
+    def requeue_pending_claims(self) -> Sequence[JobRecord]:
+        """Undo the pending step's claims if it was committed, and return the jobs it gave up."""
+        step = self._recover_pending() or QueueStep(())
+        for claim in step.claims:
+            self.update_attempt(claim.lease, transitions.requeue)
+        self.pending = None
+        return step.given_up
 
     def complete(self, successes: Sequence[Success]) -> list[Completion]:
         """Record successful attempts without claiming other jobs. The call is idempotent."""

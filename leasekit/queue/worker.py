@@ -295,8 +295,9 @@ class Worker:
                 request = ClaimRequest(self._claim, slots, self._settings.queue, grace_ms, own)
                 step = store.complete_and_claim(successes, request)
             else:
-                store.requeue_pending_claims()
-                step = QueueStep(store.complete(successes), has_more=bool(slots))
+                completions = store.complete(successes)
+                given_up = store.requeue_pending_claims()
+                step = QueueStep(completions, given_up=given_up, has_more=bool(slots))
         except DATABASE_ERRORS:
             # The cause may be one job's locked row, or the size of the batch. Try each job in turn.
             self._batch_size = 1

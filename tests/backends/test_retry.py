@@ -14,6 +14,7 @@ from leasekit import (
     cancel,
     forget,
     hold,
+    result,
     retry,
     status,
     work,
@@ -61,7 +62,8 @@ class RetryTest(HoldTestCase):
     def setUp(self):
         super().setUp()
         self.time = FakeTime()
-        for module in "backends.retry", "lease.hold", "queue.outage", "queue.worker":
+        modules = "backends.retry", "lease.hold", "queue.outage", "queue.results", "queue.worker"
+        for module in modules:
             patch = mock.patch(f"leasekit.{module}.time", self.time)
             patch.start()
             self.addCleanup(patch.stop)
@@ -145,7 +147,7 @@ class RetryTest(HoldTestCase):
         add("job")
         failing = mock.Mock(side_effect=UNAVAILABLE)
         with mock.patch.multiple(SQLiteBackend, session=failing, read=failing, is_server=True):
-            for function in add, cancel, forget, retry, status:
+            for function in add, cancel, forget, retry, status, result:
                 self.assertEqual(self.seconds_until(UNAVAILABLE, function, "job"), 5)
             self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, hold("job")), 5)
             self.assertEqual(

@@ -1,12 +1,15 @@
 """A worker that runs several handlers on threads, and records their outcomes in batches."""
 
+import sys
 import threading
+import unittest
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from unittest import mock
 
 from leasekit import JobFailed, OutcomeUnknown, ServerBusy, add, cancel, result, status
+from leasekit.files import listing
 from leasekit.queue import transitions
 from leasekit.queue.outcomes import JobResult
 from leasekit.queue.store import ClaimRequest, JobStore, Success
@@ -14,6 +17,15 @@ from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 
 CLAIM = partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_000)
+
+
+def in_full_batches(test):
+    """Make a worker wait until all its running handlers have returned."""
+
+    def wait(executor, timeout_seconds):
+        test.wait_until(lambda: not executor._running)
+
+    return mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait)
 
 
 class ThreadTest(QueueTestCase):
@@ -112,6 +124,55 @@ class ThreadTest(QueueTestCase):
         self.assertEqual(self.jobs("state, attempts, result"), [("open", 0, None)] * 3)
         self.assert_released("interrupt", "slow")
 
+    def test_stopping_worker_records_a_success_without_waiting_for_other_handlers(self):
+        def handler(held):
+            if held.name == "slow":
+                held.lost.wait(TIMEOUT_SECONDS)
+                seen.append(result("quick", wait=TIMEOUT_SECONDS))
+            return held.name
+
+        seen = []
+        add("slow", "quick")
+        original = JobStore.complete_and_claim
+
+        def interrupt(store, successes, request):
+            if successes:
+                raise KeyboardInterrupt
+            return original(store, successes, request)
+
+        with mock.patch.object(JobStore, "complete_and_claim", interrupt):
+            self.assertRaises(KeyboardInterrupt, self.work, handler, concurrency=2)
+        self.assertEqual(seen, ["quick"])
+
+    def test_lost_reply_to_a_batch_costs_no_attempt_and_hides_no_failure(self):
+        original = JobStore.complete_and_claim
+        errors = [OutcomeUnknown("the reply was lost")]
+
+        def lose_reply(store, successes, request):
+            step = original(store, successes, request)
+            if successes and errors:
+                raise errors.pop()
+            return step
+
+        add(*"abcd")
+        self.execute("UPDATE leases_queue SET attempts = 1 WHERE name = 'c'")
+        with mock.patch.object(JobStore, "complete_and_claim", lose_reply), in_full_batches(self):
+            self.assertEqual(self.work(lambda held: held.name, concurrency=2, attempts=1), ["c"])
+        self.assertEqual((errors, [*map(result, "abd")]), ([], [*"abd"]))
+
+    @unittest.skipUnless(sys.platform == "linux", "it requires inotify")
+    def test_large_output_directory_is_not_listed_for_every_job(self):
+        directory = self.folder / "large"
+        directory.mkdir()
+        for number in range(listing.MIN_ENTRIES):
+            (directory / f"old {number}").touch()
+        if listing._file_system_type(str(directory)) not in listing.LOCAL_FILE_SYSTEMS:
+            self.skipTest("the temporary directory is not on a local file system")
+        add(*"abcdef")
+        with mock.patch.object(listing, "_scan", wraps=listing._scan) as scan:
+            self.work(lambda held: write_output(held, ""), output=directory / "{name}")
+        self.assertEqual(scan.call_count, 2)
+
     def test_removed_output_directory_fails_only_its_attempt(self):
         def handler(held):
             if held.attempt == 1:
@@ -196,6 +257,18 @@ class BatchTest(QueueTestCase):
         step = self.store.complete_and_claim(self.successes, self.request)
         self.assertEqual([job.name for job in step.given_up], ["d"])
 
+    def test_job_is_not_reported_as_given_up_after_a_rollback(self):
+        self.execute("UPDATE leases_queue SET attempts = 5 WHERE name = 'd'")
+        self.lose_reply(committed=False)
+        self.assertEqual(self.store.requeue_pending_claims(), ())
+
+    def test_no_more_jobs_are_claimed_than_requested_after_an_exclusion(self):
+        self.request = ClaimRequest(CLAIM, slots=1, excluded={"d"})
+        self.assertEqual(self.step()[1], "")
+        self.store.pending = None
+        self.request = ClaimRequest(CLAIM, slots=1)
+        self.assertEqual(self.step()[1], "d")
+
     def test_stopping_worker_requeues_every_claim_of_a_lost_reply(self):
         self.lose_reply(committed=True)
         self.store.requeue_pending_claims()
@@ -215,9 +288,6 @@ class BlockedJobTest(QueueTestCase):
 
             return call
 
-        def end_both(executor, timeout_seconds):
-            self.wait_until(lambda: not executor._running)
-
         refusals = []
         add("locked", "free")
         with (
@@ -225,7 +295,7 @@ class BlockedJobTest(QueueTestCase):
             mock.patch.object(
                 JobStore, "complete_and_claim", refuse_locked(JobStore.complete_and_claim)
             ),
-            mock.patch("leasekit.queue.executors.ThreadExecutor.wait", end_both),
+            in_full_batches(self),
         ):
             self.work(lambda held: None, concurrency=2)
         self.assertEqual((refusals, self.jobs("state")), ([2], [("done",)] * 2))

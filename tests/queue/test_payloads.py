@@ -262,7 +262,7 @@ class ResultTest(QueueTestCase):
         self.addCleanup(outage.stop)
         steps = [outage.start, outage.stop, lambda: self.work(echo)]
         with (
-            mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 0),
+            mock.patch("leasekit.queue.results.BUSY_TIMEOUT_SECONDS", 0),
             mock.patch("leasekit.queue.results.time.sleep", lambda _: steps.pop(0)()),
         ):
             self.assertEqual((result("a", wait=TIMEOUT_SECONDS), steps), (1, []))

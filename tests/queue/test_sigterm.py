@@ -13,7 +13,7 @@ from tests.support.queues import QueueTestCase
 
 # A handler runs until the file `go` exists. Unless it is stubborn, it also stops on `held.lost`.
 PRELUDE = """
-import asyncio, os, signal, sys, time
+import asyncio, os, signal, sys, threading, time
 from leasekit import coroutines, work
 
 def say(text):
@@ -84,13 +84,55 @@ class SigtermTest(QueueTestCase):
                 names = [f"{index}/{number}" for number in range(slots + 1)]
                 add(*names, queue=str(index))
                 process = self.start(call.format(f"grace=600, queue='{index}'"), slots)
-                for _ in range(2):  # a repeated signal does not end the grace period
-                    process.terminate()
+                process.terminate()
                 (self.folder / "go").touch()
                 self.assertEqual(self.end(process), (143, []))
                 (self.folder / "go").unlink()
                 self.assertEqual([*map(result, names[:slots])], ["finished"] * slots)
                 self.assertRaises(JobUnfinished, result, names[-1])
+
+    def test_repeated_signal_does_not_end_the_grace_period(self):
+        add("a")
+        program = """
+def signal_twice(held):
+    for _ in range(2):
+        signal.raise_signal(signal.SIGTERM)
+    for thread in threading.enumerate():
+        if thread.name == "leasekit-grace":
+            thread.join(0.2)
+            return thread.is_alive()
+work(signal_twice, grace=600)
+"""
+        self.assertEqual((self.end(self.start(program)), result("a")), ((143, []), True))
+
+    def test_job_claimed_as_the_grace_period_ends_does_not_start(self):
+        add("a")
+        program = """
+from leasekit.queue.store import JobStore
+def claim(*arguments, original=JobStore.complete_and_claim):
+    step = original(*arguments)
+    signal.raise_signal(signal.SIGTERM)
+    while any(thread.name == "leasekit-grace" for thread in threading.enumerate()):
+        time.sleep(0.01)
+    return step
+JobStore.complete_and_claim = claim
+work(lambda held: say("started"), grace=0)
+"""
+        self.assertEqual(
+            (self.end(self.start(program)), self.jobs("attempts")), ((143, []), [(0,)])
+        )
+
+    def test_idle_worker_does_not_spend_its_grace_period_on_an_outage(self):
+        program = """
+from leasekit import ServerBusy
+from leasekit.queue.store import JobStore
+def fail(*arguments):
+    signal.raise_signal(signal.SIGTERM)
+    raise ServerBusy("restarting")
+JobStore.has_open_job = fail
+work(handler, grace=600, ttl=0.1)
+"""
+        self.assertEqual(self.end(self.start(program)), (143, []))
 
     def test_jobs_are_requeued_when_the_grace_period_ends(self):
         add("a", "b")
