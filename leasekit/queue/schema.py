@@ -82,8 +82,8 @@ ON leases_queue (state, queue, due DESC, priority DESC, ready_at, number)
     "CREATE TABLE leases_schema (version {integer} PRIMARY KEY)",
     f"INSERT INTO leases_schema VALUES ({VERSION})",
 )
-# A role that could use the queue before the migration needs no further GRANT.
-_PUBLISH_VERSION: Final = "GRANT SELECT ON leases_schema TO PUBLIC"
+# A role that could use or dump the queue before the migration needs no further GRANT.
+_GRANT_NEW_TABLES: Final = "GRANT SELECT ON leases_schema, leases_job TO PUBLIC"
 
 _OLD_QUEUE_AS_NEW: Final = f"""(
 SELECT {_OLD_COLUMNS}, '{DEFAULT_QUEUE}' AS queue, 0 AS priority, 0 AS ready_at,
@@ -108,17 +108,22 @@ def migrate(session: Session) -> None:
     # Another process may have done it in the meantime, so look again under the lock.
     with session.transaction(("{lock_schema}", {}), (LIST_TABLES, {})) as transaction:
         tables = {name for (name,) in transaction.results[-1]}
-        if VERSION_TABLE in tables:
+        if VERSION_TABLE not in tables:
+            transaction.change_schema(_list_statements(tables, is_server=session.backend.is_server))
             return
-        is_server = session.backend.is_server
-        if OLD_QUEUE_TABLE in tables:
-            statements = [*(_MIGRATE_POSTGRES if is_server else _MIGRATE_SQLITE)]
-        else:
-            statements = [_CREATE_QUEUE]
-        statements += _COMPLETE_SCHEMA
-        if is_server:
-            statements.append(_PUBLISH_VERSION)
-        transaction.change_schema(statements)
+    read_version(session)  # that process may belong to a later release
+
+
+def _list_statements(tables: Collection[str], *, is_server: bool) -> list[str]:
+    """Return the statements that bring a database with these tables to the current version."""
+    if OLD_QUEUE_TABLE in tables:
+        statements = [*(_MIGRATE_POSTGRES if is_server else _MIGRATE_SQLITE)]
+    else:
+        statements = [_CREATE_QUEUE]
+    statements += _COMPLETE_SCHEMA
+    if is_server:
+        statements.append(_GRANT_NEW_TABLES)
+    return statements
 
 
 def read_version(reader: Reader) -> int:
