@@ -21,6 +21,7 @@ from leasekit.cli.integrity import is_corruption
 from leasekit.cli.messages import print_message
 from leasekit.cli.options import Options, create_parser
 from leasekit.files.permissions import copy_permissions
+from leasekit.queue.schema import GET_VERSION, check_version
 from leasekit.queue.sql import ROW_VERSION
 from leases import FULL_FSYNC
 
@@ -93,6 +94,7 @@ def _copy_database(
     source.execute("PRAGMA writable_schema = ON")  # also makes SQLite accept a truncated file
     source.execute("BEGIN")
     schema = source.execute(SCHEMA).fetchall()
+    _refuse_newer_queue(source)
     for pragma in "encoding", "journal_mode", "user_version", "application_id":
         (value,) = source.execute(f"PRAGMA {pragma}").fetchone()
         target.execute(f"PRAGMA {pragma} = '{value}'")
@@ -107,6 +109,16 @@ def _copy_database(
     _create_objects(target, schema, "view")
     _create_objects(target, schema, "trigger")  # last, so that copying fires none
     target.commit()
+
+
+def _refuse_newer_queue(source: sqlite3.Connection) -> None:
+    """Raise SchemaTooNew for a later release's queue, whose rows may need other treatment."""
+    try:
+        (version,) = source.execute(GET_VERSION).fetchone()
+    except sqlite3.DatabaseError:  # the version is absent, or damaged like the rest of the file
+        return
+    if isinstance(version, int):
+        check_version(version)
 
 
 def _create_objects(
