@@ -41,7 +41,10 @@ class CommandExecutor:
         worker.is_draining = self._is_draining
 
     def submit(self, attempt: Attempt) -> None:
-        """Start COMMAND."""
+        """Start COMMAND, unless the worker has been told to stop since it claimed the job."""
+        if self._is_draining():  # COMMAND would miss a Ctrl-C, or a signal already forwarded
+            attempt.set_outcome(Unfinished())
+            return
         self._running[attempt] = self._run_job(attempt.held)
         self._resume(attempt, None)
 
@@ -103,6 +106,8 @@ class CommandExecutor:
         except OSError as error:  # every other job would fail in the same way
             message = f"cannot create $LEASE_PAYLOAD: {describe_error(error)}; check $TMPDIR"
             return Unfinished(CommandError(ExitStatus.FAILED, message))
+        except RecursionError:  # encoding needs more of the stack than decoding did
+            return Failure("the payload is nested too deeply")
         variables = {
             "LEASE_ATTEMPT": str(held.attempt),
             "LEASE_PAYLOAD": files.payload_path,
@@ -133,9 +138,7 @@ class CommandExecutor:
             return Failure("killed by SIGINT", error, stops_worker=True)
         is_in_grace = self._signals.grace_deadline is not None
         if is_in_grace and error.status == SIGNAL_STATUS_BASE + signal.SIGTERM:
-            return (
-                Unfinished()
-            )  # the supervisor signalled all processes, as systemd does by default
+            return Unfinished()  # systemd, for example, signals all processes by default
         cannot_start = error.status in CANNOT_START_STATUSES and error.message
         depends_on_job = self._options.command[0] == NAME_PLACEHOLDER or isinstance(
             error, InvalidArguments
