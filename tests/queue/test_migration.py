@@ -1,0 +1,460 @@
+"""Migrate queues that earlier releases wrote, and refuse those of later releases."""
+
+from __future__ import annotations
+
+import atexit
+import json
+import sqlite3
+import sys
+import unittest
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+from unittest import mock
+
+import leasekit
+from leasekit import SchemaTooNew
+from leasekit.queue import schema
+from tests.project.test_released import extract_release
+from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, patched_leases
+
+OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
+# Leaves a job in every state. It exits during an attempt, as a worker that is killed does.
+POPULATE: Final = """
+import logging, os
+from leasekit import add, cancel, work
+logging.disable()
+def handle(held):
+    if held.name == "dead":
+        os._exit(0)
+    if held.name != "done":
+        raise RuntimeError("broken")
+    held.output.write_text("report")
+add("done", "given up", "cancelled")
+cancel("cancelled")
+work(handle, attempts=1, output="{name}.txt")
+add("backoff", "dead", "z waiting", "a waiting \\u00e9")
+work(handle, ttl=600, output="{name}.txt")"""
+# Prints the outcome of each queue operation that the release has.
+TRY_OPERATIONS: Final = """
+import json, leasekit
+outcomes = {}
+for name, *arguments in (
+    ("add", "added"), ("work", print), ("status",), ("cancel", "waiting"), ("retry", "cancelled"),
+    ("forget", "done"),
+):
+    if name in leasekit.__all__:
+        try:
+            outcomes[name] = f"returned {getattr(leasekit, name)(*arguments)}"
+        except Exception as error:
+            outcomes[name] = str(error)
+print(json.dumps(outcomes))"""
+# A worker that waits for a line of input, either in its handler or while it is idle because the
+# only job is held. The line can tell the handler to fail.
+PAUSED_WORKER: Final = """
+import sys, time, leasekit
+def pause(_):
+    print("paused", flush=True)
+    if sys.stdin.readline() == "fail\\n":
+        raise RuntimeError("broken")
+leasekit.add("first")
+if sys.argv[1] == "idle":
+    with leasekit.hold("first", ttl=600):
+        time.sleep = pause
+        leasekit.work(print)
+else:
+    leasekit.work(pause, ttl=600)"""
+ADD_ON_REQUEST: Final = """
+import sys
+from leasekit import add
+print("ready", flush=True)
+sys.stdin.readline()
+add(sys.argv[1], payload=1)"""
+DIE_BEFORE_COMMIT: Final = """
+import os
+from leasekit.backends.sqlite import SQLiteTransaction
+def change_then_die(transaction, statements, change=SQLiteTransaction.change_schema):
+    change(transaction, statements)
+    os._exit(9)
+SQLiteTransaction.change_schema = change_then_die"""
+# How both databases report a statement that does not match the tables.
+SCHEMA_ERROR: Final = "no such (column|index)|has no column|column .* does not exist"
+
+
+@cache
+def shared_release(revision: str) -> Path:
+    """Extract a release once for all the tests of this process."""
+    owner = unittest.TestCase()
+    atexit.register(owner.doCleanups)
+    return extract_release(owner, revision)
+
+
+class SchemaTestCase(CommandTest):
+    """Base class for tests that use several releases on one database, one release at a time."""
+
+    release = "9ff756d"
+
+    @property
+    def address(self) -> str:
+        return self.environment["LEASES_DB"]
+
+    def execute(self, script: str) -> None:
+        """Run and commit SQL statements."""
+        with closing(sqlite3.connect(self.db, timeout=TIMEOUT_SECONDS)) as connection:
+            connection.executescript(script)
+
+    def tables(self) -> list[str]:
+        rows = self.query("SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")
+        return [name for (name,) in rows]
+
+    def dump(self) -> dict[str, list[tuple[Any, ...]]]:
+        """Return the rows of every table."""
+        return {name: self.query(f"SELECT * FROM {name} ORDER BY 1") for name in self.tables()}
+
+    def start_old(self, program: str, *argv: str) -> Process:
+        """Start a Python program that imports the old release."""
+        environment = {**self.environment, "PYTHONPATH": str(shared_release(self.release))}
+        return self.start(*argv, program=(sys.executable, "-c", program), env=environment)
+
+    def run_old(self, program: str) -> str:
+        process = self.start_old(program)
+        stdout, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
+        self.assertEqual((process.returncode, stderr), (0, ""))
+        return stdout
+
+    def write_old_queue(self) -> None:
+        self.run_old(POPULATE)
+
+    def write_new_queue(self) -> None:
+        leasekit.add("done", payload={"in": "é"}, db=self.address)
+        leasekit.work(lambda held: {"out": held.payload["in"]}, db=self.address)
+        leasekit.add("cancelled", "waiting", payload=[1], db=self.address)
+        leasekit.cancel("cancelled", db=self.address)
+
+    def migrate(self) -> None:
+        leasekit.add(db=self.address)
+
+    def assert_succeeds(self, *argv: str) -> str:
+        status, stdout, stderr = self.run_in_process(*argv)
+        self.assertEqual(status, 0, (argv, stdout, stderr))
+        return stdout
+
+    def assert_fails_in_one_line(self, *argv: str, expected: str) -> None:
+        status, stdout, stderr = self.run_in_process(*argv)
+        self.assertEqual((status, stdout, stderr.count("\n")), (125, "", 1), (argv, stderr))
+        self.assertIn(expected, stderr)
+
+    @contextmanager
+    def after_version_check(self, action: Callable[[], object]) -> Iterator[None]:
+        """Run `action` on another connection, just after the block first reads the version."""
+        read_version = schema.read_version
+        actions = [action]
+
+        def read_then_act(reader: schema.Reader) -> int:
+            version = read_version(reader)
+            if actions:
+                with ThreadPoolExecutor(1) as pool:
+                    pool.submit(actions.pop()).result()
+            return version
+
+        with mock.patch.object(schema, "read_version", read_then_act):
+            yield
+        self.assertEqual(actions, [], "the version was never read")
+
+
+class ReleaseTest(SchemaTestCase):
+    """The tests that depend on which release wrote the queue."""
+
+    def test_every_row_survives_and_the_jobs_run_in_their_order(self) -> None:
+        self.write_old_queue()
+        before = self.dump()
+        order = self.query("SELECT name FROM leases_job WHERE state = 'open' ORDER BY due, number")
+        self.assertEqual(
+            [(name, state, attempts) for _, name, state, _, attempts, *_ in before["leases_job"]],
+            [
+                ("done", "done", 1),
+                ("given up", "given up", 1),
+                ("cancelled", "cancelled", 0),
+                ("backoff", "open", 1),
+                ("dead", "open", 1),
+                ("z waiting", "open", 0),
+                ("a waiting é", "open", 0),
+            ],
+        )
+
+        self.migrate()
+        after = self.dump()
+        rows = self.query(f"SELECT {OLD_COLUMNS} FROM leases_queue ORDER BY number")
+        self.assertEqual(rows, before["leases_job"])
+        self.assertEqual((after["lease"], after["sink"]), (before["lease"], before["sink"]))
+        self.assertEqual(leasekit.status("dead", db=self.address).jobs[0].state, "running")
+
+        # Let an hour pass, so that the backoff and the dead worker's lease have ended.
+        self.execute(
+            "UPDATE leases_queue SET due = due - 3600000 WHERE due > 0;"
+            "UPDATE lease SET deadline = deadline - 3600000 WHERE deadline > 0"
+        )
+        leasekit.add("new", payload=[1], db=self.address)
+        runs = []
+
+        def handle(held: leasekit.Held) -> None:
+            runs.append((held.name, held.attempt, held.payload))
+            held.output.touch()
+
+        with self.assertLogs("leasekit"):  # the takeover
+            leasekit.work(handle, output=self.folder / "{name}.txt", db=self.address)
+        expected = [(name, 1 if "waiting" in name else 2, None) for (name,) in order]
+        self.assertEqual(runs, [*expected, ("new", 1, [1])])
+        self.assertIsNone(leasekit.result("done", db=self.address))
+        self.assert_succeeds("check")
+
+    def assert_old_operations_fail(self) -> None:
+        before = self.dump()
+        outcomes = json.loads(self.run_old(TRY_OPERATIONS))
+        self.assertLessEqual({"add", "work", "status", "cancel", "retry"}, outcomes.keys())
+        for operation, outcome in outcomes.items():
+            self.assertRegex(outcome, SCHEMA_ERROR, operation)
+        self.assertEqual(self.dump(), before)
+
+    def test_old_operations_fail_on_a_new_database(self) -> None:
+        self.write_new_queue()
+        self.assert_old_operations_fail()
+
+    def interrupt_old_worker(self, where: str, line: str = "\n") -> None:
+        """Migrate while an old worker is paused, and assert that it then fails."""
+        worker = self.start_old(PAUSED_WORKER, where)
+        self.assertEqual(worker.stdout.readline(), "paused\n")
+        leasekit.add("waiting", "cancelled", "done", payload=1, db=self.address)
+        leasekit.cancel("cancelled", db=self.address)
+        with leasekit.hold("done", once=True, db=self.address):
+            pass
+        before = self.dump()["leases_queue"]
+        stdout, stderr = worker.communicate(line, TIMEOUT_SECONDS)
+        self.assertEqual((worker.returncode, stdout), (1, ""), stderr)
+        self.assertRegex(stderr.splitlines()[-1], SCHEMA_ERROR)
+        self.assertEqual(self.dump()["leases_queue"], before)
+        self.assertEqual(self.query("SELECT 1 FROM lease WHERE resource = 'waiting'"), [])
+
+    def test_idle_old_worker_and_later_operations_fail_after_the_migration(self) -> None:
+        self.interrupt_old_worker("idle")
+        self.assert_old_operations_fail()
+
+    def test_old_worker_fails_after_its_job_succeeds(self) -> None:
+        self.interrupt_old_worker("handler")
+
+    def test_old_worker_fails_after_its_job_fails(self) -> None:
+        self.interrupt_old_worker("handler", "fail\n")
+
+
+class EarlierReleaseTest(ReleaseTest):
+    release = "9fd2f36"
+
+
+class AtomicityTest(SchemaTestCase):
+    def test_failed_migration_leaves_the_old_queue_whole(self) -> None:
+        self.write_old_queue()
+        self.execute("CREATE TABLE leases_queue_order (blocks_the_index integer)")
+        before = self.dump()
+        self.assert_fails_in_one_line("add", "new", expected="leases_queue_order")
+        self.assertEqual(self.dump(), before)
+        self.execute("DROP TABLE leases_queue_order")
+        self.assert_succeeds("add", "new")
+
+    def test_killed_migration_leaves_the_old_queue_whole(self) -> None:
+        self.write_old_queue()
+        before = self.dump()
+        argv = "add", "--db", str(self.db), "new"
+        self.assertEqual(self.leases(*argv, program=patched_leases(DIE_BEFORE_COMMIT))[0], 9)
+        self.assertEqual(self.dump(), before)
+        self.assert_succeeds(*argv)
+        self.assert_succeeds("check")
+
+    def test_processes_that_start_at_once_all_succeed(self) -> None:
+        self.write_old_queue()
+        old_names = self.query("SELECT name FROM leases_job")
+        program = sys.executable, "-c", ADD_ON_REQUEST
+        processes = [self.start(name, program=program) for name in "abc"]
+        for process in processes:
+            self.assertEqual(process.stdout.readline(), "ready\n")
+        for process in processes:
+            print(file=process.stdin, flush=True)
+        for process in processes:
+            self.assertEqual(process.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
+        names = self.query("SELECT name FROM leases_queue")
+        self.assertCountEqual(names, [*old_names, ("a",), ("b",), ("c",)])
+
+    def test_queue_that_was_created_during_the_wait_for_the_lock_is_kept(self) -> None:
+        with self.after_version_check(lambda: leasekit.add("a", payload=1, db=self.address)):
+            leasekit.add("b", payload=2, db=self.address)
+        rows = self.query("SELECT name, payload FROM leases_queue ORDER BY number")
+        self.assertEqual(rows, [("a", "1"), ("b", "2")])
+
+
+class ReadOnlyTest(SchemaTestCase):
+    def assert_commands_keep_the_queue(self, table: str, result: object) -> None:
+        tables, jobs = self.tables(), self.dump()[table]
+        report = json.loads(self.assert_succeeds("status", "--json", "--done"))
+        self.assertCountEqual([job["name"] for job in report["jobs"]], [job[1] for job in jobs])
+        self.assertIn("cancelled", self.assert_succeeds("status", "--queue", "default"))
+        self.assertNotIn("cancelled", self.assert_succeeds("status", "--queue", "other"))
+        self.assertEqual(json.loads(self.assert_succeeds("result", "done")), result)
+        self.assertEqual(self.run_in_process("result", "cancelled")[0], 123)
+        self.assertEqual(self.run_in_process("run", "--once", "cancelled", "true")[0], 75)
+        self.assertEqual(self.assert_succeeds("run", "--once", "done", "echo", "ran"), "")
+        self.assertEqual(self.assert_succeeds("run", "--once", "other", "echo", "ran"), "ran\n")
+        self.assert_succeeds("check")
+        self.assert_succeeds("reconcile")
+        self.assertEqual((self.tables(), self.dump()[table]), (tables, jobs))
+
+    def test_commands_do_not_migrate_an_old_queue(self) -> None:
+        self.write_old_queue()
+        self.assert_commands_keep_the_queue("leases_job", None)
+        # The checks must also find damage in the old table.
+        self.execute("DELETE FROM lease WHERE resource = 'dead'")
+        status, stdout, _ = self.run_in_process("check")
+        self.assertEqual(status, 1)
+        self.assertIn("'dead'", stdout)
+        self.assert_succeeds("reconcile")
+        self.assert_succeeds("check")
+
+    def test_commands_do_not_change_a_new_queue(self) -> None:
+        self.write_new_queue()
+        self.assert_commands_keep_the_queue("leases_queue", {"out": "é"})
+
+    def assert_copies_are_equal(self, original: Path) -> None:
+        before = self.dump()
+        for subcommand in "salvage", "backup":
+            self.assert_succeeds(subcommand, f"{subcommand}.db")
+            self.assert_succeeds("check", "--db", f"{subcommand}.db")
+        for path in original, self.folder / "salvage.db", self.folder / "backup.db":
+            with mock.patch.object(self, "db", path):
+                copy = self.dump()
+            self.assertEqual(copy.keys(), before.keys())
+            for table in before.keys() - {"lease", "sink"}:  # `backup` takes leases
+                self.assertEqual(copy[table], before[table], path.name)
+
+    def test_backup_and_salvage_keep_an_old_queue_unmigrated(self) -> None:
+        self.write_old_queue()
+        self.assert_copies_are_equal(self.db)
+        for copy in "salvage.db", "backup.db":
+            self.assert_succeeds("add", "--db", copy, "new")
+
+    def test_backup_and_salvage_keep_payloads_and_results(self) -> None:
+        self.write_new_queue()
+        leasekit.add("later", queue="other", priority=3, delay=600, db=self.address)
+        self.assert_copies_are_equal(self.db)
+        self.assertEqual(leasekit.result("done", db=self.folder / "salvage.db"), {"out": "é"})
+
+    def test_salvage_copies_the_jobs_if_the_version_is_unreadable(self) -> None:
+        self.write_new_queue()
+        ((page, size),) = self.query(
+            "SELECT rootpage, page_size FROM sqlite_master, pragma_page_size "
+            "WHERE name = 'leases_schema'"
+        )
+        with self.db.open("r+b") as file:
+            file.seek((page - 1) * size)
+            file.write(bytes(size))
+        self.assert_succeeds("salvage", "new.db")
+        self.assert_succeeds("add", "--db", "new.db", "new")
+        self.assertEqual(leasekit.result("done", db=self.folder / "new.db"), {"out": "é"})
+
+    def run_during_migration(self, *argv: str) -> tuple[int, str, str]:
+        self.write_old_queue()
+        with self.after_version_check(self.migrate):
+            return self.run_in_process(*argv)
+
+    def test_status_succeeds_during_the_migration(self) -> None:
+        status, stdout, _ = self.run_during_migration("status")
+        self.assertEqual(status, 0)
+        self.assertIn("z waiting", stdout)
+
+    def test_result_succeeds_during_the_migration(self) -> None:
+        self.assertEqual(self.run_during_migration("result", "done"), (0, "null\n", ""))
+
+    def test_run_once_sees_a_cancelled_job_during_the_migration(self) -> None:
+        self.assertEqual(self.run_during_migration("run", "--once", "cancelled", "true")[0], 75)
+
+
+class NewerSchemaTest(SchemaTestCase):
+    def raise_version(self) -> None:
+        self.execute("UPDATE leases_schema SET version = version + 1")
+
+    def assert_commands_are_refused(self, *commands: str) -> None:
+        self.write_new_queue()
+        self.raise_version()
+        before = self.dump()
+        for command in commands:
+            with self.subTest(command):
+                self.assert_fails_in_one_line(*command.split(), expected="schema version")
+                self.assertEqual(self.dump(), before)
+
+    def test_commands_are_refused(self) -> None:
+        self.assert_commands_are_refused(
+            "add new",
+            "work echo ran",
+            "result done",
+            "status",
+            "cancel waiting",
+            "retry cancelled",
+            "retry",
+            "forget done",
+            "forget --before 0",
+            "check",
+            "reconcile",
+        )
+        # This one takes its lease before it reads the queue.
+        argv = "run", "--once", "waiting", "echo", "ran"
+        self.assert_fails_in_one_line(*argv, expected="schema version")
+
+    def test_backup_and_salvage_are_refused(self) -> None:
+        self.assert_commands_are_refused("backup copy.db", "salvage copy.db")
+        self.assertFalse(self.db.with_name("copy.db").exists())
+
+    def test_functions_raise_schema_too_new(self) -> None:
+        self.write_new_queue()
+        self.raise_version()
+        for name in "add", "result", "status", "cancel", "retry", "forget":
+            with self.subTest(name), self.assertRaises(SchemaTooNew):
+                getattr(leasekit, name)("waiting", db=self.address)
+        self.assertRaises(SchemaTooNew, leasekit.work, self.fail, db=self.address)
+
+    def test_newer_queue_that_was_created_during_the_wait_for_the_lock_is_refused(self) -> None:
+        def create_newer_queue() -> None:
+            self.migrate()
+            self.raise_version()
+
+        with self.after_version_check(create_newer_queue):
+            self.assertRaises(SchemaTooNew, leasekit.add, "a", db=self.address)
+        self.assertEqual(self.dump()["leases_queue"], [])
+
+    def test_running_worker_stops_at_its_next_claim(self) -> None:
+        leasekit.add("a", "b", db=self.address)
+        with self.assertRaises(SchemaTooNew):
+            leasekit.work(lambda held: self.raise_version(), db=self.address)
+        self.assertEqual(self.query("SELECT resource FROM lease"), [("a",)])
+        self.assertEqual(self.query("SELECT name FROM leases_queue WHERE attempts > 0"), [("a",)])
+
+
+class UnknownStateTest(SchemaTestCase):
+    def assert_unknown_state_is_supported(self, name: str) -> None:
+        self.execute(f"UPDATE leases_queue SET state = 'unknown' WHERE name = '{name}'")
+        self.assertRegex(self.assert_succeeds("status"), f"{name} +unknown")
+        self.assertEqual(leasekit.status(db=self.address).counts["unknown"], 1)
+        self.assertEqual(self.run_in_process("result", name)[0], 75)
+        self.assert_succeeds("check")
+        with self.assertRaisesRegex(Exception, "(?i)check constraint"):
+            self.execute("UPDATE leases_queue SET state = 'misspelled'")
+
+    def test_migrated_queue_allows_it(self) -> None:
+        self.write_old_queue()
+        self.migrate()
+        self.assert_unknown_state_is_supported("backoff")
+
+    def test_new_queue_allows_it_and_no_worker_runs_the_job(self) -> None:
+        self.write_new_queue()
+        self.assert_unknown_state_is_supported("waiting")
+        leasekit.work(self.fail, attempts=1, db=self.address)
+        self.assertEqual(leasekit.status("waiting", db=self.address).jobs[0].state, "unknown")
