@@ -46,6 +46,13 @@ POSIX_ONLY = {
         cli.test_work.ForgetTest
         cli.test_work.SignalTest
         cli.test_work.WorkTest
+        cli.test_work_concurrency
+        cli.test_payloads.CommandFilesTest
+        cli.test_stdout
+        queue.test_migration.NewerSchemaTest.test_commands_are_refused
+        queue.test_migration.ReadOnlyTest.test_commands_do_not_change_a_new_queue
+        queue.test_migration.ReadOnlyTest.test_commands_do_not_migrate_an_old_queue
+        queue.test_migration.ReadOnlyTest.test_run_once_sees_a_cancelled_job_during_the_migration
     """,
     "`edit` requires POSIX": """
         files.test_edit
