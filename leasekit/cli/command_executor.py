@@ -106,8 +106,6 @@ class CommandExecutor:
         except OSError as error:  # every other job would fail in the same way
             message = f"cannot create $LEASE_PAYLOAD: {describe_error(error)}; check $TMPDIR"
             return Unfinished(CommandError(ExitStatus.FAILED, message))
-        except RecursionError:  # encoding needs more of the stack than decoding did
-            return Failure("the payload is nested too deeply")
         variables = {
             "LEASE_ATTEMPT": str(held.attempt),
             "LEASE_PAYLOAD": files.payload_path,

@@ -59,8 +59,8 @@ def add(
         JobConflict: A name exists with a different payload or queue. No job is added.
         TypeError: A name is not a string, or JSON cannot represent a type in the payload. No job is
             added.
-        ValueError: An argument is invalid, or the payload is too large or contains NaN or infinity.
-            No job is added.
+        ValueError: An argument is invalid, or the payload is too large, is nested more than 100
+            levels deep, or contains NaN or infinity. No job is added.
         Unfit: PostgreSQL cannot store a name. No job is added.
     """
     backend = locate(db)

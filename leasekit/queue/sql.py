@@ -9,6 +9,8 @@ rewrites for a database that has not been migrated.
 
 from typing import Final
 
+from leasekit.queue.schema import VERSION
+
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 
 # ---- Reading and updating one job
@@ -26,10 +28,12 @@ FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
 
 # Every update is a compare-and-swap, because `hold` changes a lease without locking the job's row.
-# These statements run for every job, and positional parameters are faster to bind.
-_SET_ATTEMPT_IF_UNCHANGED: Final = """
+# These statements run for every job, and positional parameters are faster to bind. After a
+# later release has migrated the queue, they match no row, and the retry reports the version.
+_SET_ATTEMPT_IF_UNCHANGED: Final = f"""
 attempts = ?, epoch = ?, owner = ?, place = ?, reason = ?
 WHERE name = ? AND state = ? AND epoch = ? AND attempts = ?
+AND NOT EXISTS (SELECT 1 FROM leases_schema WHERE version > {VERSION})
 """
 # Assigning to an indexed column rewrites the index entry, even if the value is the same.
 UPDATE_ATTEMPT: Final = "UPDATE leases_queue SET" + _SET_ATTEMPT_IF_UNCHANGED
@@ -79,8 +83,7 @@ UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
 LOCK_NEXT_JOBS: Final = f"""
 SELECT job.*, lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
 FROM (
-    SELECT -priority AS rank, ready_at AS since, number,
-        (SELECT max(version) FROM leases_schema) AS version, payload, {_JOB_COLUMNS}
+    SELECT -priority AS rank, ready_at AS since, number, payload, {_JOB_COLUMNS}
     {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_FREE}
     ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job

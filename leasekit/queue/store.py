@@ -144,10 +144,7 @@ class JobStore:
     ) -> QueueStep:
         """Complete `jobs`, and claim from those that the transaction's first query has locked."""
         self.pending = None  # from a transaction that ended in a conflict
-        rows = sorted(transaction.results[0])
-        if rows:
-            schema.check_version(rows[0][3])
-        candidates = [(parse_job(row[5:]), row[4]) for row in rows]
+        candidates = [(parse_job(row[4:]), row[3]) for row in sorted(transaction.results[0])]
         changes = Changes(transaction)
         completions = _complete(changes, successes, jobs)
 
@@ -296,8 +293,10 @@ class JobStore:
 
     def _transact(self, queries: list[Query], apply: Callable[[Transaction], _Result]) -> _Result:
         """Run `queries` and `apply` in one transaction, and start again after a conflict."""
+        queries = [*queries, (schema.GET_VERSION, {})]  # a later release can migrate at any time
         for _ in range(MAX_CONFLICTS):
             with suppress(TransactionConflict), self.session.transaction(*queries) as transaction:
+                schema.check_version(transaction.results.pop()[0][0])
                 return apply(transaction)
         raise TransactionConflict
 

@@ -12,7 +12,10 @@ from leasekit.queue.outcomes import NO_RESULT, JobResult, storable_text
 
 MAX_JSON_BYTES: Final = 1024 * 1024  # as compact JSON in UTF-8
 MAX_SOURCE_BYTES: Final = 8 * MAX_JSON_BYTES  # of a file, which may have indentation and escapes
+# Python's own limit depends on the stack, so one process might not read what another wrote.
+MAX_DEPTH: Final = 100
 
+_CONTAINERS: Final = dict, list, tuple
 _ASCII: Final = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
 _UNICODE: Final = json.JSONEncoder(separators=(",", ":"), allow_nan=False, ensure_ascii=False)
 
@@ -28,10 +31,24 @@ def encode(what: str, value: object) -> str | None:
     except ValueError as error:
         raise ValueError(f"{what} is not JSON: {error}") from None
     except RecursionError:
-        raise ValueError(f"{what} is nested too deeply") from None
+        raise _too_deep(what) from None
     if len(text) > MAX_JSON_BYTES and len(to_utf8(value)) > MAX_JSON_BYTES:
         raise _too_large(what)
+    if text.count("[") + text.count("{") > MAX_DEPTH and _is_too_deep(value):
+        raise _too_deep(what)
     return text
+
+
+def _is_too_deep(value: object) -> bool:
+    level = [value]
+    for _ in range(MAX_DEPTH):
+        level = [
+            item
+            for each in level
+            if isinstance(each, _CONTAINERS)
+            for item in (each.values() if isinstance(each, dict) else each)
+        ]
+    return any(isinstance(each, _CONTAINERS) for each in level)
 
 
 def to_utf8(value: object) -> bytes:
@@ -50,7 +67,7 @@ def decode(what: str, text: str | bytes | None) -> Any:
     except ValueError as error:
         raise ValueError(f"{what} is not JSON: {error}") from None
     except RecursionError:
-        raise ValueError(f"{what} is nested too deeply") from None
+        raise _too_deep(what) from None
 
 
 def is_same_value(first: str | None, second: str | None) -> bool:
@@ -78,3 +95,7 @@ def unstorable_result(reason: str) -> JobResult:
 
 def _too_large(what: str) -> ValueError:
     return ValueError(f"{what} is larger than 1 MiB ({MAX_JSON_BYTES:,} bytes) as JSON")
+
+
+def _too_deep(what: str) -> ValueError:
+    return ValueError(f"{what} is nested more than {MAX_DEPTH} levels deep")

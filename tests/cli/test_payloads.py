@@ -279,19 +279,9 @@ class CommandFilesTest(JobTestCase):
             self.assertIn("No space", self.assert_fails(125, "work", "-j2", "true"))
         self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
-    def test_deeply_nested_payload_does_not_stop_the_worker(self) -> None:
-        # How deep JSON can be nested depends on the stack, so a worker may be unable to write a
-        # payload that it could read. Try the greatest depths that `add` accepts.
-        def try_add(depth: int) -> bool:
-            payload = "[" * depth + "]" * depth
-            return self.run_in_process("add", "-q", str(depth), "--payload", payload)[0] == 0
-
-        accepted, refused = 1, MIB // 2 + 1
-        while refused - accepted > 1:
-            depth = (accepted + refused) // 2
-            accepted, refused = (depth, refused) if try_add(depth) else (accepted, depth)
-        for depth in range(accepted - 12, accepted):
-            try_add(depth)
-        status, _, stderr = self.work("true", "-j8", "--attempts", "1")
-        self.assertIn(status, (0, 123), stderr[-500:])
-        self.assertNotIn("open", [state for _, state, _ in self.jobs()])
+    def test_deepest_accepted_payload_can_be_returned_as_the_result(self) -> None:
+        deepest = '[{"a": ' * 50 + '"[[["' + "}]" * 50
+        self.assertEqual(self.run_in_process("add", "a", "--payload", f"[{deepest}]")[0], 2)
+        self.assertEqual(self.run_in_process("add", "a", "--payload", deepest)[0], 0)
+        self.assertEqual(self.work('cp "$LEASE_PAYLOAD" "$LEASE_RESULT"'), (0, "", ""))
+        self.assertEqual(self.run_in_process("result", "a"), (0, f"{deepest}\n", ""))

@@ -436,6 +436,13 @@ class NewerSchemaTest(SchemaTestCase):
             leasekit.work(lambda held: self.raise_version(), db=self.address)
         self.assertEqual(self.query("SELECT resource FROM lease"), [("a",)])
         self.assertEqual(self.query("SELECT name FROM leases_queue WHERE attempts > 0"), [("a",)])
+        self.assertEqual(self.query("SELECT DISTINCT state FROM leases_queue"), [("open",)])
+
+    def test_running_worker_does_not_record_its_last_job(self) -> None:
+        leasekit.add("a", db=self.address)
+        with self.assertRaises(SchemaTooNew):
+            leasekit.work(lambda held: self.raise_version(), db=self.address)
+        self.assertEqual(self.query("SELECT state FROM leases_queue"), [("open",)])
 
 
 class UnknownStateTest(SchemaTestCase):
