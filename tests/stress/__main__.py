@@ -10,9 +10,10 @@ import sys
 import textwrap
 import time
 from collections import defaultdict
+from contextlib import ExitStack
 from pathlib import Path
 
-from tests.stress.config import PROJECT_ROOT, ROLE_SETS, RoundConfig
+from tests.stress.config import PROJECT_ROOT, ROLE_SETS, SERVICE_ROLES, RoundConfig
 from tests.stress.rounds import StressFailure, run_rounds
 from tests.stress.tally import Tally
 
@@ -54,7 +55,19 @@ def parse_arguments():
         default="all",
         help="copy the database files inside blocks, from a separate thread, or both (default)",
     )
-    parser.add_argument(
+    workload = parser.add_mutually_exclusive_group()
+    workload.add_argument(
+        "--service",
+        action="store_true",
+        help="run only service rounds: producers, concurrent queue workers and readers of results",
+    )
+    workload.add_argument(
+        "--postgres",
+        action="store_true",
+        help="run service rounds on a temporary PostgreSQL server that loses replies, drops "
+        "connections and crashes (requires psycopg)",
+    )
+    workload.add_argument(
         "--roles",
         nargs="+",
         choices=sorted({role for roles in ROLE_SETS for role in roles}),
@@ -73,6 +86,12 @@ def parse_arguments():
         parser.error("the stress test requires Linux")
     if not (options.library / "leases.py").is_file():
         parser.error(f"leases.py not found in {options.library}")
+    if options.postgres and options.journal:
+        parser.error("--journal does not apply to --postgres")
+    if options.service or options.postgres:
+        options.roles = SERVICE_ROLES
+    if options.postgres:
+        options.storage = options.storage or "disk"  # of the logs and the output files
     if not options.seconds and not options.operations:
         options.seconds = 120
     options.directories = {"ram": options.ram_dir, "disk": options.disk_dir}
@@ -98,8 +117,20 @@ def print_failure(failure):
 
 def main():
     options = parse_arguments()
+    with ExitStack() as stack:
+        server = None
+        if options.postgres:
+            from tests.stress.postgres import faulty_server  # needs psycopg
+
+            server = stack.enter_context(faulty_server())
+        return run_combinations(options, server)
+
+
+def run_combinations(options, server):
     library = options.library.resolve()
     journals = [options.journal] if options.journal else JOURNAL_MODES
+    if server:
+        journals = ["wal"]  # unused
     combinations = list(itertools.product(options.directories, journals))
     print(
         f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}, "
@@ -110,7 +141,7 @@ def main():
     failed = False
     run_started = time.monotonic()
     for storage, journal in combinations:
-        label = f"{storage}/{journal}"
+        label = "postgres" if server else f"{storage}/{journal}"
         config = RoundConfig(
             directory=str(options.directories[storage].resolve()),
             library=str(library),
@@ -128,6 +159,7 @@ def main():
                 seconds=(options.seconds or 0) / len(combinations),
                 operations=(options.operations or 0) / len(combinations),
                 only_roles=options.roles,
+                server=server,
             )
         except StressFailure as failure:
             failed = True

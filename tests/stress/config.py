@@ -20,6 +20,17 @@ ROLE_SETS = (
     ("single", "background", "background", "background", "plain"),
 )
 
+# A service round uses the queue as a service would (see `service`). Each kind of consumer runs once
+# for each queue. Only one queue has output files, because publishing verifies the lease, and would
+# hide a completion that does not.
+CLIENT_ROLES = ("producer", "producer", "reader")
+CONSUMER_ROLES = ("threads", "asyncio", "command")
+SERVICE_ROLES = (*CLIENT_ROLES, *CONSUMER_ROLES)
+FILE_QUEUE = "files"
+QUEUES = (FILE_QUEUE, "values")
+SLOTS = 3
+SERVICE_TTL_SECONDS = 0.5
+
 # Every transaction block inserts a ledger row and increments the counter. A library block also
 # creates a lease and a sink row of the same name. The prefix shows how it was meant to end.
 COMMIT_PREFIX = "commit/"
@@ -41,7 +52,22 @@ class RoundConfig:
     seed: str
     copy_in_block: bool
     copy_in_thread: bool
+    server_url: str | None = None  # replaces the SQLite file, in service rounds only
+    is_brief: bool = False  # a service round injects each fault into any consumer, not each kind
 
     @property
     def database(self):
         return Path(self.directory, "stress.db")
+
+    @property
+    def address(self):
+        return self.server_url or str(self.database)
+
+    @property
+    def output_directory(self):
+        return Path(self.directory, "published")
+
+    @property
+    def library_has_results(self):
+        """Return whether the library is recent enough for service rounds."""
+        return Path(self.library, "leasekit", "queue", "results.py").exists()

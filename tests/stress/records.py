@@ -6,6 +6,7 @@ not be stored.
 """
 
 import json
+from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -45,9 +46,36 @@ class Log:
         self._file.close()
 
 
+class LogFollower:
+    """Reads the logs of a directory while they are being written."""
+
+    def __init__(self, directory):
+        self._directory = Path(directory)
+        self._offsets = Counter()
+        self._line_counts = Counter()
+
+    def read_new(self):
+        """Yield the records since the last call, except a last line that is still incomplete."""
+        for path in sorted(self._directory.glob("*.jsonl")):
+            if path.stat().st_size == self._offsets[path]:
+                continue
+            with path.open("rb") as file:
+                file.seek(self._offsets[path])
+                complete_lines = file.read().split(b"\n")[:-1]
+            for line in complete_lines:
+                self._offsets[path] += len(line) + 1
+                self._line_counts[path] += 1
+                yield Record(*json.loads(line), source=f"{path.name}:{self._line_counts[path]}")
+
+
 def read_records(directory):
     """Yield the records of all logs, ignoring a last line that SIGKILL has truncated."""
-    for path in sorted(Path(directory).glob("*.jsonl")):
-        complete_lines = path.read_text().split("\n")[:-1]
-        for number, line in enumerate(complete_lines, 1):
-            yield Record(*json.loads(line), source=f"{path.name}:{number}")
+    return LogFollower(directory).read_new()
+
+
+def facts_of(records, kind):
+    """Yield the name and the details of each fact of one kind."""
+    for record in records:
+        for fact_kind, *arguments in record.facts:
+            if fact_kind == kind:
+                yield arguments

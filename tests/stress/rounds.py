@@ -1,14 +1,18 @@
 """Run and verify rounds for one combination of storage and journal mode."""
 
 import itertools
+import pprint
 import shutil
 import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.stress.config import ROLE_SETS
+from tests.stress.config import ROLE_SETS, SERVICE_ROLES
+from tests.stress.databases import SQLiteDatabase, copy_of_files
 from tests.stress.records import read_records
+from tests.stress.service_supervisor import ServiceSupervisor
+from tests.stress.service_verifier import read_files, read_jobs, verify_service
 from tests.stress.supervisor import Supervisor
 from tests.stress.verifier import verify
 
@@ -32,12 +36,23 @@ def run_round(config, roles, seconds, tally):
     violations = Supervisor(config).run(roles, seconds)
     records = list(read_records(config.directory))
     tally.add(records)
+    with copy_of_files(config) as copy:
+        violations.extend(verify(copy, records, config.journal_mode))
+    return violations
 
-    # Opening a database can recover or checkpoint it. Verify a copy to preserve the evidence.
-    with tempfile.TemporaryDirectory(dir=config.directory) as scratch:
-        for path in Path(config.directory).glob(f"{config.database.name}*"):
-            shutil.copy(path, scratch)
-        violations.extend(verify(Path(scratch, config.database.name), records, config.journal_mode))
+
+def run_service_round(config, seconds, tally, server=None):
+    """Run one service round, on a `postgres.FaultyServer` or on SQLite. Return its violations."""
+    database = server.create_database() if server else SQLiteDatabase(config)
+    config = replace(config, server_url=database.url)
+    violations = ServiceSupervisor(config, database).run(SERVICE_ROLES, seconds)
+    records = list(read_records(config.directory))
+    tally.add(records)
+    with database.inspect(violations) as query:
+        jobs = read_jobs(query)
+        violations.extend(verify_service(records, jobs, read_files(config.output_directory)))
+        if violations:  # a temporary server does not outlive the run
+            Path(config.directory, "jobs.txt").write_text(pprint.pformat(jobs), encoding="utf-8")
     return violations
 
 
@@ -54,13 +69,15 @@ def within_documented_limits(config, roles, number):
     return config, ["single" if role in ("plain", "polling") else role for role in roles]
 
 
-def run_rounds(base_config, tally, *, seconds, operations, only_roles=None):
+def run_rounds(base_config, tally, *, seconds, operations, only_roles=None, server=None):
     """Run until both budgets are spent and the whole workload has run, or raise StressFailure.
 
     Each round gets its own subdirectory of `base_config.directory`. With `only_roles`, every round
-    has those workers, and only they are required to have run.
+    has those workers, and only they are required to have run. A `server` requires SERVICE_ROLES.
     """
-    role_sets = [only_roles] if only_roles else ROLE_SETS
+    role_sets = [*ROLE_SETS, SERVICE_ROLES] if base_config.library_has_results else ROLE_SETS
+    if only_roles:
+        role_sets = [only_roles]
     deadline = time.monotonic() + seconds
     overtime_deadline = None
     for number, roles in enumerate(itertools.cycle(role_sets), 1):
@@ -74,7 +91,10 @@ def run_rounds(base_config, tally, *, seconds, operations, only_roles=None):
         elif "delayed" in roles:
             duration = MIN_ROUND_SECONDS  # These rounds add little to an operation count.
         try:
-            violations = run_round(config, roles, duration, tally)
+            if tuple(roles) == SERVICE_ROLES:
+                violations = run_service_round(config, duration, tally, server)
+            else:
+                violations = run_round(config, roles, duration, tally)
         except KeyboardInterrupt:
             shutil.rmtree(directory)
             raise

@@ -1,7 +1,9 @@
 """Run the worker processes of one round, and suspend, kill and replace them at random."""
 
 import json
+import os
 import random
+import select
 import signal
 import subprocess
 import sys
@@ -20,21 +22,25 @@ SHORT_STOP_SECONDS = 0.005
 
 
 class WorkerProcess:
-    def __init__(self, config, role, number):
+    def __init__(self, config, role, number, options):
         self.role = role
+        self.options = options
         self.name = f"{role}-{number}"
-        self.was_killed = False
+        self.allowed_statuses = {0}
+        self.was_terminated = False
         self.has_hung = False
         self._log_path = Path(config.directory, f"{self.name}.0.jsonl")
         self._stderr_path = Path(config.directory, f"{self.name}.stderr")
-        arguments = [role, self.name, json.dumps(asdict(config))]
+        arguments = [role, self.name, json.dumps(asdict(config)), json.dumps(options)]
         with self._stderr_path.open("wb") as stderr:
             self.process = subprocess.Popen(
                 [sys.executable, "-B", "-m", "tests.stress.worker", *arguments],
                 cwd=PROJECT_ROOT,
+                env={**os.environ, "TMPDIR": config.directory},  # for what a killed worker leaves
                 stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
                 stderr=stderr,
-                preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_IGN),
+                start_new_session=True,  # Ctrl-C reaches only the supervisor
             )
 
     def has_started(self):
@@ -42,10 +48,16 @@ class WorkerProcess:
 
     def kill(self):
         if self.process.poll() is None:
-            self.was_killed = True
+            self.allowed_statuses.add(-signal.SIGKILL)
             self.process.kill()
         self.process.wait()
         self.process.stdin.close()
+
+    def close(self):
+        """Kill the process, and wait for any commands that it left, which share its stdout."""
+        self.kill()
+        with self.process.stdout as stdout:
+            select.select([stdout], [], [], HANG_TIMEOUT_SECONDS)
 
     def failure(self):
         """Return why the process failed, or None. Call this after it has exited."""
@@ -53,9 +65,8 @@ class WorkerProcess:
         output = self._stderr_path.read_text(errors="replace").strip()
         if self.has_hung:
             return f"worker hung: see the stack traces in {self._stderr_path.name}"
-        expected_exit = status == 0 or (self.was_killed and status == -signal.SIGKILL)
         # A process can be killed between printing an exception and exiting.
-        if expected_exit and "Traceback" not in output:
+        if status in self.allowed_statuses and "Traceback" not in output:
             return None
         last_line = output.splitlines()[-1] if output else "no output"
         return f"worker failed: {self.name} exited with status {status}: {last_line}"
@@ -73,18 +84,21 @@ class Supervisor:
             setup = self._start("setup")
             self._stop([setup])
             if not setup.failure():
-                active = [self._start(role) for role in roles]
-                self._wait_for_startup(active)
                 with closing(Log(self._config.directory, "supervisor")) as log:
-                    self._inject_faults(active, seconds, log)
-                self._stop(active)
+                    self._run_workers(roles, seconds, log)
         finally:
             for worker in self._workers:
-                worker.kill()
+                worker.close()
         return [failure for worker in self._workers if (failure := worker.failure())]
 
-    def _start(self, role):
-        worker = WorkerProcess(self._config, role, len(self._workers))
+    def _run_workers(self, roles, seconds, log):
+        active = [self._start(role) for role in roles]
+        self._wait_for_startup(active)
+        self._inject_faults(active, seconds, log)
+        self._stop(active)
+
+    def _start(self, role, **options):
+        worker = WorkerProcess(self._config, role, len(self._workers), options)
         self._workers.append(worker)
         return worker
 
@@ -120,20 +134,29 @@ class Supervisor:
             worker.process.stdin.close()
         deadline = time.monotonic() + HANG_TIMEOUT_SECONDS
         while time.monotonic() < deadline:
-            statuses = [worker.process.poll() for worker in workers]
             # After a failure, do not wait for workers that may be stuck on a damaged database.
-            if None not in statuses or any(statuses):
+            if not any(map(is_running, workers)) or any(map(has_crashed, workers)):
                 return
             time.sleep(0.02)
+        self._abort_hung(workers)
 
-        hung = [worker for worker in workers if worker.process.poll() is None]
+    def _abort_hung(self, workers):
+        hung = list(filter(is_running, workers))
         for worker in hung:
             worker.has_hung = True
-            worker.process.terminate()  # The worker prints the stacks of all its threads.
+            worker.process.send_signal(signal.SIGABRT)  # It prints the stacks of all its threads.
         for worker in hung:
             with suppress(subprocess.TimeoutExpired):
                 worker.process.wait(timeout=2)
 
 
+def is_running(worker):
+    return worker.process.poll() is None
+
+
+def has_crashed(worker):
+    return not is_running(worker) and worker.process.returncode not in worker.allowed_statuses
+
+
 def all_running(workers):
-    return all(worker.process.poll() is None for worker in workers)
+    return all(map(is_running, workers))

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from tests.stress.config import ROLE_SETS
+from tests.stress.config import CONSUMER_ROLES, ROLE_SETS
 from tests.stress.records import BUSY, OPERATION_OUTCOMES, REFUSED, WRITE
 
 REQUIRED = {
@@ -35,9 +35,11 @@ class Tally:
     def missing(self, config, only_roles=None):
         """Return the required parts of the workload that have not succeeded at least once."""
         if only_roles:
-            required = {f"writes by {role} workers" for role in only_roles}
+            required = {f"writes by {role} workers" for role in only_roles if role != "reader"}
             return sorted(required - self.successes.keys())
         required = set(REQUIRED)
+        if config.library_has_results:
+            required.update(f"writes by {role} workers" for role in CONSUMER_ROLES)
         if config.copy_in_block:
             required.add("copy in block")
         if config.copy_in_thread:

@@ -75,12 +75,7 @@ def verify(database, records, journal_mode):
     yield from check_unique_epochs(records)
     try:
         with closing(sqlite3.connect(database)) as connection:
-            for (message,) in connection.execute("PRAGMA integrity_check(10)").fetchall():
-                if message != "ok":
-                    yield f"corrupt database: {' '.join(message.split())}"
-            (mode,) = connection.execute("PRAGMA journal_mode").fetchone()
-            if mode != journal_mode:
-                yield f"wrong journal mode: expected {journal_mode}, found {mode}"
+            yield from check_file(connection, journal_mode)
             state = StoredState(connection)
         yield from check_acknowledgements(state, records)
         yield from check_transactions(state)
@@ -88,6 +83,15 @@ def verify(database, records, journal_mode):
         yield from check_jobs(state, records)
     except (sqlite3.DatabaseError, TypeError) as error:  # A damaged row can hold any type.
         yield f"corrupt database: {error}"
+
+
+def check_file(connection, journal_mode):
+    for (message,) in connection.execute("PRAGMA integrity_check(10)").fetchall():
+        if message != "ok":
+            yield f"corrupt database: {' '.join(message.split())}"
+    (mode,) = connection.execute("PRAGMA journal_mode").fetchone()
+    if mode != journal_mode:
+        yield f"wrong journal mode: expected {journal_mode}, found {mode}"
 
 
 def grants(records):

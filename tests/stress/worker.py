@@ -1,4 +1,7 @@
-"""Entry point of a worker process, which runs until its standard input is closed."""
+"""Entry point of a worker process, which runs until its standard input is closed.
+
+The consumers of a service round run until SIGTERM instead.
+"""
 
 import ctypes
 import faulthandler
@@ -13,7 +16,7 @@ import traceback
 from contextlib import closing
 from pathlib import Path
 
-from tests.stress.config import RoundConfig
+from tests.stress.config import CONSUMER_ROLES, SERVICE_ROLES, RoundConfig
 from tests.stress.records import Log
 
 PR_SET_PDEATHSIG = 1
@@ -31,27 +34,31 @@ def abort(failure):
     os._exit(1)
 
 
-def import_workloads(library):
+def import_workloads(library, module):
     """Import the workloads so that they use the library in the given directory."""
     sys.path.insert(0, library)
     for name in ("leases", "leasekit"):
         location = Path(importlib.import_module(name).__file__)
         if not location.is_relative_to(library):
             raise ImportError(f"{name} was imported from {location}, not from {library}")
-    return importlib.import_module("tests.stress.workloads")
+    return importlib.import_module(f"tests.stress.{module}")
 
 
-def main(role, name, config_json):
+def main(role, name, config_json, options_json):
     # Do not outlive a killed supervisor, even when suspended or hung.
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
     faulthandler.enable()
-    faulthandler.register(signal.SIGTERM, chain=True)
     threading.excepthook = sys.unraisablehook = abort
 
     config = RoundConfig(**json.loads(config_json))
-    workloads = import_workloads(config.library)
+    workloads = import_workloads(
+        config.library, "service" if role in SERVICE_ROLES else "workloads"
+    )
     if role == "setup":
         workloads.create_database(config)
+        return
+    if role in CONSUMER_ROLES:
+        workloads.consume(role, config, name, **json.loads(options_json))
         return
     workload_classes = workloads.THREADS_BY_ROLE[role]
 
@@ -60,7 +67,7 @@ def main(role, name, config_json):
             workload = workload_classes[index](config, log, should_stop)
             while not should_stop():
                 workload.step()
-                if workloads.is_quiet_period():
+                if role not in SERVICE_ROLES and workloads.is_quiet_period():
                     workload.pause(0.1)
 
     threads = [

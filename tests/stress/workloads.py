@@ -30,6 +30,9 @@ class IntentionalRollback(Exception):
 
 
 def create_database(config):
+    if config.server_url:
+        leasekit.add(db=config.server_url)
+        return
     with LeaseTable(config.database) as table:
         FencedSink(table)
     leasekit.add(db=config.database)
