@@ -15,8 +15,17 @@ import psycopg
 
 from tests.integration.postgres_support import commit_reply_proxy
 from tests.queue import test_queue_chaos
+from tests.stress.postgres import faulty_server
 from tests.support.holds import ROOT
 from tools import servers
+
+
+class ServiceTest(test_queue_chaos.ServiceTestCase):
+    """Concurrent workers are disrupted while replies and connections are lost, and in a crash."""
+
+    def test_payloads_and_results_stay_correct(self) -> None:
+        with faulty_server() as server:
+            self.assert_round_passes(server=server)
 
 
 class ChaosTest(test_queue_chaos.ChaosTest):

@@ -18,6 +18,7 @@ from contextlib import closing, contextmanager
 from typing import Final
 
 from tests.integration import chaos_support
+from tests.queue import test_queue_chaos
 
 CHAOS_SECONDS: Final = 60.0
 
@@ -30,6 +31,13 @@ class LockedDatabaseTest(chaos_support.OutageTestCase):
         with closing(sqlite3.connect(self.db, timeout=60, isolation_level=None)) as other:
             other.execute("BEGIN IMMEDIATE")
             yield
+
+
+class ServiceTest(test_queue_chaos.ServiceTestCase):
+    """Every kind of concurrent worker is paused, killed, and terminated with and without grace."""
+
+    def test_payloads_and_results_stay_correct(self) -> None:
+        self.assert_round_passes()
 
 
 class PausedWorkersTest(chaos_support.ChaosTestCase):

@@ -1,10 +1,11 @@
-"""Run many jobs while three workers are stopped, resumed and killed at random."""
+"""Run many jobs while their workers are stopped, resumed, terminated and killed at random."""
 
 import os
 import random
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 import unittest
 from collections import Counter
@@ -12,6 +13,9 @@ from itertools import cycle
 
 from leasekit import add, status
 from tests.project.test_released import RELEASES, extract_release
+from tests.stress.config import SERVICE_ROLES, RoundConfig
+from tests.stress.rounds import StressFailure, run_rounds
+from tests.stress.tally import Tally
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 
 JOBS = 100
@@ -46,6 +50,34 @@ def handler(held):
 
 work(handler, output="done/{{name}}", attempts=99, ttl={TTL_SECONDS})
 """
+
+
+@unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+class ServiceTestCase(unittest.TestCase):
+    """Runs a service round of the stress test, whose rules are in tests.stress.service_verifier."""
+
+    def assert_round_passes(self, *, is_brief=False, server=None):
+        config = RoundConfig(
+            directory=tempfile.gettempdir(),
+            library=str(ROOT),
+            journal_mode="wal",
+            seed=str(random.randrange(2**32)),
+            copy_in_block=False,
+            copy_in_thread=False,
+            is_brief=is_brief,
+        )
+        try:
+            run_rounds(
+                config, Tally(), seconds=1, operations=0, only_roles=SERVICE_ROLES, server=server
+            )
+        except StressFailure as failure:
+            report = [*failure.violations[:20], f"evidence kept in {failure.directory}"]
+            raise self.failureException("\n".join(report)) from None
+
+
+class ServiceTest(ServiceTestCase):
+    def test_concurrent_workers_keep_payloads_and_results_correct(self):
+        self.assert_round_passes(is_brief=True)
 
 
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
