@@ -7,6 +7,7 @@ Requires the `postgres` server of tools/servers.
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 from typing import Final
@@ -15,11 +16,12 @@ from tests.integration.test_three_machines import MACHINES, MachinesTestCase
 from tests.support.commands import Process
 
 JOBS: Final = [f"report/{number}" for number in range(12)]
-# Log the start, wait for the file `go`, then write the job's output.
+# Log the start, wait for the file `go`, then write the job's output and result.
 WORK: Final = """
 echo "$LEASE_NAME $LEASE_EPOCH $$ ${PWD##*/}" >> ../begun
 until [ -e ../go ]; do sleep 0.05; done
 echo "$LEASE_EPOCH" > "$LEASE_OUTPUT"
+echo "[$LEASE_EPOCH, \\"${PWD##*/}\\"]" > "$LEASE_RESULT"
 """
 
 
@@ -46,7 +48,7 @@ class SharedQueueTest(MachinesTestCase):
         return started_jobs()
 
     def assert_each_done(self) -> None:
-        """Assert that every job is done and that only its latest attempt published a file."""
+        """Assert that every job is done and that its file and result are its latest attempt's."""
         rows = self.query("SELECT name, state, owner FROM leases_queue ORDER BY number")
         self.assertEqual(rows, [(name, "done", None) for name in JOBS])
         rows = self.query("SELECT resource, epoch FROM lease WHERE result = 'done'")
@@ -54,6 +56,9 @@ class SharedQueueTest(MachinesTestCase):
         for name, epoch in rows:
             files = [self.folder / machine / f"{name}.md" for machine in MACHINES]
             self.assertEqual([f.read_text() for f in files if f.exists()], [f"{epoch}\n"], name)
+        for name, epoch, result in self.query("SELECT name, epoch, result FROM leases_queue"):
+            (machine,) = [m for m in MACHINES if (self.folder / m / f"{name}.md").exists()]
+            self.assertEqual(json.loads(result), [epoch, machine], name)
 
     def test_all_jobs_complete_with_one_worker_killed_and_one_paused(self) -> None:
         with self.running_server():
