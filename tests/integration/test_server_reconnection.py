@@ -3,15 +3,17 @@
 import multiprocessing
 import os
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack
 from unittest import mock
 
 import psycopg
 
-from leasekit import add, cancel, hold, status
+from leasekit import add, cancel, hold, result, status, work
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
 from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
+from leasekit.queue.store import JobStore
 from leases import OutcomeUnknown
 from tests.integration.postgres_support import GONE, TERMINATE, commit_reply_proxy, server
 from tests.integration.test_server_hold import PostgresMixin
@@ -105,6 +107,46 @@ class SessionTest(PostgresMixin, HoldTestCase):
         child.join(TIMEOUT_SECONDS)
         self.assertEqual(child.exitcode, 0)
         self.assertEqual(server_pid(session.read(SERVER_PID)), pid)
+
+
+class LostReplyTest(PostgresMixin, HoldTestCase):
+    """A queue worker loses the reply to one particular COMMIT."""
+
+    def setUp(self):
+        super().setUp()
+        stack = ExitStack()
+        self.addCleanup(stack.close)
+        with psycopg.connect() as direct:
+            variables, self.lose_reply = stack.enter_context(commit_reply_proxy(direct.info))
+        stack.enter_context(mock.patch.dict(os.environ, variables))
+
+    def test_batches_keep_their_results_and_claims(self):
+        names = [f"job/{number}" for number in range(7)]
+        for name in names:
+            add(name, payload=name)
+        step = JobStore._step
+        attempts, disrupted = [], set()
+
+        def step_and_lose_reply(*arguments):
+            outcome = step(*arguments)
+            effects = {("claim", claim.job.name) for claim in outcome.claims}
+            effects |= {("completion", each.job.name) for each in outcome.completions}
+            if not effects <= disrupted:  # a repeated step must be able to succeed
+                disrupted.update(effects)
+                self.lose_reply.set()
+            return outcome
+
+        def handler(held):
+            attempts.append(held.name)
+            return [held.payload, held.epoch]
+
+        with mock.patch.object(JobStore, "_step", step_and_lose_reply):
+            given_up = work(handler, concurrency=3, attempts=1, ttl=TIMEOUT_SECONDS)
+        self.assertEqual(given_up, [])
+        self.assertCountEqual(attempts, names)
+        # An epoch can exceed 1, because the worker may requeue a claim before starting its job.
+        for name, epoch in self.query("SELECT name, epoch FROM leases_queue"):
+            self.assertEqual(result(name), [name, epoch])
 
 
 class RestartTest(PostgresMixin, HoldTestCase):
