@@ -2,6 +2,7 @@
 
 import multiprocessing
 import os
+import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from unittest import mock
@@ -9,8 +10,10 @@ from unittest import mock
 import psycopg
 
 from leasekit import add, cancel, hold, result, status, work
+from leasekit.backends.postgres.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
+from leasekit.lease.keeper import LeaseKeeper
 from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.queue.store import JobStore
@@ -147,6 +150,37 @@ class LostReplyTest(PostgresMixin, HoldTestCase):
         # An epoch can exceed 1, because the worker may requeue a claim before starting its job.
         for name, epoch in self.query("SELECT name, epoch FROM leases_queue"):
             self.assertEqual(result(name), [name, epoch])
+
+    def test_lease_that_was_claimed_again_does_not_use_up_an_attempt(self):
+        add("job")
+        reclaim = PostgresSession.reclaim_unlocked
+        has_lost_reply = threading.Event()
+        skipped_renewals = ExitStack()  # until the lease has expired, as in a pause
+        self.addCleanup(skipped_renewals.close)
+        for patch in (
+            mock.patch.object(PostgresSession, "renew_unlocked", return_value=[]),
+            mock.patch.object(LeaseKeeper, "renew_or_reclaim", return_value=None),
+        ):
+            skipped_renewals.enter_context(patch)
+
+        def reclaim_and_lose_reply(*arguments):
+            if has_lost_reply.is_set():
+                return reclaim(*arguments)
+            skipped_renewals.close()
+            self.lose_reply.set()
+            try:
+                return reclaim(*arguments)
+            finally:
+                has_lost_reply.set()
+
+        def handler(held):
+            self.assertTrue(has_lost_reply.wait(TIMEOUT_SECONDS))
+            held.lost.wait(1)  # lets the renewal thread react
+            return "finished"
+
+        with mock.patch.object(PostgresSession, "reclaim_unlocked", reclaim_and_lose_reply):
+            self.assertEqual(work(handler, attempts=1, ttl=2), [])
+        self.assertEqual(result("job"), "finished")
 
 
 class RestartTest(PostgresMixin, HoldTestCase):
