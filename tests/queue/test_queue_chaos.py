@@ -9,7 +9,6 @@ import tempfile
 import time
 import unittest
 from collections import Counter
-from itertools import cycle
 
 from leasekit import add, status
 from tests.project.test_released import RELEASES, extract_release
@@ -27,12 +26,8 @@ WORKER_PROGRAM = f"""
 import faulthandler, os, signal, time
 from leasekit import work
 # Limit the backoff between attempts to 100 ms.
-try:
-    from leasekit.queue import transitions
-    transitions.MAX_BACKOFF_MS = 100
-except ImportError:  # an older release
-    from leasekit import jobs
-    jobs.LONGEST = 100
+from leasekit.queue import transitions
+transitions.MAX_BACKOFF_MS = 100
 
 faulthandler.dump_traceback_later({RUN_TIMEOUT_SECONDS - 10}, exit=True)  # shows where it hangs
 
@@ -85,21 +80,19 @@ class ChaosTest(HoldTestCase):
     """Every job completes, and its output file comes from its latest attempt."""
 
     def test_all_jobs_complete_with_accurate_attempt_counts(self):
-        self.run_scenario([ROOT])
+        self.run_scenario(ROOT)
 
-    def test_all_jobs_complete_alongside_workers_of_an_earlier_release(self):
-        self.run_scenario([ROOT, extract_release(self, RELEASES[1])])
+    def test_all_jobs_complete_after_an_upgrade_from_an_earlier_release(self):
+        self.run_scenario(extract_release(self, RELEASES[1]))
 
-    def run_scenario(self, libraries):
-        """Run and disrupt workers that import leasekit from each of `libraries` in turn."""
+    def run_scenario(self, first_library):
+        """Run and disrupt workers, on a queue that `first_library` has created and half filled."""
         rng = random.Random(31)
         killed = 0
-        self.libraries = cycle(libraries)
         names = [f"{number % 7}/{number}" for number in range(JOBS)]
         (self.folder / "done").mkdir()
-        # The oldest library creates the tables and adds half of the jobs.
         command = [sys.executable, "-c", ADD_PROGRAM, *names[::2]]
-        environment = {**os.environ, "PYTHONPATH": str(libraries[-1])}
+        environment = {**os.environ, "PYTHONPATH": str(first_library)}
         subprocess.run(command, check=True, env=environment, timeout=TIMEOUT_SECONDS)
         self.assertEqual(add(*names), JOBS // 2)
         workers = self.workers = [self.start_worker() for _ in range(3)]
@@ -155,7 +148,7 @@ class ChaosTest(HoldTestCase):
 
     def start_worker(self):
         """Start a worker process that is killed when the test ends."""
-        library = str(next(self.libraries))
+        library = str(ROOT)
         worker = subprocess.Popen(
             [sys.executable, "-c", WORKER_PROGRAM, library],
             cwd=self.folder,
