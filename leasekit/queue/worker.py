@@ -207,6 +207,10 @@ class Worker:
         """Stop the handlers, and record or requeue each job as its handler returns."""
         self._is_stopping = True
         try:
+            if (
+                self._is_interrupted
+            ):  # the thread that interrupts may not have reached every attempt
+                self.interrupt()
             executor.stop()
             while True:
                 is_busy = executor.is_busy()

@@ -122,6 +122,21 @@ work(lambda held: say("started"), grace=0)
             (self.end(self.start(program)), self.jobs("attempts")), ((143, []), [(0,)])
         )
 
+    def test_coroutine_is_interrupted_before_it_is_cancelled(self):
+        add("a")
+        program = """
+from leasekit.queue.attempt import Attempt
+def slow_interrupt(attempt, original=Attempt.interrupt):
+    if threading.current_thread().name == "leasekit-grace":
+        time.sleep(0.3)
+    original(attempt)
+Attempt.interrupt = slow_interrupt
+asyncio.run(coroutines.work(coroutine, forever=True))
+"""
+        process = self.start(program, 1)
+        process.terminate()
+        self.assertEqual((self.end(process), self.jobs()), ((0, ["lost"]), [("a", "open", 0)]))
+
     def test_idle_worker_does_not_spend_its_grace_period_on_an_outage(self):
         program = """
 from leasekit import ServerBusy
