@@ -8,7 +8,7 @@ Each lease is renewed every third of its TTL. When a renewal does not succeed:
   retried for one more TTL. After that, the work is cancelled with the database's error. Leases
   whose rows are locked are tried in turn, so with several of them the cancellation comes later.
 - If the reply to claiming it again is lost, the thread cannot tell its own new epoch from a
-  takeover, and cancels the work with `LeaseLost`.
+  takeover, and cancels the work with `LeaseLost`. A queue worker then requeues the job.
 - If the thread itself fails, the work of every lease is cancelled with that exception.
 
 Cancelling sets `held.lost`; see `Cancellation`.

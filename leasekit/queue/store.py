@@ -214,9 +214,11 @@ class JobStore:
         return self._transact(job_queries(name), apply)
 
     def update_attempt(self, lease: Lease, transition: Transition) -> JobRecord | None:
-        """Like `update`, but change nothing unless the attempt that holds `lease` is running."""
+        """Like `update`, but apply the transition only if the attempt with `lease` is running."""
 
         def if_running(job: JobRecord, now: int) -> JobRecord:
+            if job.has_orphaned_lease(lease):
+                return transitions.requeue(job, now)
             return transition(job, now) if job.is_running_under(lease) else job
 
         return self.update(lease.resource, if_running)
@@ -318,6 +320,9 @@ def _complete(
         if job.can_be_completed_by(success.lease):
             new = transitions.complete(job, changes.now)
             changes.replace_job(job, new, success.result)
+        elif job.has_orphaned_lease(success.lease):
+            new = transitions.requeue(job, changes.now)
+            changes.replace_job(job, new)
         # Judge by the stored job, because an earlier call may have committed and lost its reply.
         is_same_attempt = new.epoch == success.job.epoch and new.lease.owner == success.lease.owner
         completions.append(

@@ -41,6 +41,19 @@ class JobRecord(NamedTuple):
         """Return whether the attempt that holds `lease` is current and has no recorded outcome."""
         return self.worker is not None and self.is_open() and self.is_held_by(lease)
 
+    def has_orphaned_lease(self, lease: Lease) -> bool:
+        """Return whether the attempt claimed `lease` again, but the reply was lost.
+
+        A takeover would have raised the fence. This is a reason to requeue the job, but not to
+        complete it: a `hold` in the same process looks the same until it has sealed the sink.
+        """
+        return (
+            self.worker == self.lease.owner == lease.owner
+            and self.is_open()
+            and self.lease.epoch == lease.epoch + 1
+            and self.sink.fence <= lease.epoch
+        )
+
     def can_be_completed_by(self, lease: Lease) -> bool:
         """Return whether to record the success of the attempt that holds `lease`.
 

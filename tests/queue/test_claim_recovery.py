@@ -4,7 +4,7 @@ from contextlib import contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import OutcomeUnknown, add
+from leasekit import OutcomeUnknown, add, result
 from leasekit.backends.urls import locate
 from leasekit.queue import transitions
 from leasekit.queue.store import ClaimRequest, JobStore
@@ -43,3 +43,38 @@ class FailedClaimTest(QueueTestCase):
     def test_shutdown_does_not_requeue_the_other_claim(self):
         self.store.requeue_pending_claims()
         self.assertEqual(self.jobs("attempts, owner"), [(1, "host:1")])
+
+
+class OrphanedLeaseTest(QueueTestCase):
+    """The lease's epoch rises without the worker knowing, as after a lost reply to a reclaim."""
+
+    def attempts_after(self, change, *, fails=False):
+        """Apply `change` during a first run of the job, and return the number of each attempt."""
+        numbers = []
+
+        def handler(held):
+            numbers.append(held.attempt)
+            if len(numbers) == 1:
+                self.execute("UPDATE lease SET epoch = epoch + 1 WHERE result IS NULL")
+                self.execute(change)
+                return 1 / 0 if fails else "first"
+            return "second"
+
+        name = f"{change} {fails}"
+        add(name)
+        self.work(handler, ttl=3)
+        self.assertEqual(result(name), "second")
+        return numbers
+
+    def test_job_is_requeued_without_counting_the_attempt(self):
+        for fails in False, True:
+            self.assertEqual(self.attempts_after("UPDATE sink SET seq = seq", fails=fails), [1, 1])
+
+    def test_lease_of_another_holder_is_left_alone(self):
+        for change in (
+            "UPDATE sink SET fence = 2 WHERE value IS NULL",
+            "UPDATE lease SET owner = 'other' WHERE result IS NULL",
+            "UPDATE lease SET epoch = 3 WHERE result IS NULL",
+        ):
+            with self.subTest(change):
+                self.assertEqual(self.attempts_after(change), [1, 2])
