@@ -67,6 +67,13 @@ class BulkChange(NamedTuple):
     is_exclusive: bool = True  # whether it must not run at the same time as any other bulk change
 
 
+class RowUpdate(NamedTuple):
+    """A compare-and-swap in two forms, which take the same values for each row."""
+
+    one: str  # for one row, with a `?` for each value
+    many: str  # for PostgreSQL, where each statement is costly; `{rows}` stands for a VALUES list
+
+
 class Transaction(Protocol):
     """A write transaction that has run its queries; `results` has the rows of each.
 
@@ -82,8 +89,8 @@ class Transaction(Protocol):
     def execute(self, statement: str, parameters: Parameters) -> None:
         """Run a statement that may change any number of rows."""
 
-    def update_rows(self, statement: str, rows: Sequence[Values]) -> None:
-        """Run a compare-and-swap, whose placeholders are `?`, once for each tuple of values.
+    def update_rows(self, update: RowUpdate, rows: Sequence[Values]) -> None:
+        """Run a compare-and-swap for each tuple of values. Each must name a different row.
 
         If one of them changes no row, `TransactionConflict` is raised, either immediately or at the
         commit, and the whole transaction is rolled back.
@@ -112,6 +119,9 @@ class Session(Protocol):
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without taking a write lock."""
+
+    def has_rows(self, template: str, parameters: Parameters) -> bool:
+        """Return whether a query has any rows. This is the cheapest way to poll."""
 
     def transaction(self, *queries: Query) -> AbstractContextManager[Transaction]:
         """Begin a transaction and run `queries`. Commit it durably when the block ends."""

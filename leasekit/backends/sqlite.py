@@ -19,6 +19,7 @@ from leasekit.backends.base import (
     Parameters,
     Query,
     Row,
+    RowUpdate,
     Snapshot,
     Values,
     clock,
@@ -142,6 +143,10 @@ class SQLiteSession:
         now = clock()
         return Snapshot(now, [self.leases.query(render_sql(template), {**parameters, "now": now})])
 
+    def has_rows(self, template: str, parameters: Parameters) -> bool:
+        """Return whether a query has any rows."""
+        return bool(self.read((template, parameters)).results[0])
+
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:
         """Take the database's write lock and run `queries`. Commit when the block ends."""
@@ -218,9 +223,9 @@ class SQLiteTransaction:
         """Run a statement that may change any number of rows."""
         self._table.execute_in_block(render_sql(statement), [{**parameters, "now": self.now}])
 
-    def update_rows(self, statement: str, rows: Sequence[Values]) -> None:
+    def update_rows(self, update: RowUpdate, rows: Sequence[Values]) -> None:
         """Run a statement that must change one row for each tuple of values."""
-        if self._table.execute_in_block(statement, rows) != len(rows):
+        if self._table.execute_in_block(update.one, rows) != len(rows):
             raise TransactionConflict
 
     def make_storable(self, text: str) -> str:

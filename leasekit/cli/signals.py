@@ -13,6 +13,7 @@ from leasekit.backends.suspension import deferred_signals, suspend
 from leasekit.cli.exits import Interrupted
 
 SIGNAL_POLL_SECONDS: Final = 0.025  # between checks for signals and for a lost lease
+IDLE_POLL_SECONDS: Final = 0.05  # the same while no COMMAND is running
 KEYBOARD_SIGNALS: Final = "SIGINT", "SIGQUIT"  # sent to the whole foreground process group
 # By default these would kill only `leases`, and leave COMMAND running without a lease.
 SHUTDOWN_SIGNALS: Final = *KEYBOARD_SIGNALS, "SIGHUP", "SIGTERM"
@@ -84,7 +85,7 @@ class Signals:
             while not (info := signal.sigtimedwait(self._awaited, 0)):
                 if (remaining := deadline - time.monotonic()) <= 0:
                     break
-                time.sleep(min(remaining, SIGNAL_POLL_SECONDS))
+                time.sleep(min(remaining, IDLE_POLL_SECONDS))
             signum = info.si_signo if info else 0
         else:
             time.sleep(seconds)

@@ -75,11 +75,11 @@ class Changes:
 
     def save(self) -> None:
         """Add the updates to the transaction, which fails if any row has changed."""
-        for statement, rows in (
+        for update, rows in (
             (sql.UPDATE_JOB, self._jobs),
             (sql.UPDATE_ATTEMPT, self._attempts),
             (sql.SWAP_SINK, self._sinks),
             (sql.SWAP_LEASE, self._leases),
         ):
             if rows:
-                self._transaction.update_rows(statement, rows)
+                self._transaction.update_rows(update, rows)

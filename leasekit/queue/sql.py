@@ -9,11 +9,12 @@ rewrites for a database that has not been migrated.
 
 from typing import Final
 
+from leasekit.backends.base import RowUpdate
 from leasekit.queue.schema import VERSION
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 
-# ---- Reading and updating one job
+# ---- Reading one job
 
 _JOB_COLUMNS: Final = "name, state, due, attempts, epoch, owner, place, reason, ready_at"
 LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
@@ -27,32 +28,74 @@ SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.re
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
 
+# ---- Updating a batch of jobs
+#
 # Every update is a compare-and-swap, because `hold` changes a lease without locking the job's row.
-# These statements run for every job, and positional parameters are faster to bind. After a
-# later release has migrated the queue, they match no row, and the retry reports the version.
-_SET_ATTEMPT_IF_UNCHANGED: Final = f"""
+# After a later release has migrated the queue, no job matches, and the retry reports the version.
+
+_IS_SUPPORTED: Final = f"NOT EXISTS (SELECT 1 FROM leases_schema WHERE version > {VERSION})"
+_SET_ONE_ATTEMPT: Final = f"""
 attempts = ?, epoch = ?, owner = ?, place = ?, reason = ?
-WHERE name = ? AND state = ? AND epoch = ? AND attempts = ?
-AND NOT EXISTS (SELECT 1 FROM leases_schema WHERE version > {VERSION})
+WHERE name = ? AND state = ? AND epoch = ? AND attempts = ? AND {_IS_SUPPORTED}
+"""
+_SET_ATTEMPTS: Final = """
+attempts = new.attempts, epoch = new.epoch, owner = new.owner, place = new.place,
+reason = new.reason
+"""
+_ATTEMPT_COLUMNS: Final = """
+attempts, epoch, owner, place, reason, name, old_state, old_epoch, old_attempts
+"""
+_WHERE_JOBS_MATCH: Final = f"""
+WHERE (job.name, job.state, job.epoch, job.attempts)
+    = (new.name, old_state, old_epoch, old_attempts)
+AND {_IS_SUPPORTED}
 """
 # Assigning to an indexed column rewrites the index entry, even if the value is the same.
-UPDATE_ATTEMPT: Final = "UPDATE leases_queue SET" + _SET_ATTEMPT_IF_UNCHANGED
-UPDATE_JOB: Final = (
-    "UPDATE leases_queue SET state = ?, due = ?, ready_at = ?, result = ?, result_error = ?,"
-    + _SET_ATTEMPT_IF_UNCHANGED
+UPDATE_ATTEMPT: Final = RowUpdate(
+    one=f"UPDATE leases_queue SET {_SET_ONE_ATTEMPT}",
+    many=f"""
+UPDATE leases_queue AS job SET {_SET_ATTEMPTS}
+FROM (VALUES {{rows}}) AS new ({_ATTEMPT_COLUMNS}) {_WHERE_JOBS_MATCH}
+""",
 )
-SWAP_LEASE: Final = """
-INSERT INTO lease VALUES (?, ?, ?, ?, ?)
+UPDATE_JOB: Final = RowUpdate(
+    one=f"""
+UPDATE leases_queue SET state = ?, due = ?, ready_at = ?, result = ?, result_error = ?,
+{_SET_ONE_ATTEMPT}
+""",
+    many=f"""
+UPDATE leases_queue AS job SET state = new.state, due = new.due, ready_at = new.ready_at,
+result = new.result, result_error = new.result_error, {_SET_ATTEMPTS}
+FROM (VALUES {{rows}}) AS new (state, due, ready_at, result, result_error, {_ATTEMPT_COLUMNS})
+{_WHERE_JOBS_MATCH}
+""",
+)
+_OR_UPDATE_LEASE: Final = """
 ON CONFLICT (resource) DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch,
 deadline = excluded.deadline, result = excluded.result
-WHERE lease.epoch = ? AND lease.deadline = ? AND lease.result IS NULL
+WHERE lease.result IS NULL AND (lease.epoch, lease.deadline) =
 """
-SWAP_SINK: Final = """
-INSERT INTO sink VALUES (?, ?, ?, ?, ?)
+SWAP_LEASE: Final = RowUpdate(
+    one=f"INSERT INTO lease VALUES (?, ?, ?, ?, ?) {_OR_UPDATE_LEASE} (?, ?)",
+    many=f"""
+WITH new (resource, owner, epoch, deadline, result, old_epoch, old_deadline) AS (VALUES {{rows}})
+INSERT INTO lease SELECT resource, owner, epoch, deadline, result FROM new {_OR_UPDATE_LEASE}
+(SELECT old_epoch, old_deadline FROM new WHERE new.resource = lease.resource)
+""",
+)
+_OR_UPDATE_SINK: Final = """
 ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence, epoch = excluded.epoch,
 seq = excluded.seq, value = excluded.value
-WHERE (sink.fence, sink.epoch, sink.seq) = (?, ?, ?)
+WHERE (sink.fence, sink.epoch, sink.seq) =
 """
+SWAP_SINK: Final = RowUpdate(
+    one=f"INSERT INTO sink VALUES (?, ?, ?, ?, ?) {_OR_UPDATE_SINK} (?, ?, ?)",
+    many=f"""
+WITH new (resource, fence, epoch, seq, value, old_fence, old_epoch, old_seq) AS (VALUES {{rows}})
+INSERT INTO sink SELECT resource, fence, epoch, seq, value FROM new {_OR_UPDATE_SINK}
+(SELECT old_fence, old_epoch, old_seq FROM new WHERE new.resource = sink.resource)
+""",
+)
 
 # ---- Finding work
 #

@@ -262,11 +262,11 @@ class JobStore:
 
     def has_claimable_job(self, queue: str, *, grace_ms: int = 0) -> bool:
         """Return whether a job is due and not held. This takes no write lock."""
-        return bool(self._select(sql.HAS_CLAIMABLE_JOB, queue=queue, grace_ms=grace_ms))
+        return self.session.has_rows(sql.HAS_CLAIMABLE_JOB, {"queue": queue, "grace_ms": grace_ms})
 
     def has_open_job(self, queue: str) -> bool:
         """Return whether any job is waiting or running."""
-        return bool(self._select(sql.HAS_OPEN_JOB, queue=queue))
+        return self.session.has_rows(sql.HAS_OPEN_JOB, {"queue": queue})
 
     def count_open_jobs(self, queue: str) -> int:
         """Return the number of jobs that are waiting or running."""

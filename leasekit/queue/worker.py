@@ -26,7 +26,9 @@ from leasekit.queue.settings import WorkerSettings
 from leasekit.queue.store import Claim, ClaimRequest, Completion, JobStore, QueueStep
 from leasekit.queue.transitions import JobRecord
 
-IDLE_POLL_SECONDS: Final = 0.06  # between checks for a new job while a slot is free
+# Between checks for a new job while a slot is free. On a server, `add` itself takes longer.
+FILE_POLL_SECONDS: Final = 0.05
+SERVER_POLL_SECONDS: Final = 0.04
 POLLS_PER_DRAIN_CHECK: Final = 4  # how often an idle worker checks whether it can exit
 MAX_BATCH_SIZE: Final = 16  # completions, and claims, per transaction; each can carry 1 MiB
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
@@ -100,6 +102,9 @@ class Worker:
         self.given_up: list[str] = []
         self._settings = settings
         self._reporter = reporter
+        self._poll_seconds = (
+            SERVER_POLL_SECONDS if settings.backend.is_server else FILE_POLL_SECONDS
+        )
         self._id = worker_id()
         self._scheduler = RenewalScheduler(settings.backend, settings.ttl_ms)
         self._store: JobStore | None = None
@@ -147,13 +152,13 @@ class Worker:
             if self._running:
                 idle_polls = 0
                 is_full = len(self._running) == self._settings.concurrency
-                executor.wait(0 if has_more and not is_full else IDLE_POLL_SECONDS)
+                executor.wait(0 if has_more and not is_full else self._poll_seconds)
             elif not has_more:
                 must_check = not self._settings.forever and idle_polls % POLLS_PER_DRAIN_CHECK == 0
                 if self.is_draining() or (must_check and not self.retry.call(self._has_open_job)):
                     return
                 idle_polls += 1
-                self.sleep(IDLE_POLL_SECONDS)
+                self.sleep(self._poll_seconds)
 
     def _list_ended(self) -> list[Attempt]:
         return [attempt for attempt in self._running if attempt.outcome is not None]
@@ -220,7 +225,7 @@ class Worker:
                 if not is_busy:
                     return
                 self._flush()
-                executor.wait(IDLE_POLL_SECONDS)
+                executor.wait(self._poll_seconds)
         except BaseException:
             # After a second Ctrl-C, handlers may still be running, so their jobs are not released.
             if executor.is_busy():

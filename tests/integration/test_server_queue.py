@@ -266,6 +266,20 @@ class PostgresQueueTest(PostgresQueueTestCase):
             self.assertEqual(self.work(handler, output=output, attempts=1), [])
         self.assertEqual(names, ["b", "a"])
 
+    def test_poll_reconnects_and_reports_a_locked_table(self) -> None:
+        add("a", queue="ключ'%")
+        with closing(JobStore(locate().session(0.1))) as store:
+            poll = partial(store.has_claimable_job, "ключ'%")
+            self.assertEqual((poll(), store.has_claimable_job("default")), (True, False))
+            self.query(TERMINATE_CLIENTS)
+            self.assertTrue(poll())
+            with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
+                connection.execute("LOCK TABLE leases_queue")
+                self.assertRaises(ServerBusy, poll)
+                with mock.patch("leasekit.backends.postgres.probe.RESPONSE_TIMEOUT_SECONDS", 0):
+                    self.assertRaises(ServerBusy, poll)
+            self.assertTrue(poll())
+
     def test_single_add_does_not_wait_for_another(self) -> None:
         add("first")
         with ThreadPoolExecutor() as pool:
@@ -298,7 +312,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         self.addCleanup(session.close)
         with self.assertRaises((ServerError, OutcomeUnknown)):
             with session.transaction(*job_queries("a")) as transaction:
-                transaction.update_rows("UPDATE leases_queue SET attempts = 9", [()])
+                transaction.execute("UPDATE leases_queue SET attempts = 9", {})
                 with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
                     connection.execute(
                         "UPDATE leases_queue SET attempts = 7"
@@ -309,17 +323,17 @@ class PostgresQueueTest(PostgresQueueTestCase):
         add("a")
         session = PostgresBackend(self.url).session(1)
         self.addCleanup(session.close)
-        change = "UPDATE leases_queue SET attempts = ?", [(9,)]
+        change = "UPDATE leases_queue SET attempts = {attempts}", {"attempts": 9}
         for already_detected in False, True:
             with self.assertRaises((ServerError, OutcomeUnknown)):
                 with session.transaction(*job_queries("a")) as transaction:
                     self.query(TERMINATE_CLIENTS)
                     if already_detected:
                         self.assertRaises(psycopg.Error, session._manager.execute, "SELECT 1")
-                    transaction.update_rows(*change)
+                    transaction.execute(*change)
             self.assertEqual(self.jobs(), [("a", "open", 0)])
         with session.transaction(*job_queries("a")) as transaction:  # reconnects
-            transaction.update_rows(*change)
+            transaction.execute(*change)
         self.assertEqual(self.jobs(), [("a", "open", 9)])
 
     def test_hold_paused_during_its_claim_loses_its_locks(self) -> None:

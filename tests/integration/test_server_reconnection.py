@@ -50,7 +50,7 @@ class SessionTest(PostgresMixin, HoldTestCase):
         session = self.open_session()
         self.terminate(session)
         with session.transaction() as transaction:
-            transaction.update_rows(INSERT_LEASE, [()])
+            transaction.execute(INSERT_LEASE, {})
         self.terminate(session)
         self.assertEqual(session.read(("SELECT owner FROM lease", {})).results, [[("A",)]])
         self.terminate(session)
@@ -68,7 +68,7 @@ class SessionTest(PostgresMixin, HoldTestCase):
         session = self.open_session(2)
         with self.assertRaisesRegex(ServerBusy, "idle-in-transaction"):
             with session.transaction(SERVER_PID) as transaction:
-                transaction.update_rows(INSERT_LEASE, [()])
+                transaction.execute(INSERT_LEASE, {})
                 self.wait_for_exit(server_pid(transaction))
         self.assertIsNone(session.leases.get("job"))
 
@@ -93,7 +93,7 @@ class SessionTest(PostgresMixin, HoldTestCase):
         ):
             session = self.open_session()
             with self.assertRaises(OutcomeUnknown), session.transaction() as transaction:
-                transaction.update_rows(INSERT_LEASE, [()])
+                transaction.execute(INSERT_LEASE, {})
                 lose_reply.set()
             self.assertEqual(session.leases.get("job").owner, "A")
 

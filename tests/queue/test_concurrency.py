@@ -239,6 +239,20 @@ class BatchTest(QueueTestCase):
         self.assertEqual([*map(result, "ac")], [*"ac"])
         self.assertRaises(JobFailed, result, "b")
 
+    def test_change_to_any_one_row_of_a_batch_is_noticed(self):
+        self.execute("UPDATE lease SET epoch = 7 WHERE resource = 'b'")
+        self.assertEqual(self.step()[0], [True, False, True])
+
+    def test_value_in_the_sink_is_kept_by_a_batch(self):
+        self.store.session.sink.write("b", 1, "written")
+        self.assertEqual(self.step()[0], [True] * 3)
+        values = self.rows("SELECT value FROM sink WHERE epoch > 0 ORDER BY resource")
+        self.assertEqual(values, [("done",), ("written",), ("done",)])
+
+    def test_job_that_was_added_again_is_not_completed_by_a_batch(self):
+        self.execute("UPDATE leases_queue SET epoch = 0, attempts = 0 WHERE name = 'b'")
+        self.assertEqual(self.step()[0], [True, False, True])
+
     def test_each_job_is_read_again_after_a_lost_reply(self):
         self.lose_reply(committed=True)
         cancel("e")

@@ -11,6 +11,7 @@ import json
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import chain
 from typing import Final
 
 import psycopg
@@ -21,12 +22,14 @@ from leasekit.backends.base import (
     BulkChange,
     Parameters,
     Query,
+    RowUpdate,
     Snapshot,
     Values,
     clock,
 )
 from leasekit.backends.postgres.dialect import READ_CLOCK, render_sql
 from leasekit.backends.postgres.errors import describe_error, translate_errors
+from leasekit.backends.postgres.probe import Probe
 from leasekit.backends.postgres.server_clock import ServerClockLeases
 from leasekit.errors import TransactionConflict
 from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager
@@ -43,9 +46,11 @@ _BULK_CHANGE_KEY: Final = f"1818583411, '{QUEUE_TABLE}'::regclass::oid::integer"
 LOCK_BULK_CHANGES: Final = f"SELECT pg_advisory_xact_lock({_BULK_CHANGE_KEY})"
 SHARE_BULK_CHANGES: Final = f"SELECT pg_advisory_xact_lock_shared({_BULK_CHANGE_KEY})"
 COUNT_CHANGES: Final = "WITH changed AS ({} RETURNING 1) SELECT count(*) FROM changed"
-# If a compare-and-swap matches no row, a division by zero aborts the transaction before the COMMIT
+# If a compare-and-swap misses a row, a division by zero aborts the transaction before the COMMIT
 # in the same round trip.
-REQUIRE_CHANGE: Final = "WITH changed AS ({} RETURNING 1) SELECT 1 / count(*) FROM changed"
+REQUIRE_CHANGES: Final = """
+WITH changed AS ({} RETURNING 1) SELECT 1 / (count(*) = {})::integer FROM changed
+"""
 
 RENEW_UNLESS_LOCKED: Final = """
 UPDATE lease SET deadline = greatest(deadline, {now} + {ttl_ms}) WHERE resource = (
@@ -70,6 +75,7 @@ class PostgresSession:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
         self._manager = manager
+        self._probe = Probe(manager)
         self._thread_id = threading.get_ident()
         self.leases = ServerClockLeases(manager, timeout_seconds, translate_errors)
         try:
@@ -90,6 +96,11 @@ class PostgresSession:
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without locking any row."""
         return read_snapshot(self._manager, queries, self.busy_timeout_seconds)
+
+    def has_rows(self, template: str, parameters: Parameters) -> bool:
+        """Return whether a query has any rows, without locking them."""
+        found = self._probe.has_rows(render_sql(template), parameters)
+        return bool(self.read((template, parameters)).results[0]) if found is None else found
 
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[PostgresTransaction]:
@@ -155,10 +166,15 @@ class PostgresTransaction:
         """Run a statement at the commit."""
         self._pending.append(self._manager.bind(render_sql(statement), parameters))
 
-    def update_rows(self, statement: str, rows: Sequence[Values]) -> None:
-        """Run a statement at the commit, which fails unless it changes a row each time."""
-        checked = REQUIRE_CHANGE.format(statement.replace("?", "%s"))
-        self._pending += (self._manager.bind(checked, values) for values in rows)
+    def update_rows(self, update: RowUpdate, rows: Sequence[Values]) -> None:
+        """Run a statement at the commit, which fails unless it changes all the rows."""
+        if len(rows) > 1:
+            row = f"({', '.join(['%s'] * len(rows[0]))})"
+            statement = update.many.format(rows=", ".join([row] * len(rows)))
+        else:
+            statement = update.one.replace("?", "%s")
+        checked = REQUIRE_CHANGES.format(statement, len(rows))
+        self._pending.append(self._manager.bind(checked, tuple(chain.from_iterable(rows))))
 
     def make_storable(self, text: str) -> str:
         """Escape `text` to ASCII, unless the database can store any character."""
@@ -172,7 +188,7 @@ class PostgresTransaction:
             return
         try:
             self._manager.commit_batch(self._pending, describe_error)
-        except psycopg.errors.DivisionByZero:  # see REQUIRE_CHANGE
+        except psycopg.errors.DivisionByZero:  # see REQUIRE_CHANGES
             raise TransactionConflict from None
 
 
