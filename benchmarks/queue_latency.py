@@ -129,7 +129,7 @@ def _idle_workers() -> Iterator[dict[str, IdleWorker]]:
                     print(f"skipped leases work on {backend}: requires a POSIX system")
                     continue
                 db = new_database().address
-                command = ("work", "--forever", "--db", db, "--", *PRINT_JOB_NAME)
+                command = ("work", "--forever", "-q", "--db", db, "--", *PRINT_JOB_NAME)
                 start(f"{backend}, leases work --forever", db, "-m", "leasekit", *command)
         yield workers
 

@@ -8,12 +8,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 
 from leasekit.lease.block import Held
 from leasekit.lease.threads import start_with_signals_blocked
 from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt
+from leasekit.queue.executors import wait_for_batch
 from leasekit.queue.outcomes import Failure, HandlerOutcome, Unfinished
 from leasekit.queue.worker import Worker
 
@@ -120,10 +121,7 @@ class AsyncExecutor:
 
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended or `run` was cancelled, or after the timeout."""
-        with suppress(Empty):
-            self._wakeups.get(timeout=timeout_seconds)
-        while not self._wakeups.empty():
-            self._wakeups.get()
+        wait_for_batch(self._wakeups, self._running, timeout_seconds)
         if self._loop.is_closed():
             self._worker.stop()
 

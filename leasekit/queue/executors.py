@@ -2,15 +2,28 @@
 
 from __future__ import annotations
 
+import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from contextlib import suppress
 from contextvars import copy_context
 from queue import Empty, SimpleQueue
+from typing import Final
 
 from leasekit.lease.block import Held
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.handlers import run_handler
+
+# Less than the commit that it can save. Windows would round any wait up to about 15 ms.
+BATCH_DELAY_SECONDS: Final = 0.0 if os.name == "nt" else 0.0002
+
+
+def wait_for_batch(ended: SimpleQueue[None], running: Sized, timeout_seconds: float) -> None:
+    """Wait for a handler to end, and then for as long as the others follow it immediately."""
+    with suppress(Empty):
+        ended.get(timeout=timeout_seconds)
+        while running or not ended.empty():
+            ended.get(timeout=BATCH_DELAY_SECONDS)
 
 
 class InlineExecutor:
@@ -59,10 +72,7 @@ class ThreadExecutor:
 
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended, or after the timeout."""
-        with suppress(Empty):
-            self._ended.get(timeout=timeout_seconds)
-        while not self._ended.empty():
-            self._ended.get()
+        wait_for_batch(self._ended, self._running, timeout_seconds)
 
     def stop(self) -> None:
         """Set `held.lost` for the running handlers, and let the threads end after them."""
