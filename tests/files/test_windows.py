@@ -92,7 +92,7 @@ class WindowsCommandTest(CommandTest):
             self.assertEqual(self.query("SELECT state FROM leases_queue"), jobs, command)
         self.db = self.folder / "copy.db"
         self.assertEqual(self.query("SELECT name FROM leases_queue"), [("a",)])
-        self.assertEqual(self.run_in_process("result", "a")[0], 75)
+        self.assertEqual(self.run_in_process("result", "--db", "copy.db", "a")[0], 75)
 
     def test_interrupt_exits_with_status_130(self) -> None:
         interrupt = (
