@@ -117,10 +117,14 @@ class Attempt:
     def set_outcome(self, outcome: HandlerOutcome) -> None:
         """Record how the handler ended.
 
-        A handler that was interrupted may have returned early, so its return is not a success.
+        A handler that saw `held.lost` may have returned early, so its return is not a success. If
+        the event is set later, while the worker is busy, the lease alone decides.
         """
-        if self._is_interrupted and self._cancellation.reason is None:
-            outcome = outcome if isinstance(outcome, Unfinished) else Unfinished()
+        if reason := self._cancellation.reason:
+            if isinstance(outcome, JobResult):
+                outcome = Failure.from_exception(reason)
+        elif self._is_interrupted and not isinstance(outcome, Unfinished):
+            outcome = Unfinished()
         self.outcome = outcome
 
     def finish(self) -> AttemptOutcome:
@@ -207,7 +211,6 @@ class Attempt:
                 raise loss_error(lease, job.lease if job else None)
 
     def _publish(self) -> None:
-        self._cancellation.raise_if_cancelled()
         if self._block.output is None:
             return  # recording the completion verifies the lease
         self._retry.call(self._keeper.confirm)

@@ -212,9 +212,7 @@ class Worker:
         """Stop the handlers, and record or requeue each job as its handler returns."""
         self._is_stopping = True
         try:
-            if (
-                self._is_interrupted
-            ):  # the thread that interrupts may not have reached every attempt
+            if self._is_interrupted:  # the interrupting thread may not have finished
                 self.interrupt()
             executor.stop()
             while True:

@@ -90,6 +90,18 @@ class ThreadTest(QueueTestCase):
             self.assertEqual(self.work(handler, concurrency=2, ttl=600, attempts=1), [])
         self.assertEqual(self.jobs(), [("paused", "done", 1), ("next", "done", 1)])
 
+    def test_limit_that_passes_after_the_handler_has_returned_does_not_fail_it(self):
+        events = []
+
+        def wait_past_the_limit(executor, timeout_seconds):
+            self.wait_until(lambda: not executor._running)
+            self.assertTrue(events[0].wait(TIMEOUT_SECONDS))
+
+        add("a")
+        with mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait_past_the_limit):
+            self.work(lambda held: events.append(held.lost), concurrency=2, limit=1, attempts=1)
+        self.assertEqual(self.jobs(), [("a", "done", 1)])
+
     def test_forever_waits_for_new_jobs(self):
         def sleep(seconds):
             sleeps.append(seconds)
