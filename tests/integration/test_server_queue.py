@@ -227,6 +227,10 @@ class PostgresQueueTest(PostgresQueueTestCase):
                 self.wait_for_locks(1)
                 second = pool.submit(add, "b", "a")
                 self.wait_for_locks(2)
+                # A deadlock would be retried unnoticed, so check that the calls take turns.
+                self.assertEqual(
+                    self.query(f"{COUNT_LOCK_WAITERS} AND wait_event = 'advisory'"), [(1,)]
+                )
             self.assertEqual(
                 (first.result(TIMEOUT_SECONDS), second.result(TIMEOUT_SECONDS)), (2, 0)
             )
@@ -270,7 +274,8 @@ class PostgresQueueTest(PostgresQueueTestCase):
         add("a", queue="ключ'%")
         with closing(JobStore(locate().session(0.1))) as store:
             poll = partial(store.has_claimable_job, "ключ'%")
-            self.assertEqual((poll(), store.has_claimable_job("default")), (True, False))
+            with mock.patch.object(store.session, "read", side_effect=AssertionError("slow path")):
+                self.assertEqual((poll(), store.has_claimable_job("default")), (True, False))
             self.query(TERMINATE_CLIENTS)
             self.assertTrue(poll())
             with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:

@@ -244,6 +244,76 @@ class ShutdownTest(AsyncWorkerTestCase):
         asyncio.run(main())
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "open", 0)])
 
+    def test_job_claimed_during_the_cancellation_does_not_start(self):
+        add("a")
+        claimed, cancelled = threading.Event(), threading.Event()
+        started = []
+
+        def claim(*arguments, original=JobStore.complete_and_claim):
+            step = original(*arguments)
+            claimed.set()
+            cancelled.wait(TIMEOUT_SECONDS)
+            return step
+
+        async def handler(held):
+            started.append(held.name)
+
+        async def main():
+            worker = asyncio.create_task(work(handler))
+            await asyncio.to_thread(claimed.wait, TIMEOUT_SECONDS)
+            worker.cancel()
+            await asyncio.sleep(0)  # delivers the cancellation
+            cancelled.set()
+            await asyncio.wait([worker])
+
+        with mock.patch.object(JobStore, "complete_and_claim", claim):
+            asyncio.run(main())
+        self.assertEqual(started, [])
+        self.assert_all_requeued()
+
+    def test_second_cancellation_reaches_a_handler_that_is_cleaning_up(self):
+        add("a")
+        seen = []
+
+        async def main():
+            steps = asyncio.Queue()
+
+            async def handler(held):
+                seen.append(held)
+                with suppress(asyncio.CancelledError):
+                    steps.put_nowait("started")
+                    await asyncio.sleep(TIMEOUT_SECONDS)
+                steps.put_nowait("cleaning up")
+                await asyncio.sleep(TIMEOUT_SECONDS / 3)
+
+            worker = asyncio.create_task(work(handler))
+            for _ in range(2):
+                await steps.get()
+                worker.cancel()
+            await asyncio.wait([worker])
+
+        asyncio.run(main())
+        self.assert_all_requeued()
+        self.assertTrue(seen[0].lost.is_set())  # for any thread that the handler has left running
+
+    def test_closing_the_event_loop_requeues_the_running_job(self):
+        add("a")
+        started = asyncio.Event()
+
+        async def handler(held):
+            started.set()
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+        loop = asyncio.new_event_loop()
+        loop.set_exception_handler(lambda *_: None)  # it would report the abandoned tasks
+        worker = loop.create_task(work(handler))
+        loop.run_until_complete(started.wait())
+        (thread,) = (each for each in threading.enumerate() if each.name == "leasekit-worker")
+        loop.close()
+        thread.join(TIMEOUT_SECONDS / 3)
+        self.assertEqual((thread.is_alive(), worker.done()), (False, False))
+        self.assert_all_requeued()
+
     def test_cancellation_stops_the_wait_for_a_held_job(self):
         add("a")
 

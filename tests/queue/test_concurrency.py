@@ -13,6 +13,7 @@ from leasekit.files import listing
 from leasekit.queue import transitions
 from leasekit.queue.outcomes import JobResult
 from leasekit.queue.store import ClaimRequest, JobStore, Success
+from leasekit.queue.worker import MAX_BATCH_SIZE
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 
@@ -101,6 +102,30 @@ class ThreadTest(QueueTestCase):
         with mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait_past_the_limit):
             self.work(lambda held: events.append(held.lost), concurrency=2, limit=1, attempts=1)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
+
+    def test_worker_does_not_take_over_a_success_that_awaits_the_next_batch(self):
+        slots = MAX_BATCH_SIZE + 1
+
+        def pause():
+            self.execute("UPDATE leases_queue SET priority = number")  # the last one is next
+            self.clock.sleep(3600)  # the leases expire
+
+        barrier = threading.Barrier(slots, pause)
+
+        def handler(held):
+            barrier.wait(TIMEOUT_SECONDS)
+
+        def wait(executor, timeout_seconds):
+            if len(executor._threads) == slots:
+                self.wait_until(lambda: not executor._running)
+
+        add(*map(str, range(slots)))
+        with (
+            mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait),
+            self.assertNoLogs("leasekit"),
+        ):
+            self.assertEqual(self.work(handler, concurrency=slots, ttl=600, attempts=1), [])
+        self.assertEqual(self.jobs("state, attempts"), [("done", 1)] * slots)
 
     def test_forever_waits_for_new_jobs(self):
         def sleep(seconds):

@@ -451,6 +451,7 @@ class UnknownStateTest(SchemaTestCase):
         self.assertRegex(self.assert_succeeds("status"), f"{name} +unknown")
         self.assertEqual(leasekit.status(db=self.address).counts["unknown"], 1)
         self.assertEqual(self.run_in_process("result", name)[0], 75)
+        self.assertEqual(self.run_in_process("forget", name)[0], 2)
         self.assert_succeeds("check")
         with self.assertRaisesRegex(Exception, "(?i)check constraint"):
             self.execute("UPDATE leases_queue SET state = 'misspelled'")
