@@ -99,7 +99,7 @@ def parse_command(
         parser.error(f"expected {expected}")
     if options.output is None and substitute(options.command, {"{output}": "-"}) != options.command:
         parser.error("the {output} placeholder requires --output")
-    if options.stdout and options.output is None and options.command:
+    if options.stdout and options.output is None:
         parser.error("--stdout requires --output")
     if warning := literal_placeholder_warning(options.command):
         options.note(warning)

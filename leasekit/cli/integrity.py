@@ -140,13 +140,7 @@ def check_file(path: str) -> CheckReport:
 
 def lost_attempts(backend: Backend) -> list[tuple[str, int]]:
     """Return the name and epoch of each job whose latest attempt the lease table has lost."""
-
-    def read(version: int) -> _Rows:
-        if version == schema.NO_QUEUE:
-            return []
-        return backend.read((schema.for_version(sql.LIST_LOST_ATTEMPTS, version), {})).results[0]
-
-    rows = schema.read_any_version(backend, read)
+    rows = schema.select_jobs(backend, sql.LIST_LOST_ATTEMPTS, {})
     return [(name, epoch) for name, epoch, lease_epoch, _ in rows if epoch > lease_epoch]
 
 

@@ -12,7 +12,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Row, Session
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
@@ -321,11 +321,5 @@ def _check_job_is_open(session: Session, name: str) -> None:
     """Raise Closed if `name` is a queue job that was cancelled or given up."""
     from leasekit.queue import schema, sql  # only `once` needs them, so other holds start faster
 
-    def read_state(version: int) -> list[Row]:
-        if version == schema.NO_QUEUE:
-            return []
-        query = schema.for_version(sql.GET_CLOSED_STATE, version), {"name": name}
-        return session.read(query).results[0]
-
-    for (state,) in schema.read_any_version(session, read_state):
+    for (state,) in schema.select_jobs(session, sql.GET_CLOSED_STATE, {"name": name}):
         raise Closed(name, state)

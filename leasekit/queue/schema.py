@@ -15,7 +15,15 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Final, Protocol, TypeVar
 
-from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Query, Session, Snapshot
+from leasekit.backends.base import (
+    OLD_QUEUE_TABLE,
+    QUEUE_TABLE,
+    Parameters,
+    Query,
+    Row,
+    Session,
+    Snapshot,
+)
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.errors import SchemaTooNew
 
@@ -158,6 +166,17 @@ def read_any_version(reader: Reader, read: Callable[[int], _Result]) -> _Result:
         if version != OLD_VERSION or read_version(reader) == OLD_VERSION:
             raise
     return read(VERSION)
+
+
+def select_jobs(reader: Reader, template: str, parameters: Parameters) -> list[Row]:
+    """Run one read-only query on a queue of any version. Without a queue, it has no rows."""
+
+    def select(version: int) -> list[Row]:
+        if version == NO_QUEUE:
+            return []
+        return reader.read((for_version(template, version), parameters)).results[0]
+
+    return read_any_version(reader, select)
 
 
 def for_version(template: str, version: int) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from leasekit.queue.outcomes import NO_RESULT, JobResult, storable_text
+from leasekit.queue.outcomes import JobResult, storable_text
 
 MAX_JSON_BYTES: Final = 1024 * 1024  # as compact JSON in UTF-8
 MAX_SOURCE_BYTES: Final = 8 * MAX_JSON_BYTES  # of a file, which may have indentation and escapes
@@ -78,8 +78,6 @@ def is_same_value(first: str | None, second: str | None) -> bool:
 
 def to_result(value: object) -> JobResult:
     """Return what to store for a handler's return value, which can be anything."""
-    if value is None:
-        return NO_RESULT
     try:
         return JobResult(encode("the handler's return value", value))
     except (TypeError, ValueError) as error:

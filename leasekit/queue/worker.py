@@ -294,7 +294,7 @@ class Worker:
         successes = [attempt.success() for attempt in batch]
         slots = min(self._count_free_slots(), self._batch_size)
         try:
-            # Claim only with the last batch, so that no claimed job waits for another's completion.
+            # Claim only with the last batch, or the worker could take over its own successes.
             if slots and len(batch) == len(self._succeeded):
                 own = {each.name for each in self._running if each.is_current()}
                 own.update(attempt.name for attempt in batch)

@@ -2,6 +2,7 @@
 
 A psycopg cursor, with the settings that precede each transaction, takes about three times as much
 CPU time. The probe handles only success, and leaves errors and reconnecting to the ordinary path.
+That path starts with a rollback, which disconnects if a reply is incomplete.
 """
 
 from __future__ import annotations
@@ -39,13 +40,9 @@ class Probe:
         pgconn = self._manager.connection.pgconn
         if pgconn.transaction_status != TransactionStatus.IDLE:
             return None
-        try:
-            with suppress(psycopg.Error, OSError):
-                return self._run(self._bind(sql, *parameters.items()))
-            return None
-        finally:
-            if pgconn.transaction_status != TransactionStatus.IDLE:  # the reply is incomplete
-                self._manager.disconnect()
+        with suppress(psycopg.Error, OSError):
+            return self._run(self._bind(sql, *parameters.items()))
+        return None
 
     def _bind_uncached(self, sql: str, *parameters: tuple[str, str | int | None]) -> bytes:
         settings = SETTINGS.format(self._manager.quoted_schema, STATEMENT_TIMEOUT_MS)
