@@ -99,6 +99,10 @@ class Attempt:
         except Exception as error:
             self.state = AttemptState.ENDED
             with self._cleanup:
+                if self._block.output:
+                    # Recording can take long. If the job was completed during a pause and this
+                    # worker then crashed, no later attempt would remove the directory.
+                    self._block.output.clean_up()
                 return self._record_setup_error(error)
         if must_skip:
             self.state = AttemptState.ENDED

@@ -351,6 +351,32 @@ class AttemptsTest(QueueTestCase):
         rows = self.rows("SELECT deadline, result FROM lease WHERE resource <> 'a'")
         self.assertEqual((rows, self.jobs()), ([(0, None)], [("a", "done", 2)]))
 
+    def test_stale_worker_removes_its_staging_directory_before_writing_to_the_database(self):
+        add("a")
+        output = self.folder / "{name}.md"
+        mkdir, update_attempt = os.mkdir, JobStore.update_attempt
+        stalled, leftovers = [], []
+
+        def stall_then_mkdir(path, mode=0o777):
+            if ".leases-" in path and not stalled:
+                stalled.append(path)
+                self.clock.sleep(3600)  # the leases expire
+                self.work(lambda held: write_output(held, "theirs"), output=output)
+            mkdir(path, mode)
+
+        def list_then_update(*arguments):
+            leftovers.append(list(self.folder.glob(".a.md.*")))
+            return update_attempt(*arguments)
+
+        with (
+            mock.patch("os.mkdir", stall_then_mkdir),
+            mock.patch.object(JobStore, "update_attempt", list_then_update),
+        ):
+            self.assertEqual(self.work(fail, output=output), [])
+        # The write can wait for a lock, or for the end of an outage, and the worker can be killed.
+        self.assertEqual(leftovers, [[]])
+        self.assertEqual((self.folder / "a.md").read_text(), "theirs")
+
     def test_running_attempt_ended_by_reconcile_does_not_count(self):
         add("a")
         epochs = []
