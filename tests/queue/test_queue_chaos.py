@@ -34,7 +34,7 @@ faulthandler.dump_traceback_later({RUN_TIMEOUT_SECONDS - 10}, exit=True)  # show
 log = os.open("attempts.log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
 def handler(held):
-    os.write(log, f"{{held.name}}\\n".encode())
+    os.write(log, f"{{held.name}} {{os.getpid()}}\\n".encode())
     try:  # the very first attempt kills its worker, so at least one job is always retried
         os.mkdir("died")
         os.kill(os.getpid(), signal.SIGKILL)
@@ -96,19 +96,26 @@ class ChaosTest(HoldTestCase):
         subprocess.run(command, check=True, env=environment, timeout=TIMEOUT_SECONDS)
         self.assertEqual(add(*names), JOBS // 2)
         workers = self.workers = [self.start_worker() for _ in range(3)]
+        attempts_when_resumed = {}  # by worker
         for event in range(EVENTS):
             self.wait_for_more_attempts_than(event * JOBS // EVENTS)
             self.inject_database_fault(event)
             time.sleep(rng.uniform(0, 0.03))
             index = rng.randrange(3)
+            worker = workers[index]
             if rng.random() < 0.5:
-                workers[index].kill()
+                # A worker that is killed just after a pause can leave a staging directory that no
+                # later attempt removes. tests.queue.test_staging_leftovers covers that case.
+                if worker in attempts_when_resumed:
+                    self.wait_for_more_attempts_than(attempts_when_resumed[worker], worker)
+                worker.kill()
                 killed += 1
                 workers[index] = self.start_worker()
             else:
-                workers[index].send_signal(signal.SIGSTOP)
+                worker.send_signal(signal.SIGSTOP)
                 time.sleep(1.5 * TTL_SECONDS)
-                workers[index].send_signal(signal.SIGCONT)
+                attempts_when_resumed[worker] = len(self.logged_attempts(worker))
+                worker.send_signal(signal.SIGCONT)
         for worker in workers:
             self.wait_for_exit(worker)
         self.assert_all_completed(names, killed)
@@ -135,16 +142,21 @@ class ChaosTest(HoldTestCase):
     def inject_database_fault(self, event):
         """Inject a database fault. Subclasses that use a server override this."""
 
-    def wait_for_more_attempts_than(self, count):
+    def wait_for_more_attempts_than(self, count, worker=None):
+        """Wait for attempts by all workers, or by `worker` unless it exits first."""
         deadline = time.monotonic() + RUN_TIMEOUT_SECONDS
-        while len(self.logged_attempts()) <= count:
+        while len(self.logged_attempts(worker)) <= count:
+            if worker and worker.poll() is not None:
+                return
             self.assertLess(time.monotonic(), deadline)
             time.sleep(0.01)
 
-    def logged_attempts(self):
-        """Return the job name of every attempt that reached the handler."""
+    def logged_attempts(self, worker=None):
+        """Return the job name of every attempt that reached the handler, in any or one worker."""
         log = self.folder / "attempts.log"
-        return log.read_text().split() if log.exists() else []
+        complete_lines = log.read_text().split("\n")[:-1] if log.exists() else []
+        attempts = [line.split() for line in complete_lines]
+        return [name for name, pid in attempts if worker is None or int(pid) == worker.pid]
 
     def start_worker(self):
         """Start a worker process that is killed when the test ends."""
