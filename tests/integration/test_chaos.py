@@ -6,7 +6,6 @@ python3 -m unittest tests.integration.test_chaos
 from __future__ import annotations
 
 import os
-import subprocess
 from contextlib import ExitStack
 from typing import Any
 from unittest import mock
@@ -16,7 +15,6 @@ import psycopg
 from tests.integration.postgres_support import commit_reply_proxy
 from tests.queue import test_queue_chaos
 from tests.stress.postgres import faulty_server
-from tests.support.holds import ROOT
 from tools import servers
 
 
@@ -53,13 +51,6 @@ class ChaosTest(test_queue_chaos.ChaosTest):
     def rows(self, sql: str, *values: str) -> list[tuple[Any, ...]]:
         with psycopg.connect(**self.direct_parameters()) as connection:
             return connection.execute(sql.encode()).fetchall()
-
-    def wait_for_exit(self, worker: subprocess.Popen[str]) -> None:
-        """Wait for a worker. Older releases may fail if a reply is lost during startup."""
-        if str(ROOT) in str(worker.args):
-            super().wait_for_exit(worker)
-        else:
-            worker.communicate(timeout=test_queue_chaos.RUN_TIMEOUT_SECONDS)
 
     def inject_database_fault(self, event: int) -> None:
         """Replace failed workers and drop a reply. Halfway through, also restart the server."""

@@ -160,11 +160,10 @@ class ChaosTest(HoldTestCase):
 
     def start_worker(self):
         """Start a worker process that is killed when the test ends."""
-        library = str(ROOT)
         worker = subprocess.Popen(
-            [sys.executable, "-c", WORKER_PROGRAM, library],
+            [sys.executable, "-c", WORKER_PROGRAM],
             cwd=self.folder,
-            env={**os.environ, "PYTHONPATH": library},
+            env={**os.environ, "PYTHONPATH": str(ROOT)},
             stderr=subprocess.PIPE,
             text=True,
         )
