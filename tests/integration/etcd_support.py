@@ -6,14 +6,13 @@ after the last step.
 
 from __future__ import annotations
 
-import atexit
 import json
 import os
 import threading
 import unittest
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import cache
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -24,6 +23,7 @@ from urllib.parse import urlsplit
 from leasekit import etcd as store
 from leasekit.etcd import FencedSink, LeaseTable
 from leases import Lease
+from tests.support.lifetime import keep_until_exit
 from tools import servers
 
 Reply = tuple[int, bytes]
@@ -33,9 +33,7 @@ Step = Callable[["Handler", bytes], "Reply | None"]  # None closes the connectio
 @cache
 def server() -> servers.Etcd:
     """Start the server that the tests of this process share."""
-    stack = ExitStack()
-    atexit.register(stack.close)
-    return stack.enter_context(servers.etcd())
+    return keep_until_exit(servers.etcd())
 
 
 def server_endpoint() -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import multiprocessing
 import os
 import socket
@@ -22,6 +21,7 @@ import psycopg
 from leasekit.postgres import FencedSink, LeaseTable, fresh
 from leasekit.postgres.connection import COMMIT
 from leases import LeaseRow, SinkRow
+from tests.support.lifetime import keep_until_exit
 from tools import servers
 
 TIMEOUT_SECONDS = 20.0  # for each wait
@@ -37,9 +37,7 @@ INSERT_DOCUMENT = "INSERT INTO document VALUES ('report', 'a')"
 @cache
 def server() -> servers.Postgres:
     """Start the server that the tests of this process share."""
-    stack = ExitStack()
-    atexit.register(stack.close)
-    return stack.enter_context(servers.postgres())
+    return keep_until_exit(servers.postgres())
 
 
 class GateMixin:

@@ -12,12 +12,14 @@ import types
 import unittest
 import zipfile
 from contextlib import ExitStack, closing
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from leases import FencedSink, Lease, LeaseTable, reconcile
 from tests.project.documentation import ExampleTest, code_blocks
 from tests.support.core import PROJECT_ROOT, DatabaseTest
+from tests.support.lifetime import keep_until_exit
 from tests.support.spawned import TIMEOUT_SECONDS
 
 RELEASES = ("7e46e8c", "9fd2f36")
@@ -133,14 +135,25 @@ def extract_release(test: unittest.TestCase, revision: str) -> Path:
     """Extract a release from the Git history into a temporary directory, and return its path."""
     folder = tempfile.TemporaryDirectory(prefix="leases-test-")
     test.addCleanup(folder.cleanup)
+    return extract_into(folder.name, revision)
+
+
+@cache
+def shared_release(revision: str) -> Path:
+    """Extract a release once for all the tests of this process, which must not change it."""
+    folder = keep_until_exit(tempfile.TemporaryDirectory(prefix="leases-test-"))
+    return extract_into(folder, revision)
+
+
+def extract_into(folder: str, revision: str) -> Path:
     command = ["git", "-C", str(PROJECT_ROOT), "archive", "--format=zip", revision]
     try:
         result = subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
     except (OSError, subprocess.CalledProcessError):
-        test.skipTest("the Git history is missing")
+        raise unittest.SkipTest("the Git history is missing") from None
     with zipfile.ZipFile(io.BytesIO(result.stdout)) as archive:
-        archive.extractall(folder.name)
-    return Path(folder.name)
+        archive.extractall(folder)
+    return Path(folder)
 
 
 class MixedReleasesTest(DatabaseTest):

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import atexit
 import json
 import sqlite3
 import sys
-import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from functools import cache
 from pathlib import Path
 from typing import Any, Final
 from unittest import mock
@@ -18,7 +15,7 @@ from unittest import mock
 import leasekit
 from leasekit import SchemaTooNew
 from leasekit.queue import schema
-from tests.project.test_released import extract_release
+from tests.project.test_released import shared_release
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, patched_leases
 
 OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
@@ -82,14 +79,6 @@ def change_then_die(transaction, statements, change=SQLiteTransaction.change_sch
 SQLiteTransaction.change_schema = change_then_die"""
 # How both databases report a statement that does not match the tables.
 SCHEMA_ERROR: Final = "no such (column|index)|has no column|column .* does not exist"
-
-
-@cache
-def shared_release(revision: str) -> Path:
-    """Extract a release once for all the tests of this process."""
-    owner = unittest.TestCase()
-    atexit.register(owner.doCleanups)
-    return extract_release(owner, revision)
 
 
 class SchemaTestCase(CommandTest):
