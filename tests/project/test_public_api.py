@@ -69,7 +69,7 @@ class ReleasedExportsTest(unittest.TestCase):
         current = exports(ROOT)
         problems = []
         for revision in RELEASES:
-            old = exports(extract_release(self, revision))
+            old = exports(extract_release(revision))
             self.assertIn("leases:LeaseTable.claim", old)
             for name, parameters in old.items():
                 if name not in current:

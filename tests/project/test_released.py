@@ -131,26 +131,18 @@ class ReleasedFormatTest(DatabaseTest):
         self.assertEqual(store._deadline(3, 10), 13)
 
 
-def extract_release(test: unittest.TestCase, revision: str) -> Path:
-    """Extract a release from the Git history into a temporary directory, and return its path."""
-    folder = tempfile.TemporaryDirectory(prefix="leases-test-")
-    test.addCleanup(folder.cleanup)
-    return extract_into(folder.name, revision)
-
-
 @cache
-def shared_release(revision: str) -> Path:
-    """Extract a release once for all the tests of this process, which must not change it."""
-    folder = keep_until_exit(tempfile.TemporaryDirectory(prefix="leases-test-"))
-    return extract_into(folder, revision)
+def extract_release(revision: str) -> Path:
+    """Extract a release from the Git history into a temporary directory, and return its path.
 
-
-def extract_into(folder: str, revision: str) -> Path:
+    All the tests of this process share the directory, so they must not change its files.
+    """
     command = ["git", "-C", str(PROJECT_ROOT), "archive", "--format=zip", revision]
     try:
         result = subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
     except (OSError, subprocess.CalledProcessError):
         raise unittest.SkipTest("the Git history is missing") from None
+    folder = keep_until_exit(tempfile.TemporaryDirectory(prefix="leases-test-"))
     with zipfile.ZipFile(io.BytesIO(result.stdout)) as archive:
         archive.extractall(folder)
     return Path(folder)
@@ -175,7 +167,7 @@ class MixedReleasesTest(DatabaseTest):
 
     def test_workers_of_all_releases_do_each_job_once(self) -> None:
         libraries = [
-            *(extract_release(self, revision) for revision in RELEASES),
+            *(extract_release(revision) for revision in RELEASES),
             PROJECT_ROOT,
             PROJECT_ROOT,
         ]
@@ -203,7 +195,7 @@ class MixedReleasesTest(DatabaseTest):
         self.assertEqual(self.stored("PRAGMA integrity_check"), [("ok",)])
 
     def test_the_unsafe_release_and_this_one_can_use_a_file_in_turn(self):
-        old = extract_release(self, UNSAFE_RELEASE)
+        old = extract_release(UNSAFE_RELEASE)
         for name, libraries in ("upgrade", (old, PROJECT_ROOT)), ("downgrade", (PROJECT_ROOT, old)):
             self.path = self.folder / f"{name}.db"
             self.stored("CREATE TABLE done (name PRIMARY KEY, owner)")
@@ -218,7 +210,7 @@ class ReleasedProgramsTest(DatabaseTest):
     """The functions in the first release's README work with the current library."""
 
     def test_first_readme_functions_return_the_same_results(self) -> None:
-        manual = extract_release(self, RELEASES[0]) / "README.md"
+        manual = extract_release(RELEASES[0]) / "README.md"
         blocks = code_blocks(manual, "python")
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
@@ -250,7 +242,7 @@ class ReleasedManualTest(ExampleTest):
     def manuals(self):
         for revision in RELEASES[1], UNSAFE_RELEASE:
             self.setUp()  # each manual starts with an empty directory and database
-            yield extract_release(self, revision)
+            yield extract_release(revision)
 
     @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
     def test_shell_examples(self):

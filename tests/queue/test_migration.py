@@ -15,7 +15,7 @@ from unittest import mock
 import leasekit
 from leasekit import SchemaTooNew
 from leasekit.queue import schema
-from tests.project.test_released import shared_release
+from tests.project.test_released import extract_release
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, patched_leases
 
 OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
@@ -105,7 +105,7 @@ class SchemaTestCase(CommandTest):
 
     def start_old(self, program: str, *argv: str) -> Process:
         """Start a Python program that imports the old release."""
-        environment = {**self.environment, "PYTHONPATH": str(shared_release(self.release))}
+        environment = {**self.environment, "PYTHONPATH": str(extract_release(self.release))}
         return self.start(*argv, program=(sys.executable, "-c", program), env=environment)
 
     def run_old(self, program: str) -> str:

@@ -83,7 +83,7 @@ class ChaosTest(HoldTestCase):
         self.run_scenario(ROOT)
 
     def test_all_jobs_complete_after_an_upgrade_from_an_earlier_release(self):
-        self.run_scenario(extract_release(self, RELEASES[1]))
+        self.run_scenario(extract_release(RELEASES[1]))
 
     def run_scenario(self, first_library):
         """Run and disrupt workers, on a queue that `first_library` has created and half filled."""
