@@ -2,7 +2,8 @@
 
 `hold` runs a block under a lease, and `edit` changes a shared file. `work` runs the jobs in a
 queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines`
-has asyncio versions of `hold`, `edit`, `add`, `work` and `result`.
+has asyncio versions of `hold`, `edit`, `add`, `work` and `result`. `leasekit.sql` fences the
+application's own database transactions.
 
 Durations are numbers of seconds or `datetime.timedelta` objects. The database stores deadlines as
 milliseconds of Unix time, so code that uses `leases` directly on the same database must use those
@@ -42,6 +43,7 @@ from leasekit.errors import (
     SchemaTooNew,
     ServerBusy,
     ServerError,
+    Superseded,
     Taken,
     TransactionConflict,
     Unfit,
@@ -78,6 +80,7 @@ __all__ = [
     "SchemaTooNew",
     "ServerBusy",
     "ServerError",
+    "Superseded",
     "Taken",
     "TransactionConflict",
     "Unfit",

@@ -88,6 +88,25 @@ class Cancelled(LeaseLost):
         return f"{self.resource!r} was cancelled"
 
 
+class Superseded(LeaseLost):
+    """The application's database has seen a newer holder that the lease database does not know.
+
+    `leasekit.sql.fence` raises this after the lease database was restored or recreated, or if two
+    lease databases grant the same name.
+
+    Attributes:
+        resource: Name of the lease.
+        epoch: The epoch that this worker held.
+        current: The latest epoch in the lease table, which is this worker's own.
+    """
+
+    def __str__(self) -> str:
+        return (
+            f"another holder of {self.resource!r} has fenced the application's database; "
+            "check whether the lease database was restored or replaced"
+        )
+
+
 class Changed(LeasesError):
     """An edit was not published because another process changed the file or is writing to it.
 

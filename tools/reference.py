@@ -21,6 +21,8 @@ PAGES = {
     "leases.md": ["leases"],
     "leasekit.md": ["leasekit"],
     "coroutines.md": ["leasekit.coroutines"],
+    "sql.md": ["leasekit.sql"],
+    "sql-coroutines.md": ["leasekit.sql.coroutines"],
     "stores.md": ["leasekit.postgres", "leasekit.etcd", "leasekit.mixed"],
 }
 # Documented although not in `__all__`: helpers for store authors, types that public functions

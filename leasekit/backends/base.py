@@ -170,6 +170,13 @@ class Backend(Protocol):
         """Let the calling thread's `read` calls share one server connection during a block."""
 
 
+def with_list(template: str, values: Iterable[str]) -> Query:
+    """Append a parenthesized list of parameters to a template that ends in IN."""
+    parameters = {f"item{index}": value for index, value in enumerate(values)}
+    placeholders = ", ".join(f"{{{name}}}" for name in parameters)
+    return f"{template} ({placeholders})", parameters
+
+
 def clock() -> int:
     """Return the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from leasekit.backends.base import Backend
 from leasekit.lease.cancellation import Cancellation
@@ -16,6 +16,7 @@ if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from pathlib import Path
 
     from leasekit.files.publish import StagedFile
+    from leasekit.lease.shared_session import SharedSession
 
 
 class _HeldFields(NamedTuple):
@@ -51,6 +52,42 @@ class Held(_HeldFields):
 
     payload: Any = None
     attempt: int = 1
+    _holder: Holder | None = None
+
+
+class Holder:
+    """What functions that take a `Held` need to know about its lease. Any thread can use it.
+
+    Attributes:
+        keeper: Keeps the lease on the name.
+        session: Reaches the lease database.
+        kind: What runs under the lease: a queue job, or a hold with or without `once`.
+        pid: The process that holds the lease.
+        has_ended: Whether the block or the handler has ended. The lease can be held for longer.
+    """
+
+    def __init__(
+        self, keeper: LeaseKeeper, session: SharedSession, kind: Literal["job", "once", "recurring"]
+    ) -> None:
+        self.keeper = keeper
+        self.session = session
+        self.kind = kind
+        self.pid = os.getpid()
+        self.has_ended = False
+
+
+def holder_of(held: Held) -> Holder:
+    """Return the holder behind a `Held`, or raise an exception if the caller cannot use it."""
+    if not isinstance(held, Held):
+        raise TypeError(f"held must be a Held, not {type(held).__name__}")
+    holder = held._holder
+    if holder is None:
+        raise ValueError("held must be the object that `hold` or `work` provided")
+    if holder.pid != os.getpid():
+        raise RuntimeError(
+            f"{held.name!r} is held by the parent process; a forked child cannot use the lease"
+        )
+    return holder
 
 
 class LeasedBlock:
@@ -68,6 +105,7 @@ class LeasedBlock:
         self._keeper = keeper
         self._cancellation = cancellation
         self._limit_seconds = limit_seconds
+        self._holder: Holder | None = None
 
     def stage_output(
         self, output: StagedFile, file_keeper: LeaseKeeper | None, cleanup: ExitStack
@@ -77,7 +115,7 @@ class LeasedBlock:
         cleanup.callback(output.clean_up)
         output.stage(file_keeper, check_work=self._check_may_publish)
 
-    def start(self, cleanup: ExitStack) -> Held:
+    def start(self, holder: Holder | None, cleanup: ExitStack) -> Held:
         """Start the time limit, and return what the user's code receives."""
         if self._limit_seconds is not None:
             # The timer has its own thread, so that it fires even while a renewal is blocked.
@@ -87,7 +125,14 @@ class LeasedBlock:
             start_with_signals_blocked(timer)
         epoch = self._keeper.initial_epoch if self._keeper else 0
         path = self.output.path if self.output else None
-        return Held(self._name, epoch, self._cancellation.lost, path)
+        held = Held(self._name, epoch, self._cancellation.lost, path)
+        held._holder = self._holder = holder
+        return held
+
+    def end(self) -> None:
+        """Record that the user's code has ended, so that its `Held` permits no more writes."""
+        if self._holder:
+            self._holder.has_ended = True
 
     def warn_if_discarded(self, error: BaseException, *, once: bool = False) -> None:
         """Log the work that is lost to an exception for which Python prints no traceback."""

@@ -17,11 +17,12 @@ from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
 from leasekit.errors import Closed, Taken
-from leasekit.lease.block import Held, LeasedBlock, open_output
+from leasekit.lease.block import Held, Holder, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.lease.keeper import LeaseKeeper, acquire, busy_timeout_seconds
 from leasekit.lease.renewal import RenewalScheduler
+from leasekit.lease.shared_session import SharedSession
 from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
@@ -175,20 +176,21 @@ class Holding:
             self._is_finished = False
             self._has_reported_wait = False
             self._cancellation = self.alarm()
-            self._keeper, file_keeper = self._acquire_leases(wait_seconds)
+            holder, file_keeper = self._acquire_leases(wait_seconds)
+            self._keeper = holder.keeper if holder else None
             self._block = LeasedBlock(
                 self._name, self._keeper, self._cancellation, self._limit_seconds
             )
             if self.output:
                 self._block.stage_output(self.output, file_keeper, self._cleanup)
-            return self._block.start(self._cleanup)
+            return self._block.start(holder, self._cleanup)
         except BaseException as error:
             with self._cleanup:
                 if isinstance(error, Exception) and is_transient(error):
                     error.args = (explain_error(error),)
             raise
 
-    def _acquire_leases(self, wait_seconds: float) -> tuple[LeaseKeeper | None, LeaseKeeper | None]:
+    def _acquire_leases(self, wait_seconds: float) -> tuple[Holder | None, LeaseKeeper | None]:
         """Acquire the name and then the output file, and start renewing each."""
         if self._backend is None:
             return None, None
@@ -198,17 +200,20 @@ class Holding:
         self._cleanup.callback(session.close)
         scheduler = RenewalScheduler(self._backend, self._ttl_ms)
         self._cleanup.callback(scheduler.close)
+        shared_session = SharedSession(self._backend, self._busy_timeout_seconds, session)
+        self._cleanup.callback(shared_session.close)
 
         keeper = self._wait_for_lease(session, self._name, retry)
         scheduler.add(keeper)
+        holder = Holder(keeper, shared_session, "once" if self._once else "recurring")
         if self._once:
             # The lease is already being renewed, so a short `ttl` need not limit this wait.
             RetryPolicy(BUSY_TIMEOUT_SECONDS).call(partial(_check_job_is_open, session, self._name))
         if not self.output:
-            return keeper, None
+            return holder, None
         file_keeper = self._wait_for_lease(session, self.output.resource, retry)
         scheduler.add(file_keeper)
-        return keeper, file_keeper
+        return holder, file_keeper
 
     def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseKeeper:
         """Poll until `resource` is free. Raise Taken at the policy's deadline."""
@@ -239,6 +244,7 @@ class Holding:
                 )
             return
         with self._cleanup:
+            self._block.end()
             if error is None:
                 self.finish()
             elif isinstance(error, FileNotFoundError) and self.output:

@@ -56,6 +56,21 @@ class LeaseKeeper:
         with self._reclaim_lock, self._usable_session() as session:
             self._confirm(session.leases)
 
+    def confirm_while_running(self, session: Session) -> None:
+        """Like `confirm`, for a thread that can outlive the work and has its own `session`.
+
+        It never claims a released lease again.
+        """
+        with self._reclaim_lock:
+            self.cancellation.raise_if_cancelled()
+            if self._is_stopped:
+                raise self.describe_end()
+            self._confirm(session.leases)
+
+    def describe_end(self) -> LeaseLost:
+        """Return the exception for a use of the lease after its work has ended."""
+        return LeaseLost(self.lease.resource, self.initial_epoch, self.initial_epoch)
+
     @contextmanager
     def try_lock(self) -> Iterator[bool]:
         """Yield whether the renewal thread may claim the lease again and replace `self.lease`.

@@ -178,8 +178,9 @@ def forget(
 
     This removes each job with its payload and result and, if the name is done, clears its
     completion and its value in the sink. Output files are not affected. The name's epoch and fence
-    stay in the database, so that no epoch is granted twice. The names are processed in order, so
-    after an exception the earlier ones remain forgotten.
+    stay in the database, so that no epoch is granted twice. It gets new operation IDs, so the next
+    run repeats the steps of `leasekit.sql.record_once`. The names are processed in order, so after
+    an exception the earlier ones remain forgotten.
 
     Args:
         *names: Names that are done, given up or cancelled.

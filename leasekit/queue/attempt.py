@@ -12,10 +12,11 @@ from typing import Final
 from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient, retry_briefly
 from leasekit.errors import Taken
-from leasekit.lease.block import Held, LeasedBlock, open_output
+from leasekit.lease.block import Held, Holder, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
+from leasekit.lease.shared_session import SharedSession
 from leasekit.queue import transitions, values
 from leasekit.queue.names import quoted
 from leasekit.queue.outcomes import (
@@ -86,14 +87,14 @@ class Attempt:
         """Keep the lease until the outcome is about to be recorded, or the worker closes."""
         self._scheduler.add(self._keeper)
 
-    def start(self) -> AttemptOutcome | None:
+    def start(self, session: SharedSession) -> AttemptOutcome | None:
         """Set up the payload and the output. Return an outcome if the handler must not run."""
         try:
             must_skip = self._is_directory_of_jobs()
             if not must_skip:
                 payload = values.decode("the payload", self._claim.payload)
                 self._set_up_output()
-                self.held = self._block.start(self._cleanup)
+                self.held = self._block.start(Holder(self._keeper, session, "job"), self._cleanup)
                 self.held.payload = payload
                 self.held.attempt = self._claim.job.attempts
         except Exception as error:
@@ -124,6 +125,7 @@ class Attempt:
         A handler that saw `held.lost` may have returned early, so its return is not a success. If
         the event is set later, while the worker is busy, the lease alone decides.
         """
+        self._block.end()
         if reason := self._cancellation.reason:
             if isinstance(outcome, JobResult):
                 outcome = Failure.from_exception(reason)

@@ -95,7 +95,7 @@ class ResultPoller:
     def _read_version(self, version: int) -> list[Row]:
         if version == schema.NO_QUEUE:
             return []
-        self._is_current_version = version == schema.VERSION
+        self._is_current_version = version > schema.OLD_VERSION
         query = schema.for_version(sql.GET_RESULT, version), {"name": self._name}
         return self.backend.read(query).results[0]
 

@@ -2,16 +2,21 @@
 
     Version   Written by        Jobs are in      Version is recorded in
     1         before 0.12.0     leases_job       nothing
-    2         0.12.0 or later   leases_queue     leases_schema
+    2         0.12.0            leases_queue     leases_schema
+    3         0.13.0 or later   leases_queue     leases_schema
 
 Releases before 0.12.0 check no version, and would run jobs without their payloads. Version 2
 therefore keeps a table named `leases_job` that has none of their columns. Each of their queue
 statements fails on it, even on a connection that was opened before the migration, and they cannot
 create a second queue.
+
+Version 3 adds the tables of `leasekit.queue.operations`. It excludes 0.12.0, whose `forget` would
+keep a name's operation IDs, so that the next job of that name would skip its steps.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Collection
 from typing import Final, Protocol, TypeVar
 
@@ -29,13 +34,16 @@ from leasekit.errors import SchemaTooNew
 
 NO_QUEUE: Final = 0
 OLD_VERSION: Final = 1
-VERSION: Final = 2
+VERSION_WITHOUT_OPERATIONS: Final = 2
+VERSION: Final = 3
 VERSION_TABLE: Final = "leases_schema"
+GENERATION_TABLE: Final = "leases_generation"
 DEFAULT_QUEUE: Final = "default"
 
 LIST_TABLES: Final = f"""
-SELECT name FROM {{tables}}
-WHERE name IN ('lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_TABLE}')
+SELECT name FROM {{tables}} WHERE name IN (
+    'lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_TABLE}', '{GENERATION_TABLE}'
+)
 """
 GET_VERSION: Final = "SELECT max(version) FROM leases_schema"
 
@@ -81,17 +89,42 @@ _MIGRATE_POSTGRES: Final = (
     "ALTER TABLE leases_queue DROP CONSTRAINT leases_job_state_check",
     f"ALTER TABLE leases_queue ADD {_STATE_CHECK}, ADD {', ADD '.join(_NEW_COLUMNS)}",
 )
-_COMPLETE_SCHEMA: Final = (
+_COMPLETE_VERSION_2: Final = (
     """
 CREATE INDEX leases_queue_order
 ON leases_queue (state, queue, due DESC, priority DESC, ready_at, number)
 """,
     "CREATE TABLE leases_job (moved_to_leases_queue {integer})",
     "CREATE TABLE leases_schema (version {integer} PRIMARY KEY)",
+)
+_ADD_VERSION_3: Final = (
+    """
+CREATE TABLE leases_installation (
+    only_row {integer} PRIMARY KEY CHECK (only_row = 1),
+    id {text} NOT NULL
+)
+""",
+    "CREATE TABLE leases_generation (name {text} NOT NULL PRIMARY KEY, generation {text} NOT NULL)",
+    "DELETE FROM leases_schema",
     f"INSERT INTO leases_schema VALUES ({VERSION})",
 )
-# A role that could use or dump the queue before the migration needs no further GRANT.
-_GRANT_NEW_TABLES: Final = "GRANT SELECT ON leases_schema, leases_job TO PUBLIC"
+CREATE_INSTALLATION_ID: Final = """
+INSERT INTO leases_installation VALUES (1, {id}) ON CONFLICT (only_row) DO NOTHING
+"""
+# A role that could use or dump the queue before a migration needs no further GRANT.
+_GRANT_VERSION_2: Final = "GRANT SELECT ON leases_schema, leases_job TO PUBLIC"
+_GRANT_VERSION_3: Final = """
+DO $$ DECLARE item record; BEGIN
+    FOR item IN
+        SELECT privilege_type, grantee
+        FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
+        WHERE oid = 'leases_queue'::regclass
+    LOOP
+        EXECUTE 'GRANT ' || item.privilege_type || ' ON leases_installation, leases_generation TO '
+            || CASE item.grantee WHEN 0 THEN 'PUBLIC' ELSE item.grantee::regrole::text END;
+    END LOOP;
+END $$
+"""
 
 _OLD_QUEUE_AS_NEW: Final = f"""(
 SELECT {_OLD_COLUMNS}, '{DEFAULT_QUEUE}' AS queue, 0 AS priority, 0 AS ready_at,
@@ -116,22 +149,33 @@ def migrate(session: Session) -> None:
     # Another process may have done it in the meantime, so look again under the lock.
     with session.transaction(("{lock_schema}", {}), (LIST_TABLES, {})) as transaction:
         tables = {name for (name,) in transaction.results[-1]}
-        if VERSION_TABLE not in tables:
+        if GENERATION_TABLE not in tables:
             transaction.change_schema(_list_statements(tables, is_server=session.backend.is_server))
+            transaction.execute(CREATE_INSTALLATION_ID, {"id": random_id()})
             return
     read_version(session)  # that process may belong to a later release
 
 
 def _list_statements(tables: Collection[str], *, is_server: bool) -> list[str]:
     """Return the statements that bring a database with these tables to the current version."""
-    if OLD_QUEUE_TABLE in tables:
-        statements = [*(_MIGRATE_POSTGRES if is_server else _MIGRATE_SQLITE)]
-    else:
-        statements = [_CREATE_QUEUE]
-    statements += _COMPLETE_SCHEMA
+    statements: list[str] = []
+    if VERSION_TABLE not in tables:
+        if OLD_QUEUE_TABLE in tables:
+            statements += _MIGRATE_POSTGRES if is_server else _MIGRATE_SQLITE
+        else:
+            statements.append(_CREATE_QUEUE)
+        statements += _COMPLETE_VERSION_2
+        if is_server:
+            statements.append(_GRANT_VERSION_2)
+    statements += _ADD_VERSION_3
     if is_server:
-        statements.append(_GRANT_NEW_TABLES)
+        statements.append(_GRANT_VERSION_3)
     return statements
+
+
+def random_id() -> str:
+    """Return a new installation ID or generation: 128 random bits in hexadecimal."""
+    return os.urandom(16).hex()
 
 
 def read_version(reader: Reader) -> int:
@@ -144,7 +188,7 @@ def version_of(tables: Collection[str], get_recorded: Callable[[], int | None]) 
     """Like `read_version`, given the result of LIST_TABLES and a way to run GET_VERSION."""
     if VERSION_TABLE in tables:
         check_version(get_recorded())
-        return VERSION
+        return VERSION if GENERATION_TABLE in tables else VERSION_WITHOUT_OPERATIONS
     return OLD_VERSION if OLD_QUEUE_TABLE in tables else NO_QUEUE
 
 

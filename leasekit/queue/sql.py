@@ -23,6 +23,7 @@ GET_SINK: Final = "SELECT fence, epoch, seq, value FROM sink WHERE resource = {n
 GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
 """
+IS_LATEST_ATTEMPT: Final = "SELECT 1 FROM leases_queue WHERE name = {name} AND epoch = {epoch}"
 GET_RESULT: Final = """
 SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
@@ -160,22 +161,44 @@ LIST_COMPLETED_PAGE: Final = """
 SELECT resource FROM lease WHERE resource > {after} AND result IS NOT NULL
 AND deadline BETWEEN {earliest} AND {latest} ORDER BY resource LIMIT 10000
 """
-# The epoch and the fence remain, so that no epoch is granted twice.
+# The first statement alone decides which names are finished, and gives them the new `generation`.
+# On PostgreSQL each statement has its own snapshot, so the others could decide differently. The
+# epoch and the fence remain, so that no epoch is granted twice.
+_IS_FORGOTTEN: Final = """
+IN (SELECT name FROM leases_generation WHERE name {in_names} AND generation = {generation})
+"""
 FORGET: Final = (
     """
-UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource {in_names}
+INSERT INTO leases_generation SELECT {each_name}, {generation} {from_names}
+WHERE EXISTS (SELECT 1 FROM lease WHERE resource = {each_name} AND result IS NOT NULL)
+OR EXISTS (
+    SELECT 1 FROM leases_queue AS job
+    WHERE job.name = {each_name} AND state IN ('done', 'given up', 'cancelled') {for_update})
+ON CONFLICT (name) DO UPDATE SET generation = excluded.generation
+""",
+    f"""
+UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource {_IS_FORGOTTEN}
 AND EXISTS (SELECT 1 FROM lease WHERE lease.resource = sink.resource AND result IS NOT NULL)
 """,
-    """
-DELETE FROM leases_queue WHERE name {in_names} AND (
-    state IN ('done', 'given up', 'cancelled')
-    OR EXISTS (SELECT 1 FROM lease WHERE resource = name AND lease.result IS NOT NULL))
-""",
-    """
+    f"DELETE FROM leases_queue WHERE name {_IS_FORGOTTEN}",
+    f"""
 UPDATE lease SET owner = '', deadline = 0, result = NULL
-WHERE resource {in_names} AND result IS NOT NULL
+WHERE resource {_IS_FORGOTTEN} AND result IS NOT NULL
 """,
 )
+
+# ---- Operation IDs. A name that was never forgotten has the empty generation.
+
+GET_INSTALLATION_ID: Final = "SELECT id FROM leases_installation"
+GET_OPERATION_SCOPE: Final = """
+SELECT id, coalesce((SELECT generation FROM leases_generation WHERE name = {name}), '')
+FROM leases_installation
+"""
+# The caller appends a parenthesized list of names.
+LIST_GENERATIONS: Final = """
+SELECT resource, coalesce(generation, ''), result IS NOT NULL
+FROM lease LEFT JOIN leases_generation ON name = resource WHERE resource IN
+"""
 
 # ---- `status`. The parameter `queue` is NULL to select all queues.
 

@@ -258,7 +258,8 @@ class JobStore:
 
     def forget(self, names: Sequence[str]) -> bool:
         """Remove the records of the finished names, and return whether there were any."""
-        return any(self.session.execute_for_names(BulkChange(names, sql.FORGET, {})))
+        change = BulkChange(names, sql.FORGET, {"generation": schema.random_id()})
+        return any(self.session.execute_for_names(change))
 
     def has_claimable_job(self, queue: str, *, grace_ms: int = 0) -> bool:
         """Return whether a job is due and not held. This takes no write lock."""

@@ -17,6 +17,7 @@ from typing import Final, Protocol
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep
 from leasekit.lease.keeper import worker_id
 from leasekit.lease.renewal import RenewalScheduler
+from leasekit.lease.shared_session import SharedSession
 from leasekit.queue import transitions
 from leasekit.queue.attempt import Attempt, AttemptState, given_up_outcome, lost_outcome
 from leasekit.queue.names import quoted
@@ -107,6 +108,7 @@ class Worker:
         )
         self._id = worker_id()
         self._scheduler = RenewalScheduler(settings.backend, settings.ttl_ms)
+        self._shared_session = SharedSession(settings.backend, settings.busy_timeout_seconds)
         self._store: JobStore | None = None
         self._running: list[Attempt] = []  # claimed, and not finished
         self._succeeded: list[Attempt] = []  # finished, but not recorded as done
@@ -182,7 +184,7 @@ class Worker:
         for attempt in attempts:
             if self._is_interrupted:
                 raise _Stopped
-            if outcome := attempt.start():
+            if outcome := attempt.start(self._shared_session):
                 self._running.remove(attempt)
                 self._handle_outcome(attempt.name, outcome)
             else:
@@ -236,6 +238,7 @@ class Worker:
         if self._store is None:
             return
         with closing(self._store), closing(self._scheduler), ExitStack() as cleanup:
+            cleanup.callback(self._shared_session.close)
             if self._settings.output_pattern:
                 cleanup.callback(self._settings.output_pattern.close)
             self._flush()
@@ -273,6 +276,7 @@ class Worker:
         if self._store is None:
             backend, timeout = self._settings.backend, self._settings.busy_timeout_seconds
             self._store = self.retry.call(lambda: JobStore(backend.session(timeout)))
+            self._shared_session.owner_session = self._store.session
         return self._store
 
     def _count_free_slots(self) -> int:

@@ -17,7 +17,7 @@ LAYERS = (
     ("files",),
     ("lease.block", "lease.hold"),
     ("files.edit", "queue"),
-    ("coroutines", "cli", "__main__"),
+    ("coroutines", "sql", "cli", "__main__"),
     ("holding", "drivers", "etcd_client"),  # compatibility aliases
 )
 
@@ -60,9 +60,10 @@ class ImportTest(unittest.TestCase):
         for script in "run_experiment", "test_leases":  # each imports itself by name
             self.assert_imports_only(PROJECT_ROOT / f"{script}.py", "leases", script)
 
-    def test_packages_need_no_third_party_code_except_the_driver(self):
+    def test_packages_need_no_third_party_code_except_the_drivers(self):
         for path in source_files("leasekit"):
-            self.assert_imports_only(path, "leases", "leasekit", "psycopg")
+            frameworks = ("django", "sqlalchemy") if path.parent.name == "adapters" else ()
+            self.assert_imports_only(path, "leases", "leasekit", "psycopg", *frameworks)
         for path in source_files("experiment"):
             self.assert_imports_only(path, "leases", "run_experiment", "experiment")
 

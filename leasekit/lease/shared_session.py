@@ -1,0 +1,109 @@
+"""Let the user's threads and tasks query the lease database without a connection each."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+from leasekit.backends.base import Backend, Session
+from leasekit.backends.retry import retry_briefly
+from leasekit.lease.threads import start_with_signals_blocked
+
+if TYPE_CHECKING:  # slow to import
+    from concurrent.futures import Future
+
+_Result = TypeVar("_Result")
+
+
+class SharedSession:
+    """Runs database calls for the work of one `hold` or queue worker.
+
+    A session belongs to the thread that opened it. Calls from other threads therefore take turns on
+    one background thread, which starts with the first such call and keeps its session open.
+
+    Attributes:
+        owner_session: The session of the thread that acquires the leases, once it is open.
+    """
+
+    def __init__(
+        self, backend: Backend, timeout_seconds: float, owner_session: Session | None = None
+    ) -> None:
+        self.backend = backend
+        self.owner_session = owner_session
+        self._timeout_seconds = timeout_seconds
+        self._changed = threading.Condition()  # protects the next three attributes
+        self._tasks: deque[Callable[[], None]] = deque()
+        self._thread: threading.Thread | None = None
+        self._is_closed = False
+        self._session: Session | None = None  # the background thread's
+
+    def call(self, operation: Callable[[Session], _Result]) -> _Result:
+        """Call `operation` with a session, and return its result. It must be safe to repeat."""
+        session = self.owner_session
+        if session and session.is_usable():
+            return retry_briefly(partial(operation, session), self._timeout_seconds)
+        return self.submit(operation).result()
+
+    def submit(self, operation: Callable[[Session], _Result]) -> Future[_Result]:
+        """Like `call`, but always use the background thread, and do not wait."""
+        from concurrent.futures import Future  # slow to import
+
+        future: Future[_Result] = Future()
+        with self._changed:
+            if self._thread is None:
+                thread = threading.Thread(target=self._run, name="leasekit-session", daemon=True)
+                start_with_signals_blocked(thread)
+                self._thread = thread
+            self._tasks.append(partial(self._resolve, future, operation))
+            self._changed.notify()
+        return future
+
+    def close(self) -> None:
+        """Wait for the submitted calls, and stop the thread. A later call starts it once more."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify()
+            thread = self._thread
+        if thread:
+            thread.join()
+
+    def _run(self) -> None:
+        while task := self._wait_for_task():
+            task()
+
+    def _wait_for_task(self) -> Callable[[], None] | None:
+        """Return the next task. Once closed and idle, close the session and return None."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._tasks or self._is_closed)
+            if self._tasks:
+                return self._tasks.popleft()
+            self._close_session()
+            self._thread = None
+            return None
+
+    def _resolve(self, future: Future[_Result], operation: Callable[[Session], _Result]) -> None:
+        if not future.set_running_or_notify_cancel():
+            return
+        try:
+            result = retry_briefly(lambda: operation(self._open_session()), self._timeout_seconds)
+        except BaseException as error:
+            future.set_exception(error)
+        else:
+            future.set_result(result)
+
+    def _open_session(self) -> Session:
+        if self._session and not self._session.is_usable():  # the SQLite file was replaced
+            self._close_session()
+        if self._session is None:
+            self._session = self.backend.session(self._timeout_seconds)
+        return self._session
+
+    def _close_session(self) -> None:
+        session, self._session = self._session, None
+        if session:
+            with suppress(Exception):
+                session.close()

@@ -1,0 +1,150 @@
+"""Fence the transactions of the application's own database, and run a step of a job only once.
+
+    from leasekit.sql import create_tables, fence, record_once, seal
+
+    create_tables(session)  # once, at set-up
+    with hold("import/2026-12-24", once=True) as held:  # or in a queue job
+        seal(session, held)
+        with session.begin():
+            fence(session, held)
+            if record_once(session, held, "rows"):
+                session.add_all(rows)
+
+The application's database is SQLite 3.35 or later, or PostgreSQL. It need not be the lease
+database, and cannot be the same SQLite file. Each function takes one of these as `connection`:
+
+- A `sqlite3.Connection` or a `psycopg.Connection`. The latter must not be in pipeline mode.
+- A SQLAlchemy 2 `Connection`, `Session` or `scoped_session` that uses `sqlite3`, psycopg or
+  psycopg2. For a session with several binds, only the default bind is used.
+- `django.db.connection`, or an item of `django.db.connections`, in Django 4.2 or later.
+
+Any other object raises `TypeError`, and any other database engine raises `ValueError`. Errors from
+the application's database, such as serialization failures, propagate as the driver's own
+exceptions. `leasekit.sql.coroutines` has the same functions for asynchronous connections.
+"""
+
+from __future__ import annotations
+
+import os
+from datetime import timedelta
+
+from leasekit.lease.block import Held
+from leasekit.sql import protocol, pruning
+from leasekit.sql.adapters import adapt
+from leasekit.sql.adapters.base import run_synchronously
+from leasekit.sql.statements import DDL
+
+__all__ = ["DDL", "create_tables", "fence", "prune", "record_once", "seal"]
+
+
+def create_tables(connection: object) -> None:
+    """Create the tables `leases_fence` and `leases_operation`, unless they exist.
+
+    Several processes can call this function at once. If a transaction is open, the tables are
+    created in it, and the caller must commit. Otherwise, the function commits.
+
+    Args:
+        connection: A connection or session of the application's database.
+    """
+    run_synchronously(protocol.create_tables(adapt(connection, is_async=False)))
+
+
+def fence(connection: object, held: Held) -> None:
+    """Admit the current transaction only if this worker still holds its lease.
+
+    Call this function first in the transaction, outside any savepoint, and commit before the block
+    or handler ends. It locks the name's row in `leases_fence` until the transaction ends, and then
+    confirms the lease. The transaction can still commit after a later takeover or `cancel`, but
+    always before the successor's first fenced transaction.
+
+    If the function raises an exception, it first rolls the transaction back or marks it as failed.
+    Writes that the caller makes after catching the exception can commit without a fence.
+
+    Args:
+        connection: A connection or session of the application's database.
+        held: What the `hold` block or the queue's handler received. Any thread can use it.
+
+    Raises:
+        LeaseLost: Another worker took over, or the block or handler has ended. A lease that expired
+            without a takeover is claimed again instead.
+        Cancelled: `cancel` revoked the lease. A subclass of `LeaseLost`.
+        Superseded: Another holder has fenced this database since this one's first call, although
+            the lease database confirms the lease. A subclass of `LeaseLost`.
+        TimeoutError: The work has run longer than its `limit`.
+        ValueError: The connection is in autocommit mode, its SQLite file is the lease database, or
+            `held` did not come from `hold` or `work`.
+        RuntimeError: The caller is a forked child of the process that holds the lease.
+        ServerError: The lease database is unavailable. On SQLite, the exception is `sqlite3.Error`.
+    """
+    run_synchronously(protocol.fence(adapt(connection, is_async=False), held))
+
+
+def seal(connection: object, held: Held) -> None:
+    """Commit `fence` in an otherwise empty transaction, with the same exceptions.
+
+    Call this function at the start of the work. When it returns, no earlier holder can commit
+    another fenced transaction, so the work can safely read outside a fenced transaction. It also
+    keeps this worker from overwriting a successor after the lease database is restored.
+
+    Args:
+        connection: A connection or session of the application's database.
+        held: What the `hold` block or the queue's handler received.
+
+    Raises:
+        ValueError: A transaction is already open. A `sqlite3` connection with `autocommit=False`
+            always has one, so that transaction is committed instead.
+    """
+    run_synchronously(protocol.seal(adapt(connection, is_async=False), held))
+
+
+def record_once(connection: object, held: Held, step: str) -> bool:
+    """Record a step in the current transaction, and return whether the caller should perform it.
+
+    Call `fence` first, and make the step's writes in the same transaction. They then take effect
+    once, however many attempts the job needs. The step's operation ID is the same in every attempt
+    and after `retry`, and changes after `forget`.
+
+    The first call of a hold creates or migrates the queue's tables in the lease database if
+    necessary. An exception ends the transaction as in `fence`, whose exceptions can also occur.
+
+    Args:
+        connection: The connection or session that was given to `fence`.
+        held: What a `hold` block with `once=True` or the queue's handler received.
+        step: Identifies the step within the job, such as `f"order/{order.id}"`. It must be the same
+            in every attempt, and must not be empty or contain NUL.
+
+    Returns:
+        False if any attempt has committed this step, including the current one, and otherwise True.
+
+    Raises:
+        ValueError: The step was already used in this transaction, `fence` was not called, or the
+            hold does not have `once=True`.
+    """
+    return run_synchronously(protocol.record_once(adapt(connection, is_async=False), held, step))
+
+
+def prune(
+    connection: object, *, before: float | timedelta, db: str | os.PathLike[str] | None = None
+) -> int:
+    """Delete old rows of `record_once` whose work is done or was forgotten.
+
+    The rows of work that can still run are kept at any age, including those of jobs that were given
+    up or cancelled. So are the rows that belong to another lease database, and all fence rows.
+
+    The function commits after every 500 rows. If a transaction is open, it uses that one instead,
+    and the caller must commit.
+
+    Args:
+        connection: A connection or session of the application's database.
+        before: Delete only rows that were recorded at least this many seconds ago. Restoring a
+            backup of the lease database can run finished work again, so choose more than the age of
+            your oldest backup plus the time that a job can take to finish.
+        db: Path or URL of the lease database. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The number of rows that were deleted.
+
+    Raises:
+        FileNotFoundError: The lease database does not exist or, on PostgreSQL, has no lease tables.
+    """
+    return run_synchronously(pruning.prune(adapt(connection, is_async=False), before, db))

@@ -1,0 +1,105 @@
+"""What the protocol needs from a driver or a framework."""
+
+from __future__ import annotations
+
+import sqlite3
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, TypeVar
+
+from leasekit.backends.base import Dialect, Parameters, Row
+
+ENGINES: Final = "sqlite", "postgresql"
+MIN_SQLITE_VERSION: Final = 3, 35  # for RETURNING
+COLON_PARAMETERS: Final = Dialect(parameter_format=":{}")
+PERCENT_PARAMETERS: Final = Dialect(parameter_format="%({})s")
+LIBPQ_IN_TRANSACTION: Final = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR
+
+_Result = TypeVar("_Result")
+
+
+class DriverConnection(NamedTuple):
+    """What the driver itself reports about a connection."""
+
+    identity: int
+    is_in_transaction: bool
+    server: Hashable = None  # differs between PostgreSQL servers
+
+
+class Adapter(ABC):
+    """One of the application's connections or sessions. The methods use only public APIs.
+
+    Attributes:
+        engine: One of ENGINES.
+        is_async: Whether the methods must run on an event loop. Otherwise they never suspend.
+    """
+
+    is_async = False
+
+    def __init__(self, engine: str) -> None:
+        if engine not in ENGINES:
+            raise ValueError(f"leasekit.sql supports only SQLite and PostgreSQL, not {engine!r}")
+        if engine == "sqlite" and sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
+            raise ValueError(
+                f"leasekit.sql requires SQLite 3.35 or later, not {sqlite3.sqlite_version}"
+            )
+        self.engine = engine
+
+    @abstractmethod
+    async def execute(self, template: str, parameters: Parameters) -> list[Row]:
+        """Run a statement from `leasekit.sql.statements`, and return its rows, if any."""
+
+    @abstractmethod
+    async def describe_connection(self) -> DriverConnection:
+        """Ask the driver, because a framework can report a transaction in autocommit mode."""
+
+    @abstractmethod
+    def has_transaction(self) -> bool:
+        """Return whether the caller has begun a transaction, which is then the caller's to end."""
+
+    @abstractmethod
+    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Begin a transaction, run `operation` and commit. Roll back after an exception."""
+
+    @abstractmethod
+    async def abort(self) -> None:
+        """Roll back the caller's transaction or, where that is not allowed, mark it as failed."""
+
+    async def join_or_commit(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Run `operation` in the caller's transaction, or else in one of its own."""
+        if self.has_transaction():
+            return await operation()
+        return await self.run_in_transaction(operation)
+
+    async def abort_on_error(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Run `operation`. If it fails, make sure that the transaction does not commit."""
+        try:
+            return await operation()
+        except Exception:
+            with suppress(Exception):  # the connection is broken, or `abort` fails on purpose
+                await self.abort()
+            raise
+
+
+def describe_libpq(connection: Any) -> DriverConnection:
+    """Describe a connection of psycopg or psycopg2."""
+    info = connection.info
+    is_in_transaction = info.transaction_status in LIBPQ_IN_TRANSACTION
+    return DriverConnection(id(connection), is_in_transaction, (info.host, info.port))
+
+
+def describe_sqlite(connection: Any) -> DriverConnection:
+    """Describe a connection of sqlite3 or aiosqlite."""
+    return DriverConnection(id(connection), connection.in_transaction)
+
+
+def run_synchronously(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
+    """Return the result of a coroutine that never suspends. This needs no event loop."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        result: _Result = stop.value
+        return result
+    coroutine.close()
+    raise RuntimeError("a synchronous adapter tried to wait on an event loop")

@@ -1,0 +1,100 @@
+"""The adapters for psycopg 3.
+
+They create their own cursors, because the connection's factories can change the row type and the
+placeholder style. A client-side cursor prepares no statement, so it also works through a pooler.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, TypeVar
+
+import psycopg
+from psycopg.rows import tuple_row
+
+from leasekit.backends.base import Parameters, Row
+from leasekit.sql.adapters.base import PERCENT_PARAMETERS, Adapter, DriverConnection, describe_libpq
+
+# psycopg forbids `rollback` inside a `transaction` block. An error makes the server refuse the rest
+# of the transaction instead.
+FAIL_TRANSACTION: Final = "DO $$ BEGIN RAISE 'leasekit.sql rejected this transaction'; END $$"
+
+_Result = TypeVar("_Result")
+
+
+class PsycopgAdapter(Adapter):
+    """Adapts a `psycopg.Connection`."""
+
+    def __init__(self, connection: psycopg.Connection[Any]) -> None:
+        super().__init__("postgresql")
+        _refuse_pipeline(connection.info)
+        self._connection = connection
+
+    async def execute(self, template: str, parameters: Parameters) -> list[Row]:
+        """Run a statement."""
+        with psycopg.ClientCursor(self._connection, row_factory=tuple_row) as cursor:
+            cursor.execute(template.format_map(PERCENT_PARAMETERS), parameters)
+            return cursor.fetchall() if cursor.description else []
+
+    async def describe_connection(self) -> DriverConnection:
+        """Describe the connection."""
+        return describe_libpq(self._connection)
+
+    def has_transaction(self) -> bool:
+        """Return whether a transaction is open."""
+        return describe_libpq(self._connection).is_in_transaction
+
+    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Run `operation` in a `transaction` block."""
+        with self._connection.transaction():
+            return await operation()
+
+    async def abort(self) -> None:
+        """Roll back, or make the transaction fail."""
+        try:
+            self._connection.rollback()
+        except psycopg.ProgrammingError:
+            await self.execute(FAIL_TRANSACTION, {})
+
+
+class AsyncPsycopgAdapter(Adapter):
+    """Adapts a `psycopg.AsyncConnection`."""
+
+    is_async = True
+
+    def __init__(self, connection: psycopg.AsyncConnection[Any]) -> None:
+        super().__init__("postgresql")
+        _refuse_pipeline(connection.info)
+        self._connection = connection
+
+    async def execute(self, template: str, parameters: Parameters) -> list[Row]:
+        """Run a statement."""
+        async with psycopg.AsyncClientCursor(self._connection, row_factory=tuple_row) as cursor:
+            await cursor.execute(template.format_map(PERCENT_PARAMETERS), parameters)
+            return await cursor.fetchall() if cursor.description else []
+
+    async def describe_connection(self) -> DriverConnection:
+        """Describe the connection."""
+        return describe_libpq(self._connection)
+
+    def has_transaction(self) -> bool:
+        """Return whether a transaction is open."""
+        return describe_libpq(self._connection).is_in_transaction
+
+    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Run `operation` in a `transaction` block."""
+        async with self._connection.transaction():
+            return await operation()
+
+    async def abort(self) -> None:
+        """Roll back, or make the transaction fail."""
+        try:
+            await self._connection.rollback()
+        except psycopg.ProgrammingError:
+            await self.execute(FAIL_TRANSACTION, {})
+
+
+def _refuse_pipeline(info: psycopg.ConnectionInfo) -> None:
+    """In pipeline mode, the driver does not know whether a transaction is open."""
+    if info.pipeline_status:
+        raise ValueError("leasekit.sql cannot be called in psycopg's pipeline mode")

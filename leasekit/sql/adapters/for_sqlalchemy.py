@@ -1,0 +1,98 @@
+"""The adapter for SQLAlchemy 2: connections and sessions, synchronous or not."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, TypeVar
+
+from sqlalchemy import Connection, text
+from sqlalchemy.orm import Session
+
+from leasekit.backends.base import Parameters, Row
+from leasekit.sql.adapters.base import (
+    COLON_PARAMETERS,
+    Adapter,
+    DriverConnection,
+    describe_libpq,
+    describe_sqlite,
+)
+
+DRIVERS: Final = "pysqlite", "aiosqlite", "psycopg", "psycopg2", "asyncpg"
+
+_Result = TypeVar("_Result")
+RunSync = Callable[[Callable[[Any], Any]], Awaitable[Any]]
+
+
+class SQLAlchemyAdapter(Adapter):
+    """Adapts a `Connection` or a `Session`.
+
+    Args:
+        target: The connection or session. For an asynchronous one, the object that it wraps.
+        run_sync: The `run_sync` method of an `AsyncConnection` or `AsyncSession`.
+    """
+
+    def __init__(self, target: Connection | Session, run_sync: RunSync | None = None) -> None:
+        dialect = (target.get_bind() if isinstance(target, Session) else target).dialect
+        super().__init__(dialect.name)
+        if dialect.driver not in DRIVERS:
+            raise ValueError(
+                f"leasekit.sql does not support the driver {dialect.driver!r}; "
+                f"use one of {', '.join(DRIVERS)}"
+            )
+        self.is_async = run_sync is not None
+        self._target = target
+        self._run_sync = run_sync
+
+    async def execute(self, template: str, parameters: Parameters) -> list[Row]:
+        """Run a statement on the connection, so that a session does not flush first."""
+
+        def execute() -> list[Row]:
+            statement = text(template.format_map(COLON_PARAMETERS))
+            result = self._connection().execute(statement, parameters)
+            return [tuple(row) for row in result] if result.returns_rows else []
+
+        return await self._call(execute)
+
+    async def describe_connection(self) -> DriverConnection:
+        """Describe the driver's connection. SQLAlchemy reports a transaction under AUTOCOMMIT."""
+
+        def describe() -> DriverConnection:
+            connection = self._connection()
+            driver: Any = connection.connection.driver_connection
+            if self.engine == "sqlite":
+                return describe_sqlite(driver)
+            if connection.dialect.driver == "asyncpg":  # it does not expose the server's address
+                pool = connection.engine.pool
+                return DriverConnection(id(driver), driver.is_in_transaction(), pool)
+            return describe_libpq(driver)
+
+        return await self._call(describe)
+
+    def has_transaction(self) -> bool:
+        """Return whether SQLAlchemy has begun a transaction."""
+        return self._target.in_transaction()
+
+    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Run `operation` and commit."""
+        await self._call(self._target.begin)
+        try:
+            result = await operation()
+            await self._call(self._target.commit)
+        except BaseException:
+            await self.abort()
+            raise
+        return result
+
+    async def abort(self) -> None:
+        """Roll back. A `begin` block then refuses further statements."""
+        await self._call(self._target.rollback)
+
+    def _connection(self) -> Connection:
+        return self._target.connection() if isinstance(self._target, Session) else self._target
+
+    async def _call(self, function: Callable[[], _Result]) -> _Result:
+        """Call a function that can use the database."""
+        if self._run_sync is None:
+            return function()
+        result: _Result = await self._run_sync(lambda _: function())
+        return result

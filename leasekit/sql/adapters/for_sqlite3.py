@@ -1,0 +1,69 @@
+"""The adapter for the standard library's `sqlite3`, in each of its transaction modes."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from typing import TypeVar
+
+from leasekit.backends.base import Parameters, Row
+from leasekit.sql.adapters.base import COLON_PARAMETERS, Adapter, DriverConnection, describe_sqlite
+
+_Result = TypeVar("_Result")
+
+
+class SQLiteAdapter(Adapter):
+    """Adapts a `sqlite3.Connection`."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        super().__init__("sqlite")
+        self._connection = connection
+        # Since Python 3.12. With False, a transaction is always open. With True, the connection's
+        # `commit` and `rollback` methods do nothing.
+        self._autocommit: object = getattr(connection, "autocommit", None)
+
+    async def execute(self, template: str, parameters: Parameters) -> list[Row]:
+        """Run a statement, and return plain tuples whatever the connection's factories are."""
+        text_factory = self._connection.text_factory
+        self._connection.text_factory = _decode
+        try:
+            with closing(self._connection.cursor()) as cursor:
+                cursor.row_factory = None
+                return cursor.execute(template.format_map(COLON_PARAMETERS), parameters).fetchall()
+        finally:
+            self._connection.text_factory = text_factory
+
+    async def describe_connection(self) -> DriverConnection:
+        """Describe the connection."""
+        return describe_sqlite(self._connection)
+
+    def has_transaction(self) -> bool:
+        """Return whether a transaction is open, unless one always is."""
+        return self._connection.in_transaction and self._autocommit is not False
+
+    async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Run `operation` and commit."""
+        if not self._connection.in_transaction:
+            self._connection.execute("BEGIN")
+        try:
+            result = await operation()
+            if self._autocommit is True:
+                self._connection.execute("COMMIT")
+            else:
+                self._connection.commit()
+        except BaseException:
+            await self.abort()
+            raise
+        return result
+
+    async def abort(self) -> None:
+        """Roll back."""
+        if self._autocommit is not True:
+            self._connection.rollback()
+        elif self._connection.in_transaction:
+            self._connection.execute("ROLLBACK")
+
+
+def _decode(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")  # the database's path need not be valid UTF-8

@@ -1,0 +1,84 @@
+"""Versions of the functions of `leasekit.sql` for asyncio.
+
+    from leasekit.sql.coroutines import fence, record_once
+
+    async with session.begin():
+        await fence(session, held)
+        if await record_once(session, held, "rows"):
+            session.add_all(rows)
+
+`connection` is a `psycopg.AsyncConnection`, or a SQLAlchemy `AsyncConnection`, `AsyncSession` or
+`async_scoped_session` that uses psycopg, asyncpg or aiosqlite. The behaviour and the exceptions are
+those of the synchronous functions. Calls to the lease database run in a thread, so they do not
+block the event loop. After a cancellation, the caller must roll back, as `async with` does.
+"""
+
+from __future__ import annotations
+
+import os
+from datetime import timedelta
+
+from leasekit.lease.block import Held
+from leasekit.sql import protocol, pruning
+from leasekit.sql.adapters import adapt
+
+__all__ = ["create_tables", "fence", "prune", "record_once", "seal"]
+
+
+async def create_tables(connection: object) -> None:
+    """Create the tables `leases_fence` and `leases_operation`, unless they exist.
+
+    Args:
+        connection: A connection or session of the application's database.
+    """
+    await protocol.create_tables(adapt(connection, is_async=True))
+
+
+async def fence(connection: object, held: Held) -> None:
+    """Admit the current transaction only if this worker still holds its lease.
+
+    Args:
+        connection: A connection or session of the application's database.
+        held: What the `hold` block or the queue's handler received.
+    """
+    await protocol.fence(adapt(connection, is_async=True), held)
+
+
+async def seal(connection: object, held: Held) -> None:
+    """Commit `fence` in an otherwise empty transaction.
+
+    Args:
+        connection: A connection or session of the application's database.
+        held: What the `hold` block or the queue's handler received.
+    """
+    await protocol.seal(adapt(connection, is_async=True), held)
+
+
+async def record_once(connection: object, held: Held, step: str) -> bool:
+    """Record a step in the current transaction, and return whether the caller should perform it.
+
+    Args:
+        connection: The connection or session that was given to `fence`.
+        held: What a `hold` block with `once=True` or the queue's handler received.
+        step: Identifies the step within the job.
+
+    Returns:
+        False if any attempt has committed this step, and otherwise True.
+    """
+    return await protocol.record_once(adapt(connection, is_async=True), held, step)
+
+
+async def prune(
+    connection: object, *, before: float | timedelta, db: str | os.PathLike[str] | None = None
+) -> int:
+    """Delete old rows of `record_once` whose work is done or was forgotten.
+
+    Args:
+        connection: A connection or session of the application's database.
+        before: Delete only rows that were recorded at least this many seconds ago.
+        db: Path or URL of the lease database. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The number of rows that were deleted.
+    """
+    return await pruning.prune(adapt(connection, is_async=True), before, db)

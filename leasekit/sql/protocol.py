@@ -1,0 +1,196 @@
+"""The fencing protocol: lock the name's fence row, confirm the lease, and let the caller commit.
+
+The order matters. A successor confirms its own lease under the same lock, so it cannot write until
+this transaction has ended. A worker that confirmed first could be paused before it locks, and would
+then write after its successor.
+
+The functions are coroutines so that one implementation serves all drivers. With a synchronous
+adapter they never suspend; see `run_synchronously`.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TypeVar
+
+from leasekit.backends.base import Backend, Parameters, Session, clock
+from leasekit.backends.sqlite import connect
+from leasekit.errors import Superseded
+from leasekit.lease.block import Held, Holder, holder_of
+from leasekit.queue.operations import OperationScope, read_scope
+from leasekit.queue.sql import IS_LATEST_ATTEMPT
+from leasekit.sql import statements
+from leasekit.sql.adapters.base import Adapter
+from leasekit.sql.state import FencedTransaction, state_of
+from leases import LeaseLost, check_name
+
+_Result = TypeVar("_Result")
+
+
+async def create_tables(adapter: Adapter) -> None:
+    """Implement `leasekit.sql.create_tables`."""
+
+    async def create() -> None:
+        for statement in statements.CREATE_TABLES[adapter.engine]:
+            await adapter.execute(statement, {})
+
+    await adapter.join_or_commit(create)
+
+
+async def seal(adapter: Adapter, held: Held) -> None:
+    """Implement `leasekit.sql.seal`."""
+    if adapter.has_transaction():
+        raise ValueError("seal commits a transaction of its own; first end the one that is open")
+    await adapter.run_in_transaction(partial(fence, adapter, held))
+
+
+async def fence(adapter: Adapter, held: Held) -> None:
+    """Implement `leasekit.sql.fence`."""
+    await adapter.abort_on_error(partial(_fence, adapter, held))
+
+
+async def _fence(adapter: Adapter, held: Held) -> None:
+    holder = holder_of(held)
+    _check_is_running(holder)
+    state = state_of(holder)
+
+    ((token, location, transaction_id),) = await adapter.execute(
+        statements.LOCK_FENCE[adapter.engine], {"name": held.name}
+    )
+    connection = await adapter.describe_connection()
+    if not connection.is_in_transaction:
+        raise ValueError("fence requires a transaction, but the connection is in autocommit mode")
+    file = os.fsdecode(location) if adapter.engine == "sqlite" else ""
+    _refuse_lease_database(file, holder.session.backend)
+    database = (connection.server, location) if location else connection.identity  # :memory:
+    first_token = state.first_tokens.setdefault(database, token)
+
+    await _call_lease_database(adapter, holder, partial(_confirm, holder))
+
+    # A lease database that was restored or recreated can confirm a stale worker. Any other holder
+    # that has written since this one's first call is its successor.
+    if token not in (state.token, first_token):
+        error = Superseded(held.name, held.epoch, holder.keeper.lease.epoch)
+        holder.keeper.abandon(error)
+        raise error
+    if token != state.token:
+        await adapter.execute(statements.SET_TOKEN, {"name": held.name, "token": state.token})
+
+    previous = state.transactions.get(connection.identity)
+    if previous is None or transaction_id is None or transaction_id != previous.id:
+        state.transactions[connection.identity] = FencedTransaction(transaction_id, file)
+
+
+async def record_once(adapter: Adapter, held: Held, step: str) -> bool:
+    """Implement `leasekit.sql.record_once`."""
+    return await adapter.abort_on_error(partial(_record_once, adapter, held, step))
+
+
+async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:
+    holder = holder_of(held)
+    check_name("step", step)
+    if holder.kind == "recurring":
+        raise ValueError(
+            "record_once requires a queue job or a hold with once=True, "
+            f"because every later run of {held.name!r} would skip the step"
+        )
+    _check_is_running(holder)
+    state = state_of(holder)
+    connection = await adapter.describe_connection()
+    transaction = state.transactions.get(connection.identity)
+    # Check before the insert. In autocommit mode, it would record the step without its writes.
+    if transaction is None or not connection.is_in_transaction:
+        raise _not_fenced_error()
+
+    if state.scope is None:
+        state.scope = await _call_lease_database(adapter, holder, partial(_read_scope, holder))
+    operation_id = state.scope.operation_id(step)
+    inserted = await adapter.execute(
+        statements.INSERT_OPERATION[adapter.engine],
+        {**state.scope._asdict(), "id": operation_id, "step": step, "now": clock()},
+    )
+    if inserted:  # possibly for the second time, after a rollback to a savepoint
+        if inserted[0][0] != transaction.id:
+            raise _not_fenced_error()
+        state.inserted_steps.add(step)
+    elif step in transaction.steps or (
+        step in state.inserted_steps and _is_uncommitted(transaction.file, operation_id)
+    ):
+        raise ValueError(
+            f"step {step!r} was already used in this transaction; give each item its own step"
+        )
+    transaction.steps.add(step)
+    return bool(inserted)
+
+
+def _not_fenced_error() -> ValueError:
+    return ValueError("record_once must follow a call of fence in the same transaction")
+
+
+def _check_is_running(holder: Holder) -> None:
+    """Raise an exception if this process already knows that the work must not write."""
+    holder.keeper.cancellation.raise_if_cancelled()
+    if holder.has_ended:
+        raise holder.keeper.describe_end()
+
+
+def _refuse_lease_database(file: str, backend: Backend) -> None:
+    """Raise ValueError if an application's SQLite file is also the lease database."""
+    with suppress(FileNotFoundError):
+        if file and not backend.is_server and os.path.samefile(file, backend.address):
+            raise ValueError(
+                f"cannot fence {file!r}: it is the lease database, so a long transaction would "
+                "block its own lease renewal; use separate files, or LeaseTable.guard"
+            )
+
+
+def _is_uncommitted(file: str, operation_id: str) -> bool:
+    """Return whether an operation that the caller can see is invisible to other connections.
+
+    SQLite has no transaction IDs, so only this shows that a second `fence` call was made in the
+    same transaction. The result is False for PostgreSQL, and for a file that cannot be read.
+    """
+    if file:
+        with suppress(sqlite3.Error), connect(file, "mode=ro") as other:
+            other.execute("PRAGMA busy_timeout = 0")  # the caller itself may have the lock
+            return not other.execute(statements.HAS_OPERATION, [operation_id]).fetchall()
+    return False
+
+
+# ---- Calls to the lease database
+
+
+async def _call_lease_database(
+    adapter: Adapter, holder: Holder, operation: Callable[[Session], _Result]
+) -> _Result:
+    if not adapter.is_async:
+        return holder.session.call(operation)
+    import asyncio  # slow to import
+
+    return await asyncio.wrap_future(holder.session.submit(operation))
+
+
+def _confirm(holder: Holder, session: Session) -> None:
+    """Verify the lease. If it is lost, also stop the work, so that it cannot be completed."""
+    keeper = holder.keeper
+    try:
+        keeper.confirm_while_running(session)
+        # While its lease was expired, a job can have been given up and then forgotten.
+        if holder.kind == "job" and keeper.lease.epoch != keeper.initial_epoch:
+            attempt: Parameters = {"name": keeper.lease.resource, "epoch": keeper.initial_epoch}
+            if not session.read((IS_LATEST_ATTEMPT, attempt)).results[0]:
+                raise keeper.describe_end()
+    except LeaseLost as error:
+        if not holder.has_ended:  # otherwise, the outcome is already being recorded
+            keeper.abandon(error)
+        raise
+
+
+def _read_scope(holder: Holder, session: Session) -> OperationScope:
+    scope = read_scope(session, holder.keeper.lease.resource)
+    _confirm(holder, session)  # a stale worker may have read the generation of a later job
+    return scope

@@ -1,0 +1,57 @@
+"""What one hold or queue attempt remembers between its calls of `fence` and `record_once`."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Hashable
+from dataclasses import dataclass, field
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from leasekit.lease.block import Holder
+from leasekit.queue.operations import OperationScope
+from leases import LARGEST
+
+
+@dataclass
+class FencedTransaction:
+    """The transaction in which `fence` last succeeded on one connection.
+
+    Attributes:
+        id: PostgreSQL's ID of the transaction, or None on SQLite.
+        file: The path of the SQLite database, or the empty string if it is not a file.
+        steps: The steps that `record_once` has been given since.
+    """
+
+    id: int | None
+    file: str
+    steps: set[str] = field(default_factory=set)
+
+
+@dataclass
+class HolderState:
+    """The state of one holder. Its threads can share it, because each has its own connection.
+
+    Attributes:
+        token: Identifies the holder in fence rows. Epochs cannot, because they start again when the
+            lease database is recreated.
+        first_tokens: For each database, the token that the holder's first `fence` call found.
+        transactions: The latest fenced transaction of each driver connection, by its identity.
+        scope: Determines the operation IDs. The first `record_once` call reads it.
+        inserted_steps: The steps for which `record_once` returned True, committed or not.
+    """
+
+    token: int = field(default_factory=lambda: 1 + secrets.randbelow(LARGEST))
+    first_tokens: dict[Hashable, int] = field(default_factory=dict)
+    transactions: dict[int, FencedTransaction] = field(default_factory=dict)
+    scope: OperationScope | None = None
+    inserted_steps: set[str] = field(default_factory=set)
+
+
+_states: Final[WeakKeyDictionary[Holder, HolderState]] = WeakKeyDictionary()
+
+
+def state_of(holder: Holder) -> HolderState:
+    """Return the holder's state, which lives as long as the holder."""
+    # If two threads find none, setdefault gives both the same one.
+    return _states.get(holder) or _states.setdefault(holder, HolderState())

@@ -1,0 +1,78 @@
+"""The tables in the application's database, and the SQL that uses them.
+
+A name in braces is a parameter. Each adapter replaces it with its driver's placeholder.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+DDL: Final = (
+    """\
+CREATE TABLE IF NOT EXISTS leases_fence (
+    name TEXT NOT NULL PRIMARY KEY,
+    token BIGINT NOT NULL
+)""",
+    """\
+CREATE TABLE IF NOT EXISTS leases_operation (
+    id TEXT NOT NULL PRIMARY KEY,
+    installation TEXT NOT NULL,
+    name TEXT NOT NULL,
+    generation TEXT NOT NULL,
+    step TEXT NOT NULL,
+    recorded_at BIGINT NOT NULL
+)""",
+)
+"""The statements that `create_tables` runs, as a tuple of strings, for your own migrations.
+
+They are the same for SQLite and PostgreSQL.
+"""
+
+# On PostgreSQL, concurrent CREATE ... IF NOT EXISTS statements can fail. A single statement keeps
+# its lock even in autocommit mode. The key differs from the one that the lease tables use.
+CREATE_TABLES: Final[Mapping[str, tuple[str, ...]]] = {
+    "sqlite": DDL,
+    "postgresql": (
+        f"DO $$ BEGIN PERFORM pg_advisory_xact_lock(7809632219779426); {'; '.join(DDL)}; END $$",
+    ),
+}
+
+# ---- `fence` and `record_once`
+
+# This must be a real update. If another holder has written since a REPEATABLE READ transaction took
+# its snapshot, an update fails, whereas an advisory lock would succeed. No token changes yet, so
+# the statement is harmless in autocommit mode. A new row has the token 0, which no holder uses.
+_LOCK_FENCE: Final = """
+INSERT INTO leases_fence (name, token) VALUES ({name}, 0)
+ON CONFLICT (name) DO UPDATE SET token = leases_fence.token
+"""
+# Each returns the token, the location of the table, and the transaction's ID. SQLite has no IDs.
+LOCK_FENCE: Final[Mapping[str, str]] = {
+    "sqlite": _LOCK_FENCE
+    + "RETURNING token, (SELECT file FROM pragma_database_list WHERE seq = 0), NULL",
+    "postgresql": _LOCK_FENCE
+    + "RETURNING token, current_database() || '/' || tableoid, txid_current()",
+}
+SET_TOKEN: Final = "UPDATE leases_fence SET token = {token} WHERE name = {name}"
+
+_INSERT_OPERATION: Final = """
+INSERT INTO leases_operation (id, installation, name, generation, step, recorded_at)
+VALUES ({id}, {installation}, {name}, {generation}, {step}, {now})
+ON CONFLICT (id) DO NOTHING
+"""
+# Each returns the transaction's ID, or no row if the operation is already recorded.
+INSERT_OPERATION: Final[Mapping[str, str]] = {
+    "sqlite": _INSERT_OPERATION + "RETURNING NULL",
+    "postgresql": _INSERT_OPERATION + "RETURNING txid_current()",
+}
+HAS_OPERATION: Final = "SELECT 1 FROM leases_operation WHERE id = ?"  # only for `sqlite3`
+
+# ---- `prune`. The caller appends a parenthesized list to the statements that end in IN.
+
+PRUNE_PAGE_SIZE: Final = 500
+LIST_OLD_OPERATIONS: Final = f"""
+SELECT id, name, generation FROM leases_operation
+WHERE id > {{after}} AND installation = {{installation}} AND recorded_at <= {{latest}}
+ORDER BY id LIMIT {PRUNE_PAGE_SIZE}
+"""
+LOCK_FENCES: Final = "UPDATE leases_fence SET token = token WHERE name IN"
+DELETE_OPERATIONS: Final = "DELETE FROM leases_operation WHERE id IN"
