@@ -111,6 +111,8 @@ CREATE TABLE leases_installation (
 CREATE_INSTALLATION_ID: Final = """
 INSERT INTO leases_installation VALUES (1, {id}) ON CONFLICT (only_row) DO NOTHING
 """
+# For any other role this fails first, with a message whose hint says that the owner must migrate.
+_REQUIRE_OWNER: Final = "COMMENT ON TABLE leases_schema IS 'The version of the job queue'"
 # A role that could use or dump the queue before a migration needs no further GRANT.
 _GRANT_VERSION_2: Final = "GRANT SELECT ON leases_schema, leases_job TO PUBLIC"
 _GRANT_VERSION_3: Final = """
@@ -167,10 +169,9 @@ def _list_statements(tables: Collection[str], *, is_server: bool) -> list[str]:
         statements += _COMPLETE_VERSION_2
         if is_server:
             statements.append(_GRANT_VERSION_2)
-    statements += _ADD_VERSION_3
     if is_server:
-        statements.append(_GRANT_VERSION_3)
-    return statements
+        return [*statements, _REQUIRE_OWNER, *_ADD_VERSION_3, _GRANT_VERSION_3]
+    return [*statements, *_ADD_VERSION_3]
 
 
 def random_id() -> str:

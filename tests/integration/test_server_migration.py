@@ -54,6 +54,10 @@ class EarlierReleaseTest(PostgresSchemaTestCase, test_migration.EarlierReleaseTe
     pass
 
 
+class SecondVersionTest(PostgresSchemaTestCase, test_migration.SecondVersionTest):
+    pass
+
+
 class AtomicityTest(PostgresSchemaTestCase, test_migration.AtomicityTest):
     pass
 
@@ -125,13 +129,16 @@ class SlowMigrationTest(PostgresSchemaTestCase):
 class PrivilegeTest(PostgresSchemaTestCase):
     """An application's role can use the tables, but does not own them."""
 
+    queue_table = "leases_job"
+
     def setUp(self) -> None:
         super().setUp()
         self.write_old_queue()
         self.role = f"{self.schema}_role"
         self.execute(
             f"CREATE ROLE {self.role} LOGIN; GRANT USAGE ON SCHEMA {self.schema} TO {self.role};"
-            f"GRANT SELECT, INSERT, UPDATE, DELETE ON lease, sink, leases_job TO {self.role}"
+            "GRANT SELECT, INSERT, UPDATE, DELETE "
+            f"ON lease, sink, {self.queue_table} TO {self.role}"
         )
         self.addCleanup(self.execute, f"DROP OWNED BY {self.role}; DROP ROLE {self.role}")
         self.environment["PGUSER"] = self.role
@@ -156,3 +163,8 @@ class PrivilegeTest(PostgresSchemaTestCase):
             self.assert_fails_in_one_line(*argv, expected="migrate")
         self.assert_succeeds("status")
         self.assertEqual(self.dump(), before)
+
+
+class SecondVersionPrivilegeTest(PrivilegeTest):
+    release = test_migration.SecondVersionTest.release
+    queue_table = "leases_queue"

@@ -242,6 +242,43 @@ class EarlierReleaseTest(ReleaseTest):
     release = "9fd2f36"
 
 
+class SecondVersionTest(SchemaTestCase):
+    """Release 0.12.0 wrote version 2 of the queue, which has no operation IDs."""
+
+    release = "1c0f020"
+
+    def test_every_row_survives_and_the_old_release_is_refused(self) -> None:
+        self.write_old_queue()
+        before = self.dump()
+        for argv in ("status",), ("result", "done"), ("check",):
+            self.assert_succeeds(*argv)
+        self.assertEqual(self.dump(), before)
+
+        self.migrate()
+        after = self.dump()
+        for table in "lease", "sink", "leases_queue":
+            self.assertEqual(after[table], before[table])
+        self.assertEqual((after["leases_schema"], len(after["leases_installation"])), ([(3,)], 1))
+
+        outcomes = json.loads(self.run_old(TRY_OPERATIONS))
+        self.assertIn("forget", outcomes)
+        for operation, outcome in outcomes.items():
+            self.assertIn("schema version 3", outcome, operation)
+        self.assertEqual(self.dump(), after)
+
+    def test_installation_id_of_a_concurrent_migration_is_kept(self) -> None:
+        self.write_old_queue()
+        dumps = []
+
+        def migrate() -> None:
+            self.migrate()
+            dumps.append(self.dump())
+
+        with self.after_version_check(migrate):
+            self.migrate()
+        self.assertEqual([self.dump()], dumps)
+
+
 class AtomicityTest(SchemaTestCase):
     def test_failed_migration_leaves_the_old_queue_whole(self) -> None:
         self.write_old_queue()
