@@ -69,6 +69,7 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     database = (connection.server, location) if location else connection.identity  # :memory:
     first_token = state.first_tokens.setdefault(database, token)
 
+    _check_is_running(holder)  # again, because the wait for the lock can be long
     await _call_lease_database(adapter, holder, partial(_confirm, holder))
 
     # A lease database that was restored or recreated can confirm a stale worker. Any other holder

@@ -1,0 +1,1 @@
+"""Tests of `leasekit.sql` that need only the standard library."""

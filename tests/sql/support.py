@@ -1,0 +1,114 @@
+"""Fixtures for tests of `leasekit.sql`: one interface to the application's database."""
+
+import sqlite3
+from contextlib import closing, contextmanager, suppress
+
+from leasekit import LeaseLost, hold, sql
+from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.queues import QueueTestCase
+
+LONG_TTL_SECONDS = 600  # no renewal happens during a test
+
+
+class Application:
+    """A connection to the application's database. Subclasses adapt it to other drivers."""
+
+    functions = sql
+
+    def __init__(self, connection):
+        self.connection = connection
+
+    def call(self, function, *arguments, **options):
+        """Call a function of `leasekit.sql` on the connection."""
+        return getattr(self.functions, function)(self.connection, *arguments, **options)
+
+    def begin(self):
+        """Return a context manager for one transaction."""
+        return self.connection
+
+    def execute(self, statement):
+        self.connection.execute(statement)
+
+    def insert(self, value):
+        self.execute(f"INSERT INTO item VALUES ('{value}')")
+
+    def write(self, held, value):
+        """Insert a value in a fenced transaction."""
+        with self.begin():
+            self.call("fence", held)
+            self.insert(value)
+
+    def write_once(self, held, step):
+        """Insert the name of a step unless it is recorded, and return whether it was new."""
+        with self.begin():
+            self.call("fence", held)
+            if is_new := self.call("record_once", held, step):
+                self.insert(step)
+        return is_new
+
+
+class SqlTestCase(QueueTestCase):
+    """Provides `app`, whose database has the table `item` and the tables of `leasekit.sql`."""
+
+    def setUp(self):
+        super().setUp()
+        self.app_file = self.folder / "app.db"
+        self.app = self.connect()
+        self.app.call("create_tables")
+        with self.app.begin():
+            self.app.execute("CREATE TABLE item (value text)")
+
+    def connect(self, **options):
+        """Return a new `Application`."""
+        return Application(self.connect_sqlite(self.app_file, **options))
+
+    def connect_sqlite(self, file, **options):
+        options = {"timeout": TIMEOUT_SECONDS, "check_same_thread": False, **options}
+        connection = sqlite3.connect(file, **options)
+        self.addCleanup(connection.close)
+        return connection
+
+    def committed(self, query):
+        """Run a query on a separate connection to the application's database."""
+        with closing(sqlite3.connect(self.app_file, timeout=TIMEOUT_SECONDS)) as connection:
+            return connection.execute(query).fetchall()
+
+    def items(self):
+        return sorted(value for (value,) in self.committed("SELECT value FROM item"))
+
+    def hold(self, name="job", **options):
+        return hold(name, ttl=LONG_TTL_SECONDS, **options)
+
+    @contextmanager
+    def losing_hold(self, name="job", **options):
+        """Hold a lease that must turn out to be lost when the block ends."""
+        with self.assertRaises(LeaseLost), self.hold(name, **options) as held:
+            try:
+                yield held
+            except LeaseLost as error:
+                raise AssertionError("the lease was lost too early") from error
+
+    @contextmanager
+    def failing_hold(self, name="job"):
+        """Hold a lease with `once=True`, and release it without completing the work."""
+        with suppress(InterruptedError), self.hold(name, once=True) as held:
+            yield held
+            raise InterruptedError
+
+    def expire_leases(self):
+        self.execute("UPDATE lease SET deadline = 1 WHERE deadline > 0")
+
+    def run_job(self, handler, **options):
+        """Run a worker, and raise any exception that its handler raised."""
+        errors = []
+
+        def record_error(held):
+            try:
+                handler(held)
+            except Exception as error:
+                errors.append(error)
+
+        given_up = self.work(record_error, attempts=1, ttl=LONG_TTL_SECONDS, **options)
+        if errors:
+            raise errors[0]
+        return given_up

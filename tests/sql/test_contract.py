@@ -1,0 +1,276 @@
+"""What every driver must do. `tests.integration.test_sql_drivers` repeats it for the others."""
+
+import sqlite3
+import sys
+from contextlib import contextmanager, suppress
+from unittest import mock
+
+from leasekit import Cancelled, LeaseLost, cancel
+from tests.sql.support import Application, SqlTestCase
+
+
+class ContractTest(SqlTestCase):
+    def connect_in_autocommit_mode(self):
+        return Application(self.connect_sqlite(self.app_file, isolation_level=None))
+
+    def test_holder_commits_and_its_predecessor_is_rejected(self):
+        with self.losing_hold() as stale:
+            self.app.write(stale, "first")
+            self.expire_leases()
+            with self.hold() as successor:
+                with self.assertRaises(LeaseLost):
+                    self.app.write(stale, "stale")
+                self.app.write(successor, "second")
+        self.assertEqual(self.items(), ["first", "second"])
+
+    def test_rejection_discards_the_transaction_even_if_it_is_caught(self):
+        with self.losing_hold() as held:
+            cancel("job")
+            caught = None
+            with suppress(Exception), self.app.begin():  # a driver may refuse to commit
+                self.app.insert("before the fence")
+                try:
+                    self.app.call("fence", held)
+                except LeaseLost as error:
+                    caught = error
+        self.assertIsInstance(caught, Cancelled)
+        self.assertEqual(self.items(), [])
+        with self.hold() as held:
+            self.app.write(held, "the connection still works")
+        self.assertEqual(self.items(), ["the connection still works"])
+
+    def test_holder_is_admitted_after_its_first_transaction_rolled_back(self):
+        with self.hold() as held:
+            self.app.write(held, "first")
+        with self.failing_hold() as held:
+            with suppress(ZeroDivisionError), self.app.begin():
+                self.app.call("fence", held)
+                self.assertIs(self.app.call("record_once", held, "second"), True)
+                self.app.insert("discarded")
+                raise ZeroDivisionError
+            self.assertIs(self.app.write_once(held, "second"), True)
+        self.assertEqual(self.items(), ["first", "second"])
+
+    def test_autocommit_is_refused_and_records_nothing(self):
+        other = self.connect_in_autocommit_mode()
+        with self.hold(once=True) as held:
+            self.app.call("seal", held)
+            tokens = self.committed("SELECT * FROM leases_fence")
+            with self.assertRaisesRegex(ValueError, "autocommit"):
+                other.call("fence", held)
+            self.assertRaises(ValueError, other.call, "record_once", held, "step")
+            self.assertEqual(self.committed("SELECT * FROM leases_fence"), tokens)
+            self.assertIs(self.app.write_once(held, "step"), True)
+
+    def test_seal_commits(self):
+        tokens = set()
+        for _ in range(2):
+            with self.hold() as held:
+                self.app.call("seal", held)
+                tokens.update(self.committed("SELECT token FROM leases_fence"))
+        self.assertEqual(len(tokens), 2)
+
+    def test_rejected_seal_leaves_no_transaction(self):
+        with self.losing_hold() as held:
+            cancel("job")
+            self.assertRaises(Cancelled, self.app.call, "seal", held)
+        with self.hold() as held:
+            self.connect().call("seal", held)
+            self.app.call("seal", held)
+
+    def test_seal_refuses_an_open_transaction(self):
+        with self.hold() as held, self.app.begin():
+            self.app.insert("pending")
+            self.assertRaises(ValueError, self.app.call, "seal", held)
+            self.assertEqual(self.items(), [])
+
+    def test_committed_step_is_skipped_by_this_attempt_and_later_ones(self):
+        with self.failing_hold() as held:
+            results = [self.app.write_once(held, step) for step in "aab"]
+        with self.failing_hold() as held:
+            results += [self.app.write_once(held, step) for step in "aabc"]
+        self.assertEqual(results, [True, False, True, False, False, False, True])
+        self.assertEqual(self.items(), ["a", "b", "c"])
+
+    def assert_repeated_step_is_refused(self, held, between=lambda: None):
+        with self.assertRaisesRegex(ValueError, "already used"), self.app.begin():
+            self.app.call("fence", held)
+            self.app.call("record_once", held, "step")
+            self.app.insert("discarded")
+            between()
+            self.app.call("record_once", held, "step")
+        self.assertNotIn("discarded", self.items())
+
+    def test_step_cannot_be_used_twice_in_a_transaction(self):
+        with self.hold(once=True) as held:
+            self.assert_repeated_step_is_refused(held)
+            self.assert_repeated_step_is_refused(held, lambda: self.app.call("fence", held))
+            self.assertIs(self.app.write_once(held, "step"), True)
+            self.assert_repeated_step_is_refused(held)
+
+    def test_step_can_be_repeated_after_a_rollback_to_a_savepoint(self):
+        with self.hold(once=True) as held, self.app.begin():
+            self.app.call("fence", held)
+            self.app.execute("SAVEPOINT item")
+            self.assertIs(self.app.call("record_once", held, "step"), True)
+            self.app.execute("ROLLBACK TO item")
+            self.assertIs(self.app.call("record_once", held, "step"), True)
+
+    def test_record_once_requires_fence(self):
+        with self.hold(once=True) as held:
+            with self.assertRaisesRegex(ValueError, "fence"), self.app.begin():
+                self.app.insert("discarded")
+                self.app.call("record_once", held, "step")
+        self.assertEqual(self.items(), [])
+
+    def test_seal_does_not_replace_fence(self):
+        with self.hold(once=True) as held:
+            self.app.call("seal", held)
+            with self.assertRaisesRegex(ValueError, "fence"), self.app.begin():
+                self.app.call("record_once", held, "step")
+        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
+
+    def test_names_and_steps_stay_text(self):
+        text = "é'\"; -- %s %(name)s :name {name} $1 ? \\"
+        with self.hold(text, once=True) as held, self.app.begin():
+            self.app.call("fence", held)
+            self.app.call("record_once", held, text)
+        self.assertEqual(self.committed("SELECT name, step FROM leases_operation"), [(text, text)])
+        self.assertEqual(self.app.call("prune", before=0), 1)
+        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
+
+    def test_create_tables_commits_and_keeps_existing_rows(self):
+        with self.hold() as held:
+            self.app.call("seal", held)
+        with self.app.begin():
+            self.app.execute("DROP TABLE leases_operation")
+        self.app.call("create_tables")
+        self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
+        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
+
+    def test_create_tables_does_not_commit_the_callers_transaction(self):
+        with suppress(ZeroDivisionError), self.app.begin():
+            self.app.insert("discarded")
+            self.app.call("create_tables")
+            raise ZeroDivisionError
+        self.assertEqual(self.items(), [])
+
+    def test_fence_does_not_create_tables(self):
+        with self.app.begin():
+            self.app.execute("DROP TABLE leases_fence")
+        with self.hold() as held, self.assertRaisesRegex(Exception, "leases_fence"):
+            self.app.write(held, "discarded")
+        self.assertEqual(self.items(), [])
+
+
+class ManualApplication(Application):
+    """Begins and ends its transactions with SQL."""
+
+    @contextmanager
+    def begin(self):
+        self.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+            self.execute("COMMIT")
+        finally:
+            if self.connection.in_transaction:
+                self.execute("ROLLBACK")
+
+
+class ManualTransactionTest(ContractTest):
+    def connect(self):
+        return ManualApplication(self.connect_sqlite(self.app_file, isolation_level=None))
+
+    def test_seal_does_not_replace_fence(self):
+        """SQLite has no transaction IDs, so only a missing transaction can be noticed."""
+        with self.hold(once=True) as held:
+            self.app.call("seal", held)
+            self.assertRaises(ValueError, self.app.call, "record_once", held, "step")
+        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
+
+
+if sys.version_info >= (3, 12):  # added the `autocommit` attribute
+
+    class AutocommitOnTest(ManualTransactionTest):
+        def connect(self):
+            return ManualApplication(self.connect_sqlite(self.app_file, autocommit=True))
+
+    class AutocommitOffTest(SqlTestCase):
+        """The connection always has a transaction."""
+
+        def connect(self):
+            return super().connect(autocommit=False)
+
+        def test_functions_commit_and_a_rejection_rolls_back(self):
+            with self.losing_hold(once=True) as held:
+                self.app.call("seal", held)
+                self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
+                self.assertEqual(
+                    [self.app.write_once(held, "step") for _ in range(2)], [True, False]
+                )
+                cancel("job")
+                self.app.insert("discarded")
+                self.assertRaises(Cancelled, self.app.call, "fence", held)
+                self.app.connection.commit()
+            self.assertEqual(self.items(), ["step"])
+
+
+class SQLiteTest(SqlTestCase):
+    def test_connection_factories_are_bypassed_and_kept(self):
+        connection = self.app.connection
+        connection.row_factory = row_factory = lambda cursor, row: {"row": row}
+        connection.text_factory = bytes
+        with self.hold(once=True) as held:
+            self.assertIs(self.app.write_once(held, "step"), True)
+        self.assertEqual(self.app.call("prune", before=0), 1)
+        self.assertEqual((connection.row_factory, connection.text_factory), (row_factory, bytes))
+
+    def test_lease_database_is_refused(self):
+        with self.hold() as held:
+            app = Application(self.connect_sqlite(self.folder / "." / self.db.name))
+            app.call("create_tables")
+            with self.assertRaisesRegex(ValueError, "guard"):
+                app.call("fence", held)
+            self.assertFalse(app.connection.in_transaction)
+
+    def test_fenced_transaction_blocks_the_successor(self):
+        impatient = self.connect(timeout=0)
+        with self.losing_hold() as stale, self.app.begin():
+            self.app.call("fence", stale)
+            self.expire_leases()
+            with self.hold() as successor:
+                with self.assertRaisesRegex(sqlite3.OperationalError, "locked"):
+                    impatient.call("seal", successor)
+                self.app.insert("late")
+                self.app.connection.commit()
+                impatient.write(successor, "successor")
+        self.assertEqual(self.items(), ["late", "successor"])
+
+    def test_holder_can_write_to_several_databases(self):
+        locations = self.folder / "other.db", ":memory:", ":memory:"
+        apps = [self.app, *(Application(self.connect_sqlite(each)) for each in locations)]
+        for app in apps:  # each database gets a different token
+            app.call("create_tables")
+            with self.hold() as held:
+                app.call("seal", held)
+        with self.hold(once=True) as held:
+            for app in apps:
+                app.call("fence", held)
+                self.assertIs(app.call("record_once", held, "step"), True)
+
+    def test_old_sqlite_is_refused(self):
+        with mock.patch.object(sqlite3, "sqlite_version_info", (3, 34, 1)):
+            self.assertRaisesRegex(ValueError, "3.35", self.app.call, "create_tables")
+
+    def test_fence_runs_at_most_two_statements(self):
+        with self.hold() as held:
+            for expected in ["INSERT", "UPDATE"], ["INSERT"]:
+                statements = []
+                with self.app.begin():
+                    self.app.execute("BEGIN")
+                    self.app.connection.set_trace_callback(statements.append)
+                    self.app.call("fence", held)
+                    self.app.connection.set_trace_callback(None)
+                # SQLite reports the parts of a statement as comments.
+                verbs = [text.split()[0] for text in statements if not text.startswith("--")]
+                self.assertEqual(verbs, expected)

@@ -1,0 +1,266 @@
+"""Which holders `fence` admits. `tests.integration.test_sql_postgres` repeats it on a server."""
+
+import asyncio
+import os
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+from leasekit import (
+    Cancelled,
+    Held,
+    JobUnfinished,
+    LeaseLost,
+    Superseded,
+    add,
+    cancel,
+    forget,
+    result,
+    sql,
+    status,
+)
+from leasekit.backends.urls import locate
+from leasekit.lease.keeper import LeaseKeeper
+from leasekit.queue.attempt import Attempt
+from leasekit.sql import coroutines
+from tests.sql.support import SqlTestCase
+from tests.support.holds import TIMEOUT_SECONDS
+
+
+def in_thread(function, *arguments):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function, *arguments).result()
+
+
+class AdmissionTest(SqlTestCase):
+    def lease_row(self):
+        with self.tables() as (table, _):
+            return table.get("job")
+
+    def job_state(self):
+        return status("job").jobs[0].state
+
+    def test_holder_is_admitted_after_a_pause_without_a_rival(self):
+        def write_between_pauses(held):
+            for value in "abc":
+                self.app.write(held, value)
+                self.expire_leases()
+            self.assertEqual(self.lease_row().epoch, held.epoch + 2)
+
+        with self.hold() as held:
+            write_between_pauses(held)
+        add("job")
+        self.run_job(write_between_pauses)
+        self.assertEqual((self.items(), self.job_state()), (list("aabbcc"), "done"))
+
+    def test_stale_holder_is_rejected_although_its_successor_never_wrote(self):
+        with self.losing_hold() as held:
+            self.app.call("seal", held)
+            self.expire_leases()
+            with self.hold():
+                pass
+            self.assertRaises(LeaseLost, self.app.write, held, "stale")
+            self.assertTrue(held.lost.is_set())
+        self.assertEqual(self.items(), [])
+
+    def test_cancelled_job_is_rejected(self):
+        def handler(held):
+            self.app.write(held, "before")
+            cancel("job")
+            self.assertRaises(Cancelled, self.app.write, held, "after")
+
+        add("job")
+        self.run_job(handler)
+        self.assertEqual((self.items(), self.job_state()), (["before"], "cancelled"))
+
+    def test_job_that_was_given_up_and_forgotten_during_a_pause_is_rejected(self):
+        def handler(held):
+            self.app.call("seal", held)
+            self.expire_leases()
+            self.assertEqual(self.work(self.fail, attempts=1), ["job"])
+            forget("job")
+            add("job", queue="other")
+            self.assertRaises(LeaseLost, self.app.write, held, "stale")
+
+        add("job")
+        self.run_job(handler)
+        self.assertEqual(self.items(), [])
+        self.assertRaises(JobUnfinished, result, "job")
+
+    def test_holder_is_rejected_after_its_limit(self):
+        with self.assertRaises(TimeoutError), self.hold(limit=0.01) as held:
+            self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
+            self.app.write(held, "late")
+        self.assertEqual(self.items(), [])
+
+    def test_ended_hold_is_rejected_and_stays_released(self):
+        with self.hold() as held:
+            self.app.write(held, "inside")
+        self.assertRaises(LeaseLost, self.app.write, held, "outside")
+        self.assertEqual((self.items(), self.lease_row().deadline), (["inside"], 0))
+
+    def test_hold_is_rejected_while_it_records_its_completion(self):
+        def write_and_complete(keeper, complete=LeaseKeeper.complete):
+            self.assertRaises(LeaseLost, self.app.write, held, "outside")
+            return complete(keeper)
+
+        with mock.patch.object(LeaseKeeper, "complete", write_and_complete):
+            with self.hold(once=True) as held:
+                pass
+        self.assertEqual((self.items(), self.lease_row().result), ([], "done"))
+
+    def test_hold_that_ends_while_fence_waits_for_the_lock_stays_released(self):
+        is_waiting = threading.Event()
+        other = self.connect()
+        other.connection.set_trace_callback(lambda statement: is_waiting.set())
+        with ThreadPoolExecutor(1) as pool:
+            with self.app.begin(), self.hold() as held:
+                self.app.call("fence", held)
+                late_write = pool.submit(other.write, held, "outside")
+                self.assertTrue(is_waiting.wait(TIMEOUT_SECONDS))
+            self.assertRaises(LeaseLost, late_write.result)
+        self.assertEqual((self.items(), self.lease_row().deadline), ([], 0))
+
+    def test_hold_that_ends_just_before_the_confirmation_stays_released(self):
+        def end_and_confirm(keeper, session, confirm=LeaseKeeper.confirm_while_running):
+            keeper.release()
+            confirm(keeper, session)
+
+        with mock.patch.object(LeaseKeeper, "confirm_while_running", end_and_confirm):
+            with self.assertRaises(LeaseLost), self.hold() as held:
+                self.app.write(held, "outside")
+        self.assertEqual((self.items(), self.lease_row().epoch), ([], held.epoch))
+
+    def test_handler_that_has_returned_is_rejected_before_its_job_is_recorded(self):
+        def write_and_finish(attempt, finish=Attempt.finish):
+            self.assertRaises(LeaseLost, self.app.write, attempt.held, "outside")
+            return finish(attempt)
+
+        add("job")
+        with mock.patch.object(Attempt, "finish", write_and_finish):
+            self.run_job(lambda held: None)
+        self.assertEqual((self.items(), self.job_state()), ([], "done"))
+
+    def test_fence_fails_and_rolls_back_while_the_lease_database_is_unavailable(self):
+        session = self.session()  # a new one would create the missing table
+
+        def rename(old, new):
+            with session.transaction() as transaction:
+                transaction.execute(f"ALTER TABLE {old} RENAME TO {new}", {})
+
+        with self.hold() as held:
+            rename("lease", "unavailable")
+            self.app.insert("discarded")
+            self.assertRaisesRegex(Exception, "lease", self.app.call, "fence", held)
+            self.assertFalse(self.app.connection.in_transaction)
+            rename("unavailable", "lease")
+            self.app.write(held, "after the outage")
+        self.assertEqual(self.items(), ["after the outage"])
+
+
+class LostEpochsTest(SqlTestCase):
+    """The lease database loses rows, and nobody runs `reconcile`."""
+
+    def test_new_holder_is_admitted_although_its_epoch_is_lower(self):
+        for value in "ab":
+            with self.hold() as held:
+                self.app.write(held, value)
+        self.execute("DELETE FROM lease")
+        self.execute("DELETE FROM sink")
+        with self.hold() as held:
+            self.assertEqual(held.epoch, 1)
+            self.app.write(held, "c")
+        self.assertEqual(self.items(), ["a", "b", "c"])
+
+    def test_sealed_holder_is_rejected_and_cannot_complete_after_a_restore(self):
+        with self.losing_hold(once=True) as stale:
+            self.app.call("seal", stale)
+            self.expire_leases()
+            with self.hold() as successor:
+                self.app.write(successor, "successor")
+            self.execute("UPDATE lease SET epoch = 1")
+            self.execute("UPDATE sink SET fence = 1")
+            for app in self.app, self.connect():
+                self.assertRaises(Superseded, app.write, stale, "stale")
+        self.assertEqual(self.items(), ["successor"])
+        with self.hold(once=True) as held:
+            self.app.write(held, "third")
+
+
+class ThreadTest(SqlTestCase):
+    def count_sessions(self):
+        backend = type(locate())
+        return mock.patch.object(backend, "session", autospec=True, side_effect=backend.session)
+
+    def assert_session_thread_ended(self):
+        self.assertNotIn("leasekit-session", [thread.name for thread in threading.enumerate()])
+
+    def test_each_fence_reads_the_lease_once_and_threads_share_one_session(self):
+        table = type(self.session().leases)
+        with self.hold() as held, self.count_sessions() as session:
+            with mock.patch.object(table, "get", autospec=True, side_effect=table.get) as get:
+                self.app.write(held, "a")
+                self.assertEqual((get.call_count, session.call_count), (1, 0))
+                for value in "bcd":
+                    in_thread(self.app.write, held, value)
+                self.assertEqual((get.call_count, session.call_count), (4, 1))
+        self.assert_session_thread_ended()
+
+    def test_handlers_on_threads_share_one_session(self):
+        names = [f"job{number:02}" for number in range(12)]
+        add(*names)
+        with self.count_sessions() as session:
+            self.run_job(lambda held: self.connect().write_once(held, held.name), concurrency=4)
+        self.assertEqual((self.items(), session.call_count), (names, 2))  # one is the worker's
+        self.assert_session_thread_ended()
+
+    def test_rejection_reaches_another_thread(self):
+        with self.losing_hold() as held:
+            cancel("job")
+            self.assertRaises(Cancelled, in_thread, self.app.write, held, "stale")
+        self.assertEqual(self.items(), [])
+
+
+class ArgumentTest(SqlTestCase):
+    def test_unsupported_connection_is_refused(self):
+        for connection in None, str(self.app_file), self.app.connection.cursor():
+            self.assertRaisesRegex(TypeError, "SQLite or Post", sql.create_tables, connection)
+        with self.assertRaisesRegex(TypeError, "is synchronous"):
+            asyncio.run(coroutines.create_tables(self.app.connection))
+
+    def test_held_must_come_from_a_hold(self):
+        with self.hold() as held:
+            self.assertRaises(TypeError, self.app.write, held.epoch, "value")
+            self.assertRaises(ValueError, self.app.write, Held(*held), "value")
+        self.assertEqual(self.items(), [])
+
+    def test_forked_child_is_refused(self):
+        with self.hold() as held, mock.patch.object(os, "getpid", return_value=-1):
+            self.assertRaisesRegex(RuntimeError, "forked", self.app.write, held, "value")
+
+    def test_invalid_step_is_refused(self):
+        with self.hold(once=True) as held:
+            for step, error in (7, TypeError), ("", ValueError), ("a\0b", ValueError):
+                self.assertRaises(error, self.app.write_once, held, step)
+
+    def test_recurring_name_cannot_record_a_step(self):
+        with self.hold() as held, self.assertRaisesRegex(ValueError, "once=True"):
+            self.app.write_once(held, "step")
+        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
+
+
+@unittest.skipUnless(os.name == "posix", "Windows cannot replace an open file")
+class ReplacedFileTest(SqlTestCase):
+    def test_holder_is_rejected_after_the_lease_database_is_recreated(self):
+        """Both holders have the same owner name and epoch, so only the token differs."""
+        with self.losing_hold() as stale:
+            in_thread(self.app.call, "seal", stale)
+            for path in self.folder.glob("jobs.db*"):
+                path.unlink()
+            with self.hold() as successor:
+                self.assertEqual(successor.epoch, stale.epoch)
+                self.app.write(successor, "a")
+                self.assertRaises(Superseded, in_thread, self.app.write, stale, "stale")
+                self.app.write(successor, "b")
+        self.assertEqual(self.items(), ["a", "b"])
