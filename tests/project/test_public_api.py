@@ -108,6 +108,7 @@ class PublicApiTest(QueueTestCase):
             "JobFailed": ("a", "given up", "reason"),
             "ResultUnavailable": ("a", "reason"),
             "LeaseLost": ("a", 1, 2),
+            "Superseded": ("a", 1, 1),
             "Taken": ("a", "owner", datetime.now(timezone.utc)),
         }
         self.assertLessEqual(set(arguments), set(leasekit.__all__))
