@@ -2,15 +2,32 @@
 
 import os
 import re
+import sqlite3
 import sys
+import unittest
 
+from leasekit.sql.adapters.base import MIN_SQLITE_VERSION
 from tests.support.commands import ROOT, CommandTest
+
+requires_leasekit_sql = unittest.skipIf(
+    sqlite3.sqlite_version_info < MIN_SQLITE_VERSION, "SQLite is too old for leasekit.sql"
+)
 
 
 def code_blocks(page, language, root=ROOT):
     """Return the text of a page's fenced blocks in one language."""
     text = (root / page).read_text(encoding="utf-8")
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
+
+
+def blocks_by_heading(page, language):
+    """Return the blocks of a page that has at most one in each section, by the section's title."""
+    _, *parts = re.split(r"(?m)^#+ (.+)\n", (ROOT / page).read_text(encoding="utf-8"))
+    blocks = {}
+    for heading, text in zip(parts[::2], parts[1::2], strict=True):
+        if found := re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL):
+            (blocks[heading],) = found
+    return blocks
 
 
 class ExampleTest(CommandTest):

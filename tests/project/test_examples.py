@@ -10,9 +10,9 @@ import unittest
 from contextlib import redirect_stdout
 from unittest import mock
 
-from examples import asyncio_queue, cron_job
+from examples import asyncio_queue, cron_job, fenced_import
 from leasekit import add, cancel, hold, status
-from tests.project.documentation import code_blocks
+from tests.project.documentation import code_blocks, requires_leasekit_sql
 from tests.support.commands import ROOT, CommandTest
 
 README = "examples/README.md"
@@ -82,6 +82,13 @@ class ExampleProgramTest(CommandTest):
         self.assertEqual(stdout.count("compressing deleted.txt"), 2)
         self.assertFalse((self.target / "deleted.txt.gz").exists())
         self.assertTrue((self.target / "library.md.gz").exists())
+
+    @requires_leasekit_sql
+    def test_import_stores_each_row_once(self):
+        self.assertIn(self.output_of("fenced_import"), code_blocks(README, "text"))
+        self.assertEqual(self.output_of("fenced_import"), "already done\nrows: 3\n")
+        self.db = self.target / "shop.db"
+        self.assertEqual(self.query("SELECT * FROM payment"), fenced_import.PAYMENTS)
 
     def test_asyncio_queue_saves_each_page_once(self):
         self.output_of("asyncio_queue")

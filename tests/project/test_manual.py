@@ -10,7 +10,7 @@ import unittest
 
 from leasekit import cancel, hold, status
 from leases import Fenced, FencedSink
-from tests.project.documentation import ExampleTest, code_blocks
+from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
 from tests.support.commands import ROOT
 
 
@@ -24,12 +24,12 @@ class PythonExamplesTest(ExampleTest):
     def test_first_readme_example_needs_only_leases_py(self):
         shutil.copy(ROOT / "leases.py", self.folder)
         del self.environment["PYTHONPATH"]
-        program, _, _ = code_blocks("README.md", "python")
+        program, _, _, _ = code_blocks("README.md", "python")
         self.assertIn("# prints: stale", program)
         self.check_program(program)
 
     def test_readme_hold_example_publishes_unless_the_name_is_taken(self):
-        _, program, _ = code_blocks("README.md", "python")
+        _, program, _, _ = code_blocks("README.md", "python")
         report = self.folder / "report.md"
         with hold("report", db=self.db):
             message = re.search(r'except Taken:\s+print\("(.*)"\)', program)[1]
@@ -40,9 +40,17 @@ class PythonExamplesTest(ExampleTest):
 
     def test_readme_queue_example_needs_no_environment(self):
         del self.environment["LEASES_DB"]
-        _, _, program = code_blocks("README.md", "python")
+        _, _, program, _ = code_blocks("README.md", "python")
         self.assertIn("# prints:", program)
         self.check_program(program)
+
+    @requires_leasekit_sql
+    def test_readme_transaction_example_stores_its_row(self):
+        del self.environment["LEASES_DB"]
+        _, _, _, program = code_blocks("README.md", "python")
+        self.check_program(program)
+        self.db = self.folder / "shop.db"
+        self.assertEqual(self.query("SELECT * FROM payment"), [("A-1", 100)])
 
     def test_concepts(self):
         self.check_page("docs/concepts/leases-and-fencing.md")

@@ -5,6 +5,8 @@ import re
 
 import leasekit
 from leasekit.cli.exits import ExitStatus
+from leasekit.sql import DDL
+from tests.project.documentation import code_blocks
 from tests.support.commands import ROOT, CommandTest
 
 
@@ -34,12 +36,23 @@ def string_literals():
 class ReferenceTest(CommandTest):
     def test_schemas_list_every_table_and_column(self):
         leasekit.add("a", db=self.db)
+        for statement in DDL:
+            self.query(statement)
         sections = re.findall(r"(?s)## Table `(\w+)`(.*?)(?=##)", read_page("reference/schemas.md"))
         actual = {
             table: [name for _id, name, *_ in self.query(f"PRAGMA table_info({table})")]
             for (table,) in self.query("SELECT name FROM sqlite_master WHERE type = 'table'")
         }
         self.assertEqual({table: first_column(text) for table, text in sections}, actual)
+
+    def test_schemas_show_the_published_ddl(self):
+        script = "".join(f"{statement};\n" for statement in DDL)
+        self.assertEqual(code_blocks("docs/reference/schemas.md", "sql"), [script])
+
+    def test_schemas_give_the_current_version(self):
+        leasekit.add("a", db=self.db)
+        ((version,),) = self.query("SELECT version FROM leases_schema")
+        self.assertIn(f"currently {version}.", read_page("reference/schemas.md"))
 
     def test_every_state_and_json_key_is_defined(self):
         leasekit.add("a", db=self.db)
