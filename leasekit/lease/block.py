@@ -35,7 +35,8 @@ class Held(_HeldFields):
     Attributes:
         name: Name of the lease or job.
         epoch: The fencing token. Send it with each write to another store, so that the store can
-            reject writes from superseded workers. It does not change during the work.
+            reject writes from superseded workers. It does not change during the work. For a SQLite
+            or PostgreSQL database, call `leasekit.sql.fence` instead of comparing epochs.
         lost: A `threading.Event` that is set when the work should stop because its result will be
             discarded: the lease was taken over or revoked, `limit` has passed, the worker is
             stopping, or the database has been unavailable for too long. Detection takes time, so an

@@ -42,8 +42,9 @@ def work(
     because those may fail.
 
     Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
-    Even with `attempts=1`, a job runs again if its worker is shut down during the attempt.
-    Completion is recorded once, and a stale worker cannot overwrite its successor's result or file.
+    `leasekit.sql.record_once` makes database writes idempotent. Even with `attempts=1`, a job runs
+    again if its worker is shut down during the attempt. Completion is recorded once, and a stale
+    worker cannot overwrite its successor's result or file.
 
     An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
     required output, or if its worker dies. The job is retried with exponential backoff (1 s, 4 s,

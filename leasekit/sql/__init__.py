@@ -7,8 +7,9 @@
         seal(session, held)
         with session.begin():
             fence(session, held)
-            if record_once(session, held, "rows"):
-                session.add_all(rows)
+            for order in orders:
+                if record_once(session, held, f"order/{order.id}"):
+                    session.add(order)
 
 The application's database is SQLite 3.35 or later, or PostgreSQL. It need not be the lease
 database, and cannot be the same SQLite file. Each function takes one of these as `connection`:

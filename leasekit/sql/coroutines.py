@@ -4,8 +4,9 @@
 
     async with session.begin():
         await fence(session, held)
-        if await record_once(session, held, "rows"):
-            session.add_all(rows)
+        for order in orders:
+            if await record_once(session, held, f"order/{order.id}"):
+                session.add(order)
 
 `connection` is a `psycopg.AsyncConnection`, or a SQLAlchemy `AsyncConnection`, `AsyncSession` or
 `async_scoped_session` that uses psycopg, asyncpg or aiosqlite. The behaviour and the exceptions are

@@ -145,7 +145,8 @@ def _refuse_lease_database(file: str, backend: Backend) -> None:
         if file and not backend.is_server and os.path.samefile(file, backend.address):
             raise ValueError(
                 f"cannot fence {file!r}: it is the lease database, so a long transaction would "
-                "block its own lease renewal; use separate files, or LeaseTable.guard"
+                "block its own lease renewal; use separate files, or write with LeaseTable.guard "
+                "or FencedSink.transaction"
             )
 
 

@@ -29,11 +29,20 @@ They are the same for SQLite and PostgreSQL.
 
 # On PostgreSQL, concurrent CREATE ... IF NOT EXISTS statements can fail. A single statement keeps
 # its lock even in autocommit mode. The key differs from the one that the lease tables use.
+# Looking first lets a role without the CREATE privilege call `create_tables` on existing tables.
+_CREATE_ON_POSTGRES: Final = f"""
+DO $$ BEGIN
+    IF (
+        SELECT count(*) FROM pg_tables
+        WHERE schemaname = current_schema() AND tablename IN ('leases_fence', 'leases_operation')
+    ) < 2 THEN
+        PERFORM pg_advisory_xact_lock(7809632219779426); {"; ".join(DDL)};
+    END IF;
+END $$
+"""
 CREATE_TABLES: Final[Mapping[str, tuple[str, ...]]] = {
     "sqlite": DDL,
-    "postgresql": (
-        f"DO $$ BEGIN PERFORM pg_advisory_xact_lock(7809632219779426); {'; '.join(DDL)}; END $$",
-    ),
+    "postgresql": (_CREATE_ON_POSTGRES,),
 }
 
 # ---- `fence` and `record_once`

@@ -157,6 +157,7 @@ class SQLGuideTest(CommandTest):
         self.postgres.execute(SQL["Set up"])
         self.postgres.execute("GRANT INSERT ON payment TO worker")
         connection = self.open(psycopg.connect(user="worker"))
+        create_tables(connection)  # they exist, so this needs no privilege
         self.check_import(partial(load("With psycopg"), connection), self.postgres)
         self.assertEqual(prune(connection, before=0, db=self.db), len(PAYMENTS))
 

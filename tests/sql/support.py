@@ -4,6 +4,7 @@ import sqlite3
 from contextlib import closing, contextmanager, suppress
 
 from leasekit import LeaseLost, hold, sql
+from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 
@@ -47,6 +48,7 @@ class Application:
         return is_new
 
 
+@requires_leasekit_sql
 class SqlTestCase(QueueTestCase):
     """Provides `app`, whose database has the table `item` and the tables of `leasekit.sql`."""
 
