@@ -1,0 +1,271 @@
+"""Run the real protocol and the real `LeaseKeeper` of one holder, one database call at a time.
+
+To advance a holder, this module restarts its program and replays the responses to its earlier
+calls. The first call that has no response yet suspends it. `tests.sql.model` decides the responses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Hashable
+from enum import Enum, auto
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, Final, NamedTuple
+
+from leasekit.backends.base import Parameters, Query, Row, Snapshot
+from leasekit.lease.block import Held, Holder
+from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.shared_session import SharedSession
+from leasekit.queue import schema, sql
+from leasekit.sql import protocol, statements
+from leasekit.sql.adapters.base import Adapter, DriverConnection, run_synchronously
+from leasekit.sql.state import state_of
+from leases import LARGEST, Lease, LeaseLost, LeaseRow
+
+NAME: Final = "job"
+STEP: Final = "rows"
+ENGINE: Final = "postgresql"
+TTL_MS: Final = 1000
+# With these two deadlines, the real clock has no effect.
+EXPIRED: Final = 0
+UNEXPIRED: Final = LARGEST
+SERIALIZATION_FAILURE: Final = "serialization failure"  # a response
+
+
+class Defect(Enum):
+    """A part of the protocol that a control disables, by changing what the databases do."""
+
+    NO_LOCK = auto()  # the first statement only reads the token
+    ADVISORY_LOCK = auto()  # it also takes a lock, but does not update the row
+    NO_CONFIRMATION = auto()  # the lease table always shows the holder its own lease
+    EARLY_CONFIRMATION = auto()  # the same, except in a confirmation just before `fence`
+    NO_TOKEN_CHECK = auto()  # the first statement always returns the token of a new row
+
+
+class HolderProgram(NamedTuple):
+    """What every holder does after it has acquired its lease."""
+
+    transactions: int = 2  # each calls `fence` and `record_once`, and writes if that returns True
+    seals: bool = False  # whether `seal` comes first; each retry uses up one of the transactions
+    defect: Defect | None = None
+
+
+class DatabaseCall(NamedTuple):
+    """A request to one of the modelled databases."""
+
+    kind: str
+    argument: Any = None
+
+
+class Position:
+    """A point at which a holder is suspended. Equal positions are the same object.
+
+    Attributes:
+        call: The call that awaits a response, or None if the holder has ended.
+    """
+
+    def __init__(
+        self, call: DatabaseCall | None, resume: Callable[[Hashable], tuple[Position, Outcomes]]
+    ) -> None:
+        self.call = call
+        self._resume = resume
+        self._successors: dict[Hashable, tuple[Position, Outcomes]] = {}
+
+    def respond(self, response: Hashable) -> tuple[Position, Outcomes]:
+        """Return the next position, and what the protocol's functions decided on the way."""
+        if response not in self._successors:
+            self._successors[response] = self._resume(response)
+        return self._successors[response]
+
+
+Outcomes = tuple[str, ...]  # "rejected", "skipped", or "admitted" and its circumstances
+ENDED: Final = Position(None, lambda _: (ENDED, ()))
+
+
+class HolderReplayer:
+    """Computes the positions of one holder.
+
+    Histories are merged if they leave the holder with the same state between two transactions.
+    """
+
+    def __init__(self, program: HolderProgram, token: int, lease: Lease) -> None:
+        self._create_run = partial(_HolderRun, program, token, lease)
+        self._positions: dict[Hashable, Position] = {}
+        self.start, _ = self._replay(())
+
+    def _replay(self, history: tuple[Hashable, ...]) -> tuple[Position, Outcomes]:
+        run = self._create_run(history)
+        try:
+            run_synchronously(run.work())
+        except _CallPending as pending:
+            position = Position(pending.call, lambda response: self._replay((*history, response)))
+            return self._positions.setdefault(tuple(run.identity), position), tuple(run.outcomes)
+        return ENDED, tuple(run.outcomes)
+
+
+class _CallPending(BaseException):
+    """Unwinds a holder's stack. The protocol must not treat it as an error."""
+
+    def __init__(self, call: DatabaseCall) -> None:
+        self.call = call
+
+
+class _ModelSerializationFailure(Exception):
+    pass
+
+
+class _HolderRun:
+    """One execution of a holder's program.
+
+    Attributes:
+        identity: The state before the current transaction, followed by the responses since.
+        outcomes: What has been decided since the latest response.
+    """
+
+    def __init__(
+        self, program: HolderProgram, token: int, lease: Lease, history: tuple[Hashable, ...]
+    ) -> None:
+        self.identity: list[Hashable] = []
+        self.outcomes: list[str] = []
+        self._program = program
+        self._responses = list(reversed(history))
+        self._adapter = _ModelAdapter(self._call)
+        self._session: Any = _ModelLeaseSession(self._call)
+        self._keeper = LeaseKeeper(self._session, lease, TTL_MS, Cancellation())
+        shared_session = SharedSession(self._session.backend, 0, self._session)
+        holder = Holder(self._keeper, shared_session, "once")
+        self._held = Held(NAME, lease.epoch, self._keeper.cancellation.lost, None)
+        self._held._holder = holder
+        self._state = state_of(holder)
+        self._state.token = token  # a random one would differ in each replay
+        if program.defect in (Defect.NO_CONFIRMATION, Defect.EARLY_CONFIRMATION):
+            self._session.forged_row = LeaseRow(*lease, result=None)
+
+    async def work(self) -> None:
+        must_seal = self._program.seals
+        for number in range(self._program.transactions + must_seal):
+            keeper = self._keeper
+            self.identity = [
+                (number, must_seal, keeper.lease, keeper.needs_renewal(), repr(self._state))
+            ]
+            self._adapter.transaction_id = number
+            try:
+                if must_seal:
+                    await protocol.seal(self._adapter, self._held)
+                    must_seal = False
+                else:
+                    await self._adapter.run_in_transaction(self._perform_step)
+            except LeaseLost:
+                self.outcomes.append("rejected")
+            except _ModelSerializationFailure:
+                pass
+
+    async def _perform_step(self) -> None:
+        if self._program.defect is Defect.EARLY_CONFIRMATION:
+            forged_row, self._session.forged_row = self._session.forged_row, None
+            self._keeper.confirm()
+            self._session.forged_row = forged_row
+        has_fenced = bool(self._state.transactions)
+        await protocol.fence(self._adapter, self._held)
+        self.outcomes.append("admitted")
+        if self._keeper.lease.epoch != self._held.epoch:
+            self.outcomes.append("epoch rose")
+        if has_fenced:
+            self.outcomes.append("fenced before")
+        if await protocol.record_once(self._adapter, self._held, STEP):
+            self._adapter.has_written = True
+        else:
+            self.outcomes.append("skipped")
+
+    def _call(self, kind: str, argument: Hashable = None) -> Any:
+        if not self._responses:
+            raise _CallPending(DatabaseCall(kind, argument))
+        response = self._responses.pop()
+        self.identity.append(response)
+        self.outcomes.clear()
+        if response == SERIALIZATION_FAILURE:
+            raise _ModelSerializationFailure
+        return response
+
+
+class _ModelAdapter(Adapter):
+    """A connection to the modelled application database.
+
+    Attributes:
+        has_written: Whether the transaction contains the step's own writes.
+    """
+
+    def __init__(self, call: Callable[..., Any]) -> None:
+        super().__init__(ENGINE)
+        self.transaction_id = 0
+        self.has_written = False
+        self._call = call
+        self._is_open = False
+
+    async def execute(self, template: str, parameters: Parameters) -> list[Row]:
+        self._is_open = True
+        if template == statements.LOCK_FENCE[ENGINE]:
+            return [(self._call("lock"), "application", self.transaction_id)]
+        if template == statements.SET_TOKEN:
+            self._call("set_token", parameters["token"])
+            return []
+        if template == statements.INSERT_OPERATION[ENGINE]:
+            return [(self.transaction_id,)] if self._call("insert", parameters["id"]) else []
+        raise AssertionError(f"the model does not know this statement: {template}")
+
+    async def describe_connection(self) -> DriverConnection:
+        return DriverConnection(identity=0, is_in_transaction=self._is_open)
+
+    def has_transaction(self) -> bool:
+        return self._is_open
+
+    async def run_in_transaction(self, operation: Callable[[], Awaitable[Any]]) -> Any:
+        self.has_written = False
+        result = await operation()  # after an exception, the protocol itself must roll back
+        self._call("finish", self.has_written)
+        self._is_open = False
+        return result
+
+    async def abort(self) -> None:
+        if self._is_open:
+            self._call("abort")
+            self._is_open = False
+
+
+class _ModelLeaseSession:
+    """A session of the modelled lease database, and also its lease table.
+
+    Attributes:
+        forged_row: If set, `get` returns it without reading the database.
+    """
+
+    backend = SimpleNamespace(is_server=True)
+    busy_timeout_seconds = 0.0
+
+    def __init__(self, call: Callable[..., Any]) -> None:
+        self.leases = self
+        self.forged_row: LeaseRow | None = None
+        self._call = call
+
+    def is_usable(self) -> bool:
+        return True
+
+    def get(self, resource: str) -> LeaseRow | None:
+        return self.forged_row or self._call("get")
+
+    def claim(self, resource: str, owner: str, *, now: int, ttl: int) -> Lease | None:
+        return self._call("claim", owner)
+
+    def release(self, lease: Lease, *, now: int) -> None:
+        self._call("release", lease)
+
+    def read(self, query: Query) -> Snapshot:
+        template, _ = query
+        if template == sql.GET_OPERATION_SCOPE:
+            return Snapshot(0, [[(self._call("read_installation"), "")]])
+        constant_rows: dict[str, list[Row]] = {
+            schema.LIST_TABLES: [(schema.VERSION_TABLE,), (schema.GENERATION_TABLE,)],
+            schema.GET_VERSION: [(schema.VERSION,)],
+        }
+        return Snapshot(0, [constant_rows[template]])
