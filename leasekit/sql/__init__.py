@@ -84,8 +84,8 @@ def seal(connection: object, held: Held) -> None:
     """Commit `fence` in an otherwise empty transaction, with the same exceptions.
 
     Call this function at the start of the work. When it returns, no earlier holder can commit
-    another fenced transaction, so the work can safely read outside a fenced transaction. It also
-    keeps this worker from overwriting a successor after the lease database is restored.
+    another fenced transaction, so the work can safely read outside a fenced transaction. From then
+    on, this worker also cannot write after a successor, even if the lease database is restored.
 
     Args:
         connection: A connection or session of the application's database.
