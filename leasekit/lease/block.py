@@ -65,6 +65,7 @@ class Holder:
         kind: What runs under the lease: a queue job, or a hold with or without `once`.
         pid: The process that holds the lease.
         has_ended: Whether the block or the handler has ended. The lease can be held for longer.
+        outage: The latest transient error of the lease database that the user's code received.
     """
 
     def __init__(
@@ -75,6 +76,7 @@ class Holder:
         self.kind = kind
         self.pid = os.getpid()
         self.has_ended = False
+        self.outage: Exception | None = None
 
 
 def holder_of(held: Held) -> Holder:

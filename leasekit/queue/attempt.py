@@ -65,6 +65,7 @@ class Attempt:
         settings: WorkerSettings,
         store: JobStore,
         scheduler: RenewalScheduler,
+        session: SharedSession,
         retry: RetryPolicy,
     ) -> None:
         self.name = claim.job.name
@@ -81,20 +82,21 @@ class Attempt:
         self._block = LeasedBlock(
             self.name, self._keeper, self._cancellation, settings.limit_seconds
         )
+        self._holder = Holder(self._keeper, session, "job")
         self._cleanup = ExitStack()  # of the output file and the time limit
 
     def start_renewal(self) -> None:
         """Keep the lease until the outcome is about to be recorded, or the worker closes."""
         self._scheduler.add(self._keeper)
 
-    def start(self, session: SharedSession) -> AttemptOutcome | None:
+    def start(self) -> AttemptOutcome | None:
         """Set up the payload and the output. Return an outcome if the handler must not run."""
         try:
             must_skip = self._is_directory_of_jobs()
             if not must_skip:
                 payload = values.decode("the payload", self._claim.payload)
                 self._set_up_output()
-                self.held = self._block.start(Holder(self._keeper, session, "job"), self._cleanup)
+                self.held = self._block.start(self._holder, self._cleanup)
                 self.held.payload = payload
                 self.held.attempt = self._claim.job.attempts
         except Exception as error:
@@ -255,6 +257,8 @@ class Attempt:
         """Count a failed attempt, unless an outage or the loss of the output file caused it."""
         name = quoted(self.name)
         cause = self._cancellation.reason
+        if cause is None and failure.error is self._holder.outage:
+            cause = self._holder.outage
         if cause and is_transient(cause):
             self._stop_and_update(transitions.requeue)
             message = f"{name} was stopped by a database outage and will be retried: {cause}"

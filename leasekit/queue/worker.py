@@ -184,7 +184,7 @@ class Worker:
         for attempt in attempts:
             if self._is_interrupted:
                 raise _Stopped
-            if outcome := attempt.start(self._shared_session):
+            if outcome := attempt.start():
                 self._running.remove(attempt)
                 self._handle_outcome(attempt.name, outcome)
             else:
@@ -333,7 +333,9 @@ class Worker:
     # ---- Bookkeeping
 
     def _new_attempt(self, store: JobStore, claim: Claim) -> Attempt:
-        attempt = Attempt(claim, self._settings, store, self._scheduler, self.retry)
+        attempt = Attempt(
+            claim, self._settings, store, self._scheduler, self._shared_session, self.retry
+        )
         self._running.append(attempt)
         attempt.start_renewal()  # now, because setting up the batch's other jobs can take long
         if claim.previous_worker:

@@ -18,6 +18,7 @@ from functools import partial
 from typing import TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
+from leasekit.backends.retry import is_transient
 from leasekit.backends.sqlite import connect
 from leasekit.errors import Superseded
 from leasekit.lease.block import Held, Holder, holder_of
@@ -66,7 +67,8 @@ async def _fence(adapter: Adapter, held: Held) -> None:
         raise ValueError("fence requires a transaction, but the connection is in autocommit mode")
     file = os.fsdecode(location) if adapter.engine == "sqlite" else ""
     _refuse_lease_database(file, holder.session.backend)
-    database = (connection.server, location) if location else connection.identity  # :memory:
+    # An in-memory database has no location, and belongs to its connection.
+    database = (connection.server, location) if location else connection.identity
     first_token = state.first_tokens.setdefault(database, token)
 
     _check_is_running(holder)  # again, because the wait for the lock can be long
@@ -169,11 +171,16 @@ def _is_uncommitted(file: str, operation_id: str) -> bool:
 async def _call_lease_database(
     adapter: Adapter, holder: Holder, operation: Callable[[Session], _Result]
 ) -> _Result:
-    if not adapter.is_async:
-        return holder.session.call(operation)
-    import asyncio  # slow to import
+    try:
+        if not adapter.is_async:
+            return holder.session.call(operation)
+        import asyncio  # slow to import
 
-    return await asyncio.wrap_future(holder.session.submit(operation))
+        return await asyncio.wrap_future(holder.session.submit(operation))
+    except Exception as error:
+        if is_transient(error):
+            holder.outage = error  # so that a queue worker does not count the attempt
+        raise
 
 
 def _confirm(holder: Holder, session: Session) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import sqlite3
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -157,6 +158,21 @@ class AdmissionTest(SqlTestCase):
             rename("unavailable", "lease")
             self.app.write(held, "after the outage")
         self.assertEqual(self.items(), ["after the outage"])
+
+    def test_outage_of_the_lease_database_does_not_count_as_an_attempt(self):
+        attempts = []
+
+        def handler(held):
+            attempts.append(held.attempt)
+            if len(attempts) == 1:
+                with mock.patch.object(LeaseKeeper, "confirm_while_running", side_effect=locked):
+                    self.app.write(held, "discarded")
+            raise locked_application
+
+        locked, locked_application = (sqlite3.OperationalError("database is locked") for _ in "ab")
+        add("job")
+        self.assertEqual(self.work(handler, attempts=1), ["job"])
+        self.assertEqual((attempts, self.items()), ([1, 1], []))
 
 
 class LostEpochsTest(SqlTestCase):
