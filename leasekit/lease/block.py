@@ -94,21 +94,20 @@ def holder_of(held: Held) -> Holder:
 
 
 class LeasedBlock:
-    """One run of the user's code. The keepers are None for an `edit` without a database."""
+    """One run of the user's code. `holder` is None for an `edit` without a database."""
 
     def __init__(
         self,
         name: str,
-        keeper: LeaseKeeper | None,
+        holder: Holder | None,
         cancellation: Cancellation,
         limit_seconds: float | None,
     ) -> None:
         self.output: StagedFile | None = None
         self._name = name
-        self._keeper = keeper
+        self._holder = holder
         self._cancellation = cancellation
         self._limit_seconds = limit_seconds
-        self._holder: Holder | None = None
 
     def stage_output(
         self, output: StagedFile, file_keeper: LeaseKeeper | None, cleanup: ExitStack
@@ -118,7 +117,7 @@ class LeasedBlock:
         cleanup.callback(output.clean_up)
         output.stage(file_keeper, check_work=self._check_may_publish)
 
-    def start(self, holder: Holder | None, cleanup: ExitStack) -> Held:
+    def start(self, cleanup: ExitStack) -> Held:
         """Start the time limit, and return what the user's code receives."""
         if self._limit_seconds is not None:
             # The timer has its own thread, so that it fires even while a renewal is blocked.
@@ -126,10 +125,10 @@ class LeasedBlock:
             timer.daemon = True
             cleanup.callback(timer.cancel)
             start_with_signals_blocked(timer)
-        epoch = self._keeper.initial_epoch if self._keeper else 0
+        epoch = self._holder.keeper.initial_epoch if self._holder else 0
         path = self.output.path if self.output else None
         held = Held(self._name, epoch, self._cancellation.lost, path)
-        held._holder = self._holder = holder
+        held._holder = self._holder
         return held
 
     def end(self) -> None:
@@ -155,8 +154,8 @@ class LeasedBlock:
 
     def _check_may_publish(self) -> None:
         self._cancellation.raise_if_cancelled()
-        if self._keeper:
-            self._keeper.confirm()
+        if self._holder:
+            self._holder.keeper.confirm()
 
     def _expire(self) -> None:
         message = f"{self._name!r} has taken longer than {self._limit_seconds:g} s"

@@ -178,12 +178,10 @@ class Holding:
             self._cancellation = self.alarm()
             holder, file_keeper = self._acquire_leases(wait_seconds)
             self._keeper = holder.keeper if holder else None
-            self._block = LeasedBlock(
-                self._name, self._keeper, self._cancellation, self._limit_seconds
-            )
+            self._block = LeasedBlock(self._name, holder, self._cancellation, self._limit_seconds)
             if self.output:
                 self._block.stage_output(self.output, file_keeper, self._cleanup)
-            return self._block.start(holder, self._cleanup)
+            return self._block.start(self._cleanup)
         except BaseException as error:
             with self._cleanup:
                 if isinstance(error, Exception) and is_transient(error):

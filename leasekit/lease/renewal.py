@@ -21,10 +21,11 @@ import time
 from contextlib import ExitStack, suppress
 from typing import Final
 
-from leasekit.backends.base import Backend, Session, clock
+from leasekit.backends.base import Backend, clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.backends.suspension import prevent_suspension
 from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.lazy_session import LazySession
 from leasekit.lease.threads import start_with_signals_blocked
 from leases import Lease, LeaseLost
 
@@ -95,7 +96,6 @@ class RenewalScheduler:
     """Owns the renewal thread, which runs only while there are leases to renew."""
 
     def __init__(self, backend: Backend, ttl_ms: int) -> None:
-        self._backend = backend
         self._ttl_ms = ttl_ms
         self._ttl_seconds = ttl_ms / 1000
         self._closed = threading.Event()
@@ -103,7 +103,8 @@ class RenewalScheduler:
         self._renewals: list[_Renewal] = []
         self._is_running = False
         self._thread: threading.Thread | None = None
-        self._session: Session | None = None  # the thread's own; opened for the first renewal
+        timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT_FRACTION)
+        self._session = LazySession(backend, timeout)  # the thread's own
 
     def add(self, keeper: LeaseKeeper) -> None:
         """Renew a lease for as long as `keeper.needs_renewal()` is true."""
@@ -142,7 +143,7 @@ class RenewalScheduler:
         except BaseException as error:
             self._cancel_all(error)
         finally:
-            self._close_session()
+            self._session.close()
 
     def _wait_until_due(self) -> list[_Renewal]:
         """Return the renewals that are due, longest overdue first, or none to end the thread."""
@@ -169,7 +170,7 @@ class RenewalScheduler:
             self._renew_batch(pending)
             self._reclaim_batch(pending)
         except RENEWAL_ERRORS as error:
-            self._close_session()
+            self._session.close()
             if is_transient(error):  # a permanent error, in contrast, may concern only one row
                 for renewal in pending:
                     renewal.record_failure(error)
@@ -185,7 +186,7 @@ class RenewalScheduler:
             (lease.resource, lease.epoch): renewal
             for lease, renewal in zip(leases, pending, strict=True)
         }
-        for lease in self._open_session().renew_unlocked(leases, self._ttl_ms):
+        for lease in self._session.open().renew_unlocked(leases, self._ttl_ms):
             renewal = by_grant[lease.resource, lease.epoch]
             renewal.record_success(lease)
             pending.remove(renewal)
@@ -206,7 +207,7 @@ class RenewalScheduler:
             if not expired:
                 return
             leases = [renewal.keeper.lease for renewal in expired.values()]
-            for lease in self._open_session().reclaim_unlocked(leases, self._ttl_ms):
+            for lease in self._session.open().reclaim_unlocked(leases, self._ttl_ms):
                 renewal = expired[lease.resource]
                 renewal.keeper.lease = lease
                 renewal.record_success(lease)
@@ -214,7 +215,7 @@ class RenewalScheduler:
 
     def _renew_individually(self, renewal: _Renewal) -> None:
         try:
-            lease = renewal.keeper.renew_or_reclaim(self._open_session().leases)
+            lease = renewal.keeper.renew_or_reclaim(self._session.open().leases)
         except RENEWAL_ERRORS as error:
             renewal.record_failure(error)
             return
@@ -231,15 +232,3 @@ class RenewalScheduler:
             self._is_running = False
             for renewal in self._renewals:
                 renewal.give_up(error)
-
-    def _open_session(self) -> Session:
-        if self._session is None:
-            timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT_FRACTION)
-            self._session = self._backend.session(timeout)
-        return self._session
-
-    def _close_session(self) -> None:
-        session, self._session = self._session, None
-        if session:
-            with suppress(Exception):
-                session.close()

@@ -5,12 +5,12 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from leasekit.backends.base import Backend, Session
 from leasekit.backends.retry import retry_briefly
+from leasekit.lease.lazy_session import LazySession
 from leasekit.lease.threads import start_with_signals_blocked
 
 if TYPE_CHECKING:  # slow to import
@@ -39,7 +39,7 @@ class SharedSession:
         self._tasks: deque[Callable[[], None]] = deque()
         self._thread: threading.Thread | None = None
         self._is_closed = False
-        self._session: Session | None = None  # the background thread's
+        self._session = LazySession(backend, timeout_seconds)  # the background thread's
 
     def call(self, operation: Callable[[Session], _Result]) -> _Result:
         """Call `operation` with a session, and return its result. It must be safe to repeat."""
@@ -81,7 +81,7 @@ class SharedSession:
             self._changed.wait_for(lambda: self._tasks or self._is_closed)
             if self._tasks:
                 return self._tasks.popleft()
-            self._close_session()
+            self._session.close()
             self._thread = None
             return None
 
@@ -96,14 +96,6 @@ class SharedSession:
             future.set_result(result)
 
     def _open_session(self) -> Session:
-        if self._session and not self._session.is_usable():  # the SQLite file was replaced
-            self._close_session()
-        if self._session is None:
-            self._session = self.backend.session(self._timeout_seconds)
-        return self._session
-
-    def _close_session(self) -> None:
-        session, self._session = self._session, None
-        if session:
-            with suppress(Exception):
-                session.close()
+        if not self._session.open().is_usable():  # the SQLite file was replaced
+            self._session.close()
+        return self._session.open()

@@ -79,10 +79,10 @@ class Attempt:
         self._retry = retry
         self._cancellation = Cancellation()
         self._keeper = LeaseKeeper(store.session, claim.lease, settings.ttl_ms, self._cancellation)
-        self._block = LeasedBlock(
-            self.name, self._keeper, self._cancellation, settings.limit_seconds
-        )
         self._holder = Holder(self._keeper, session, "job")
+        self._block = LeasedBlock(
+            self.name, self._holder, self._cancellation, settings.limit_seconds
+        )
         self._cleanup = ExitStack()  # of the output file and the time limit
 
     def start_renewal(self) -> None:
@@ -96,7 +96,7 @@ class Attempt:
             if not must_skip:
                 payload = values.decode("the payload", self._claim.payload)
                 self._set_up_output()
-                self.held = self._block.start(self._holder, self._cleanup)
+                self.held = self._block.start(self._cleanup)
                 self.held.payload = payload
                 self.held.attempt = self._claim.job.attempts
         except Exception as error:

@@ -66,7 +66,7 @@ class ResultPoller:
         self._retry = RetryPolicy(wait_seconds(wait))
         self._busy_retry = RetryPolicy(BUSY_TIMEOUT_SECONDS)
         self._started = time.monotonic()
-        self._is_current_version = False
+        self._has_queue_table = False
 
     def poll(self) -> float | None:
         """Set `value` and return None, or return the seconds to sleep before the next call."""
@@ -87,7 +87,7 @@ class ResultPoller:
         return min(interval, self._retry.next_delay())
 
     def _read(self) -> list[Row]:
-        if self._is_current_version:
+        if self._has_queue_table:
             return self._read_version(schema.VERSION)
         require_existing(self.backend)
         return schema.read_any_version(self.backend, self._read_version)
@@ -95,7 +95,7 @@ class ResultPoller:
     def _read_version(self, version: int) -> list[Row]:
         if version == schema.NO_QUEUE:
             return []
-        self._is_current_version = version > schema.OLD_VERSION
+        self._has_queue_table = version > schema.OLD_VERSION
         query = schema.for_version(sql.GET_RESULT, version), {"name": self._name}
         return self.backend.read(query).results[0]
 

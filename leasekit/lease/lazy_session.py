@@ -1,0 +1,29 @@
+"""The session of a background thread, which connects only when it has work to do."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from leasekit.backends.base import Backend, Session
+
+
+class LazySession:
+    """Opens a session on first use, and again after `close`. Only one thread uses it at a time."""
+
+    def __init__(self, backend: Backend, timeout_seconds: float) -> None:
+        self._backend = backend
+        self._timeout_seconds = timeout_seconds
+        self._session: Session | None = None
+
+    def open(self) -> Session:
+        """Return the session, and open it first if necessary."""
+        if self._session is None:
+            self._session = self._backend.session(self._timeout_seconds)
+        return self._session
+
+    def close(self) -> None:
+        """Close the session if it is open, and ignore any error."""
+        session, self._session = self._session, None
+        if session:
+            with suppress(Exception):
+                session.close()
