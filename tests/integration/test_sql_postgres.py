@@ -4,6 +4,7 @@ python3 -m unittest tests.integration.test_sql_postgres
 """
 
 import asyncio
+import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -19,6 +20,7 @@ from tests.integration.postgres_support import BLOCKED, TIMEOUT_SECONDS
 from tests.integration.sql_applications import PostgresApplicationMixin
 from tests.integration.test_server_hold import PostgresMixin
 from tests.sql import test_holders, test_operations
+from tools import servers
 
 HAS_BLOCKED_CLIENT = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
 
@@ -195,6 +197,25 @@ class OneDatabaseTest(PostgresMixin, PostgresApplicationMixin, test_operations.O
                 app.call("seal", held)
             self.app.write(held, "value")
         self.assertEqual(self.items(), ["value"])
+
+    def test_holder_can_write_to_two_servers_with_identical_catalogs(self):
+        table_id = "SELECT 'leases_fence'::regclass::oid"
+        with servers.postgres() as first, servers.postgres() as second:
+            apps, table_ids = [], set()
+            for server in first, second:
+                with mock.patch.dict(os.environ, server.environment):
+                    app = self.connect(options="", autocommit=True)
+                app.call("create_tables")
+                table_ids.add(app.connection.execute(table_id).fetchone())
+                with self.hold() as held:  # each server gets a different token
+                    app.call("seal", held)
+                apps.append(app)
+            self.assertEqual(len(table_ids), 1)
+            with self.hold() as held:
+                for app in apps:
+                    app.call("seal", held)
+            tokens = {app.connection.execute("TABLE leases_fence").fetchone() for app in apps}
+            self.assertEqual(len(tokens), 1)
 
     def test_async_fence_leaves_the_event_loop_running_and_can_be_cancelled(self):
         is_confirming, may_continue = threading.Event(), threading.Event()

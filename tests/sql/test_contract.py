@@ -2,11 +2,13 @@
 
 import sqlite3
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from unittest import mock
 
 from leasekit import Cancelled, LeaseLost, cancel
 from tests.sql.support import Application, SqlTestCase
+from tests.support.holds import TIMEOUT_SECONDS
 
 
 class ContractTest(SqlTestCase):
@@ -257,6 +259,14 @@ class SQLiteTest(SqlTestCase):
             for app in apps:
                 app.call("fence", held)
                 self.assertIs(app.call("record_once", held, "step"), True)
+
+    def test_committed_step_is_skipped_without_waiting_for_the_callers_own_lock(self):
+        with self.hold(once=True) as held, ThreadPoolExecutor(1) as pool:
+            self.app.write_once(held, "step")
+            with mock.patch("leasekit.backends.sqlite.BUSY_TIMEOUT_SECONDS", 2 * TIMEOUT_SECONDS):
+                self.app.execute("BEGIN EXCLUSIVE")  # no other connection can read
+                repeat = pool.submit(self.app.write_once, held, "step")
+                self.assertIs(repeat.result(TIMEOUT_SECONDS), False)
 
     def test_old_sqlite_is_refused(self):
         with mock.patch.object(sqlite3, "sqlite_version_info", (3, 34, 1)):

@@ -6,6 +6,7 @@ import sqlite3
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from unittest import mock
 
 from leasekit import (
@@ -25,7 +26,7 @@ from leasekit.backends.urls import locate
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue.attempt import Attempt
 from leasekit.sql import coroutines
-from tests.sql.support import SqlTestCase
+from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 
 
@@ -174,6 +175,89 @@ class AdmissionTest(SqlTestCase):
         self.assertEqual(self.work(handler, attempts=1), ["job"])
         self.assertEqual((attempts, self.items()), ([1, 1], []))
 
+    def test_failure_after_a_handled_outage_counts_as_an_attempt(self):
+        attempts = []
+
+        def handler(held):
+            attempts.append(held.attempt)
+            if len(attempts) == 1:
+                locked = sqlite3.OperationalError("database is locked")
+                with mock.patch.object(LeaseKeeper, "confirm_while_running", side_effect=locked):
+                    with suppress(sqlite3.OperationalError):
+                        self.app.write(held, "discarded")
+            raise RuntimeError("broken")
+
+        add("job")
+        self.assertEqual((self.work(handler, attempts=1), attempts), (["job"], [1]))
+
+
+class EndOfWorkTest(SqlTestCase):
+    """The work ends or is stopped at each point of a call."""
+
+    def test_ended_hold_does_not_wait_for_the_lock(self):
+        with self.app.begin():
+            with self.hold() as held:
+                self.app.call("fence", held)
+            self.assertRaises(LeaseLost, self.connect(timeout=0).write, held, "outside")
+
+    def test_hold_that_ends_during_the_wait_is_rejected_while_it_still_has_the_lease(self):
+        is_waiting = threading.Event()
+        other = self.connect()
+        other.connection.set_trace_callback(lambda statement: is_waiting.set())
+
+        def unlock_and_complete(keeper, complete=LeaseKeeper.complete):
+            self.app.connection.commit()
+            self.assertRaises(LeaseLost, late_write.result)
+            return complete(keeper)
+
+        with mock.patch.object(LeaseKeeper, "complete", unlock_and_complete):
+            with ThreadPoolExecutor(1) as pool, self.hold(once=True) as held:
+                self.app.call("fence", held)
+                late_write = pool.submit(other.write, held, "outside")
+                self.assertTrue(is_waiting.wait(TIMEOUT_SECONDS))
+        self.assertEqual(self.items(), [])
+
+    def test_rejection_after_the_end_does_not_mark_finished_work_as_lost(self):
+        is_confirming = threading.Event()
+
+        def confirm_after_the_end(keeper, session, confirm=LeaseKeeper.confirm_while_running):
+            is_confirming.set()
+            self.wait_until(lambda: not keeper.needs_renewal())
+            confirm(keeper, session)
+
+        with mock.patch.object(LeaseKeeper, "confirm_while_running", confirm_after_the_end):
+            with ThreadPoolExecutor(1) as pool, self.hold() as held:
+                late_write = pool.submit(self.app.write, held, "outside")
+                self.assertTrue(is_confirming.wait(TIMEOUT_SECONDS))
+        self.assertRaises(LeaseLost, late_write.result)
+        self.assertFalse(held.lost.is_set())
+
+    def test_limit_that_passes_just_before_the_confirmation_is_noticed(self):
+        def time_out_and_confirm(keeper, session, confirm=LeaseKeeper.confirm_while_running):
+            keeper.cancellation.cancel(TimeoutError())
+            confirm(keeper, session)
+
+        with mock.patch.object(LeaseKeeper, "confirm_while_running", time_out_and_confirm):
+            with self.assertRaises(TimeoutError), self.hold() as held:
+                self.app.write(held, "late")
+        self.assertEqual(self.items(), [])
+
+    def test_ended_hold_cannot_record_another_step(self):
+        with self.hold(once=True) as held:
+            self.app.call("fence", held)
+            self.app.call("record_once", held, "first")
+        self.assertRaises(LeaseLost, self.app.call, "record_once", held, "second")
+
+    def test_hold_that_is_known_to_be_lost_cannot_record_another_step(self):
+        other = Application(self.connect_sqlite(":memory:"))
+        other.call("create_tables")
+        with self.losing_hold(once=True) as held:
+            self.app.call("fence", held)
+            self.app.call("record_once", held, "first")
+            cancel("job")
+            self.assertRaises(Cancelled, other.call, "seal", held)
+            self.assertRaises(Cancelled, self.app.call, "record_once", held, "second")
+
 
 class LostEpochsTest(SqlTestCase):
     """The lease database loses rows, and nobody runs `reconcile`."""
@@ -268,12 +352,22 @@ class ArgumentTest(SqlTestCase):
 
 @unittest.skipUnless(os.name == "posix", "Windows cannot replace an open file")
 class ReplacedFileTest(SqlTestCase):
+    def delete_lease_database(self):
+        for path in self.folder.glob("jobs.db*"):
+            path.unlink()
+
+    def test_holder_is_rejected_after_the_lease_database_is_deleted(self):
+        with self.losing_hold() as held:
+            in_thread(self.app.call, "seal", held)  # opens the background thread's session
+            self.delete_lease_database()
+            self.assertRaises(LeaseLost, in_thread, self.app.write, held, "stale")
+        self.assertEqual(self.items(), [])
+
     def test_holder_is_rejected_after_the_lease_database_is_recreated(self):
         """Both holders have the same owner name and epoch, so only the token differs."""
         with self.losing_hold() as stale:
             in_thread(self.app.call, "seal", stale)
-            for path in self.folder.glob("jobs.db*"):
-                path.unlink()
+            self.delete_lease_database()
             with self.hold() as successor:
                 self.assertEqual(successor.epoch, stale.epoch)
                 self.app.write(successor, "a")
