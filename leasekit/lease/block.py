@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import threading
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from leasekit.backends.base import Backend
 from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.holder import Holder
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.lease.threads import start_with_signals_blocked
 
@@ -16,7 +17,6 @@ if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from pathlib import Path
 
     from leasekit.files.publish import StagedFile
-    from leasekit.lease.shared_session import SharedSession
 
 
 class _HeldFields(NamedTuple):
@@ -54,29 +54,6 @@ class Held(_HeldFields):
     payload: Any = None
     attempt: int = 1
     _holder: Holder | None = None
-
-
-class Holder:
-    """What functions that take a `Held` need to know about its lease. Any thread can use it.
-
-    Attributes:
-        keeper: Keeps the lease on the name.
-        session: Reaches the lease database.
-        kind: What runs under the lease: a queue job, or a hold with or without `once`.
-        pid: The process that holds the lease.
-        has_ended: Whether the block or the handler has ended. The lease can be held for longer.
-        outage: The latest transient error of the lease database that the user's code received.
-    """
-
-    def __init__(
-        self, keeper: LeaseKeeper, session: SharedSession, kind: Literal["job", "once", "recurring"]
-    ) -> None:
-        self.keeper = keeper
-        self.session = session
-        self.kind = kind
-        self.pid = os.getpid()
-        self.has_ended = False
-        self.outage: Exception | None = None
 
 
 def holder_of(held: Held) -> Holder:

@@ -17,9 +17,10 @@ from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
 from leasekit.errors import Closed, Taken
-from leasekit.lease.block import Held, Holder, LeasedBlock, open_output
+from leasekit.lease.block import Held, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.durations import check_times, wait_seconds
+from leasekit.lease.holder import Holder
 from leasekit.lease.keeper import LeaseKeeper, acquire, busy_timeout_seconds
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession

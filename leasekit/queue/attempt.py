@@ -12,8 +12,9 @@ from typing import Final
 from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient, retry_briefly
 from leasekit.errors import Taken
-from leasekit.lease.block import Held, Holder, LeasedBlock, open_output
+from leasekit.lease.block import Held, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.holder import Holder
 from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession

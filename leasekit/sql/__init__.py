@@ -30,9 +30,9 @@ import os
 from datetime import timedelta
 
 from leasekit.lease.block import Held
+from leasekit.lease.synchronous import run_synchronously
 from leasekit.sql import protocol, pruning
 from leasekit.sql.adapters import adapt
-from leasekit.sql.adapters.base import run_synchronously
 from leasekit.sql.statements import DDL
 
 __all__ = ["DDL", "create_tables", "fence", "prune", "record_once", "seal"]

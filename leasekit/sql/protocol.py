@@ -21,7 +21,8 @@ from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.retry import is_transient
 from leasekit.backends.sqlite import connect
 from leasekit.errors import Superseded
-from leasekit.lease.block import Held, Holder, holder_of
+from leasekit.lease.block import Held, holder_of
+from leasekit.lease.holder import Holder
 from leasekit.queue.operations import OperationScope, read_scope
 from leasekit.queue.sql import IS_LATEST_ATTEMPT
 from leasekit.sql import statements
@@ -56,7 +57,7 @@ async def fence(adapter: Adapter, held: Held) -> None:
 
 async def _fence(adapter: Adapter, held: Held) -> None:
     holder = holder_of(held)
-    _check_is_running(holder)
+    holder.check_is_running()
     state = state_of(holder)
 
     ((token, location, transaction_id),) = await adapter.execute(
@@ -71,7 +72,7 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     database = (connection.server, location) if location else connection.identity
     first_token = state.first_tokens.setdefault(database, token)
 
-    _check_is_running(holder)  # again, because the wait for the lock can be long
+    holder.check_is_running()  # again, because the wait for the lock can be long
     await _call_lease_database(adapter, holder, partial(_confirm, holder))
 
     # A lease database that was restored or recreated can confirm a stale worker. Any other holder
@@ -101,7 +102,7 @@ async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:
             "record_once requires a queue job or a hold with once=True, "
             f"because every later run of {held.name!r} would skip the step"
         )
-    _check_is_running(holder)
+    holder.check_is_running()
     state = state_of(holder)
     connection = await adapter.describe_connection()
     transaction = state.transactions.get(connection.identity)
@@ -132,13 +133,6 @@ async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:
 
 def _not_fenced_error() -> ValueError:
     return ValueError("record_once must follow a call of fence in the same transaction")
-
-
-def _check_is_running(holder: Holder) -> None:
-    """Raise an exception if this process already knows that the work must not write."""
-    holder.keeper.cancellation.raise_if_cancelled()
-    if holder.has_ended:
-        raise holder.keeper.describe_end()
 
 
 def _refuse_lease_database(file: str, backend: Backend) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from leasekit.lease.block import Holder
+from leasekit.lease.holder import Holder
 from leasekit.queue.operations import OperationScope
 from leases import LARGEST
 

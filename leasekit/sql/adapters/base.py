@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -92,14 +92,3 @@ def describe_libpq(connection: Any) -> DriverConnection:
 def describe_sqlite(connection: Any) -> DriverConnection:
     """Describe a connection of sqlite3 or aiosqlite."""
     return DriverConnection(id(connection), connection.in_transaction)
-
-
-def run_synchronously(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
-    """Return the result of a coroutine that never suspends. This needs no event loop."""
-    try:
-        coroutine.send(None)
-    except StopIteration as stop:
-        result: _Result = stop.value
-        return result
-    coroutine.close()
-    raise RuntimeError("a synchronous adapter tried to wait on an event loop")
