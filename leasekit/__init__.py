@@ -3,7 +3,8 @@
 `hold` runs a block under a lease, and `edit` changes a shared file. `work` runs the jobs in a
 queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines`
 has asyncio versions of `hold`, `edit`, `add`, `work` and `result`. `leasekit.sql` fences the
-application's own database transactions.
+application's own database transactions. `Held.effect` keeps retries from repeating an external
+call, and `resolve` settles one whose outcome is unknown.
 
 Durations are numbers of seconds or `datetime.timedelta` objects. The database stores deadlines as
 milliseconds of Unix time, so code that uses `leases` directly on the same database must use those
@@ -34,11 +35,14 @@ from leasekit.errors import (
     Changed,
     Closed,
     Done,
+    EffectResultUnavailable,
+    EffectUnknown,
     EtcdError,
     JobConflict,
     JobFailed,
     JobNotFound,
     JobUnfinished,
+    NotPerformed,
     ResultUnavailable,
     SchemaTooNew,
     ServerBusy,
@@ -56,7 +60,7 @@ if TYPE_CHECKING:
     from leasekit.files.edit import edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
-    from leasekit.queue.api import add, cancel, forget, retry
+    from leasekit.queue.api import add, cancel, forget, resolve, retry
     from leasekit.queue.results import result
     from leasekit.queue.status import status
     from leasekit.queue.work import work
@@ -66,6 +70,8 @@ __all__ = [
     "Changed",
     "Closed",
     "Done",
+    "EffectResultUnavailable",
+    "EffectUnknown",
     "EtcdError",
     "Fenced",
     "Held",
@@ -75,6 +81,7 @@ __all__ = [
     "JobUnfinished",
     "LeaseLost",
     "LeasesError",
+    "NotPerformed",
     "OutcomeUnknown",
     "ResultUnavailable",
     "SchemaTooNew",
@@ -89,6 +96,7 @@ __all__ = [
     "edit",
     "forget",
     "hold",
+    "resolve",
     "result",
     "retry",
     "status",
@@ -98,7 +106,7 @@ __all__ = [
 # These are imported on first use, so that `leases run` starts faster.
 _LAZY_EXPORTS: Final = {
     "edit": "files.edit",
-    **dict.fromkeys(("add", "cancel", "forget", "retry"), "queue.api"),
+    **dict.fromkeys(("add", "cancel", "forget", "resolve", "retry"), "queue.api"),
     "result": "queue.results",
     "status": "queue.status",
     "work": "queue.work",

@@ -281,7 +281,7 @@ async def work(
         together: An alias of `concurrency`.
 
     Returns:
-        The names of the jobs that this call gave up.
+        The names of the jobs that this call gave up or made unknown.
 
     Raises:
         TypeError: `function` is not a coroutine function, or returns an unstarted coroutine, task

@@ -34,13 +34,13 @@ class Taken(LeasesError):
 
 
 class Closed(Taken):
-    """`hold(once=True)` was refused because the name is a job that was cancelled or given up.
+    """`hold(once=True)` was refused because the name is a job that workers no longer run.
 
-    Waiting does not help. Call `retry` to requeue the job.
+    Waiting does not help. Call `retry` to requeue the job, or `resolve` if it is unknown.
 
     Attributes:
         name: Name of the job.
-        state: `"cancelled"` or `"given up"`.
+        state: `"cancelled"`, `"given up"` or `"unknown"`.
         owner: Always the empty string.
         until: Always `datetime.max`, in UTC.
     """
@@ -53,6 +53,8 @@ class Closed(Taken):
         return type(self), (self.name, self.state), vars(self)
 
     def __str__(self) -> str:
+        if self.state == "unknown":
+            return f"{self.name!r} is an unknown job; `leases status` shows how to resolve it"
         return f"{self.name!r} was {self.state}; requeue it with `leases retry`"
 
 
@@ -170,17 +172,20 @@ class JobNotFound(LeasesError, LookupError):
 
 
 class JobUnfinished(LeasesError):
-    """The job has no result yet, because it is waiting, running or about to be retried.
+    """The job has no result yet, because it is waiting, running, about to be retried or unknown.
 
     Attributes:
         name: Name of the job.
+        is_unknown: Whether the job waits for one of its effects to be resolved.
     """
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, *, is_unknown: bool = False) -> None:
         super().__init__(name)
-        self.name = name
+        self.name, self.is_unknown = name, is_unknown
 
     def __str__(self) -> str:
+        if self.is_unknown:
+            return f"{self.name!r} has not finished, because the outcome of an effect is unknown"
         return f"{self.name!r} has not finished"
 
 
@@ -215,6 +220,66 @@ class ResultUnavailable(LeasesError):
 
     def __str__(self) -> str:
         return f"{self.name!r} is done, but has no result: {self.reason}"
+
+
+class EffectUnknown(LeasesError):
+    """A step was started, and no result shows whether it took effect.
+
+    `Held.effect` raises this instead of calling the function again. So does leaving a hold whose
+    block ignored the failure of a step. Find out what happened, and then call `resolve`.
+
+    Attributes:
+        name: Name of the job or hold.
+        step: Name of the step.
+        key: The key that the step's function received.
+        attempt: The step's attempt number, from 1, which `resolve` requires.
+    """
+
+    def __init__(self, name: str, step: str, key: str, attempt: int) -> None:
+        super().__init__(name, step, key, attempt)
+        self.name, self.step, self.key, self.attempt = name, step, key, attempt
+
+    def __str__(self) -> str:
+        return (
+            f"the outcome of step {self.step!r} of {self.name!r} is unknown "
+            f"(attempt {self.attempt}, key {self.key})"
+        )
+
+
+class NotPerformed(LeasesError):
+    """Raise this from the function of `Held.effect` if its call had no effect, and never can.
+
+    The step can then run again. A refused connection or a rejected request qualifies, but a timeout
+    does not. The exception propagates from `Held.effect`.
+    """
+
+    _key: str | None = None  # of the step that first received it
+
+
+class EffectResultUnavailable(ResultUnavailable):
+    """A step took effect, but its result was not stored because it is not JSON or is too large.
+
+    The step is never called again. To supply a result, call `resolve` with `done`.
+
+    Attributes:
+        name: Name of the job or hold.
+        step: Name of the step.
+        attempt: The step's attempt number, from 1, which `resolve` requires.
+        reason: Why the result was not stored.
+    """
+
+    def __init__(self, name: str, step: str, attempt: int, reason: str) -> None:
+        super().__init__(name, reason)
+        self.step, self.attempt = step, attempt
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.name, self.step, self.attempt, self.reason), vars(self)
+
+    def __str__(self) -> str:
+        return (
+            f"step {self.step!r} of {self.name!r} took effect (attempt {self.attempt}), but has no "
+            f"result: {self.reason}; supply one with `leases resolve`"
+        )
 
 
 class SchemaTooNew(LeasesError):

@@ -42,6 +42,7 @@ EXTRA_NAMES = {
         "files.edit.HeldCopy",
         "queue.status.Job",
         "queue.status.Status",
+        "queue.status.UnknownEffect",
         "Refused",
         "Unanswered",
     ],

@@ -51,7 +51,7 @@ class Wait(Enum):
 
 _Result = TypeVar("_Result")
 Supervision = Generator[Wait, int, _Result]
-_FileAction = tuple[int | str, ...]
+FileAction = tuple[int | str, ...]
 
 
 class Streams(NamedTuple):
@@ -79,7 +79,7 @@ class _ProcessInfo(NamedTuple):
     group: int
 
 
-class _Child:
+class Child:
     """The COMMAND process, or the process group that it leads."""
 
     def __init__(self, pid: int, *, has_own_group: bool) -> None:
@@ -177,7 +177,7 @@ def supervise_child(
     signals.defer()
     has_own_group = not has_terminal()
     with ExitStack() as descriptors:
-        actions: list[_FileAction] = []
+        actions: list[FileAction] = []
         if streams.has_stdout_as_output:
             # Open it here, because posix_spawn would report a failure as a missing program.
             output = os.open(held.output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
@@ -185,10 +185,10 @@ def supervise_child(
             actions.append((os.POSIX_SPAWN_DUP2, output, 1))
         if streams.has_empty_stdin:
             actions.append((os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0))
-        pid = _spawn(
+        pid = spawn_command(
             command, environment, signals.original_mask, actions, has_own_group=has_own_group
         )
-    child = _Child(pid, has_own_group=has_own_group)
+    child = Child(pid, has_own_group=has_own_group)
     while (status := child.poll()) is None:
         if signum := (yield Wait.FOR_SIGNAL):
             child.send_signal(signum)
@@ -212,7 +212,7 @@ def supervise_child(
 
 
 def _wait_for_writers(
-    child: _Child, signals: Signals, held: Held, warn: Callable[[str], None]
+    child: Child, signals: Signals, held: Held, warn: Callable[[str], None]
 ) -> Supervision[None]:
     """Let background processes finish the output; raise CommandError if they may not have.
 
@@ -268,11 +268,11 @@ def _wait_while(
     return True
 
 
-def _spawn(
+def spawn_command(
     command: list[str],
     environment: Mapping[str, str],
     mask: set[int],
-    file_actions: list[_FileAction],
+    file_actions: list[FileAction],
     *,
     has_own_group: bool,
 ) -> int:

@@ -10,8 +10,9 @@ from typing import Final
 
 from leasekit.cli.child import Streams, Supervision, run_to_end, supervise_child
 from leasekit.cli.durations import parse_duration
+from leasekit.cli.effect_context import provide_context
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
-from leasekit.cli.options import Options, create_parser, parse_leading_options
+from leasekit.cli.options import Options, add_remainder, create_parser, parse_leading_options
 from leasekit.cli.placeholders import literal_placeholder_warning, substitute
 from leasekit.cli.signals import Signals
 from leasekit.lease.block import Held
@@ -20,7 +21,9 @@ COMMAND_ENVIRONMENT_HELP: Final = """\
 environment passed to COMMAND:
   LEASE_NAME    name of the lease or job; placeholder: {name}
   LEASE_EPOCH   fencing token to send with writes to other systems
-  LEASE_OUTPUT  with --output, the path to write to; placeholder: {output}"""
+  LEASE_OUTPUT  with --output, the path to write to; placeholder: {output}
+  LEASE_STORE   the database in use, for `leases effect`
+  LEASE_CONTEXT identifies this attempt to `leases effect`"""
 SYNTAX_HELP: Final = """\
 COMMAND runs without a shell. A placeholder is substituted only if it is a whole
 argument or everything after the argument's first "=". In sh -c '...', use the
@@ -83,7 +86,7 @@ def create_command_parser(
         help="maximum run time of COMMAND, which then gets SIGTERM, and SIGKILL 10 seconds "
         "later (default: no limit)",
     )
-    parser.add_argument("remainder", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
+    add_remainder(parser)
     return parser
 
 
@@ -129,7 +132,10 @@ def supervise_command(
     command, environment = _prepare_command(options.command, held)
     environment.update(variables)
     streams = Streams(has_empty_stdin, has_stdout_as_output=options.stdout)
-    status = yield from supervise_child(command, environment, signals, held, options.note, streams)
+    with provide_context(environment, held, options.db):
+        status = yield from supervise_child(
+            command, environment, signals, held, options.note, streams
+        )
     if held.lost.is_set():
         return  # the hold or attempt reports the reason instead of publishing
     raise_for_status(status)

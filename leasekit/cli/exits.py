@@ -22,6 +22,7 @@ class ExitStatus(IntEnum):
     NO_RESULT = 65  # EX_DATAERR in sysexits.h
     TAKEN = 75  # EX_TEMPFAIL in sysexits.h
     LOST = 76
+    UNKNOWN = 77
     GIVEN_UP = 123  # as in xargs(1) when some invocations fail
     TIMEOUT = 124  # this and the next three match timeout(1)
     FAILED = 125

@@ -18,7 +18,8 @@ and fence stay in the database, so that no epoch is granted twice."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the names were forgotten, or none was old enough
-    2  invalid arguments, or a NAME is unknown or unfinished
+    2  invalid arguments, or a NAME does not exist, is unfinished or needs
+       `leases resolve`
   125  database error
 
 example:

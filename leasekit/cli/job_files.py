@@ -9,6 +9,7 @@ import tempfile
 from contextlib import suppress
 
 from leasekit.backends.base import Backend
+from leasekit.cli.effect_context import fallback_directories
 from leasekit.queue import values
 from leasekit.queue.outcomes import NO_RESULT, JobResult
 
@@ -56,9 +57,7 @@ def _create_directory(backend: Backend) -> str:
     try:
         return tempfile.mkdtemp(prefix="leases-job-")
     except OSError:
-        # A container with a read-only file system may have no temporary directory.
-        fallbacks = ["/dev/shm", *([] if backend.is_server else [os.path.dirname(backend.address)])]
-        for parent in fallbacks:
+        for parent in fallback_directories(backend):
             with suppress(OSError):
                 return tempfile.mkdtemp(prefix=".leases-job-", dir=parent)
         raise

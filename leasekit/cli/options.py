@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final, NoReturn
 
 from leasekit.backends.passwords import redact
-from leasekit.backends.urls import check_command_line
+from leasekit.backends.urls import DB_VARIABLE, check_command_line
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.messages import print_message
 
@@ -50,14 +50,14 @@ def _database_argument(value: str) -> str:
 
 
 def create_parser(
-    subcommand: str, usage: str, description: str, epilog: str = ""
+    subcommand: str, usage: str, description: str, epilog: str = "", *, variable: str = DB_VARIABLE
 ) -> argparse.ArgumentParser:
-    """Return a subcommand's parser, with the shared options already added."""
+    """Return a subcommand's parser, with the shared options. `variable` is the default of --db."""
     parser = _RedactingParser(
         prog=f"leases {subcommand}",
         usage=f"leases {subcommand} {usage}",
         description=description,
-        epilog=f"{ENVIRONMENT_HELP}\n\n{epilog}",
+        epilog=f"{ENVIRONMENT_HELP}\n\n{epilog}" if variable == DB_VARIABLE else epilog,
         # Without a fixed width, argparse imports shutil, which slows down startup.
         formatter_class=partial(argparse.RawDescriptionHelpFormatter, width=80),
         allow_abbrev=False,  # a later option could make a short form ambiguous
@@ -66,7 +66,7 @@ def create_parser(
         "--db",
         type=_database_argument,
         metavar="PATH",
-        help="database path or URL (default: $LEASES_DB)",
+        help=f"database path or URL (default: ${variable})",
     )
     parser.add_argument(
         "-q", "--quiet", action="store_true", help="suppress informational messages"
@@ -74,12 +74,28 @@ def create_parser(
     return parser
 
 
+def add_remainder(parser: argparse.ArgumentParser) -> None:
+    """Collect the arguments from the first positional one onwards in `remainder`."""
+    parser.add_argument("remainder", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
+
+
+def parse_leading_name(
+    parser: argparse.ArgumentParser, argv: Sequence[str], options: Options, missing_message: str
+) -> tuple[str, list[str]]:
+    """Parse `[OPTIONS] NAME` before a COMMAND, and return the name and the rest of `argv`."""
+    name, *rest = parse_leading_options(parser, argv, options) or [""]
+    # In `leases run -- COMMAND ARGUMENT`, COMMAND would otherwise be mistaken for NAME.
+    if options.remainder[:1] == ["--"] and rest[:1] != ["--"]:
+        parser.error(missing_message)
+    return name, rest
+
+
 def parse_leading_options(
     parser: argparse.ArgumentParser, argv: Sequence[str], options: Options
 ) -> list[str]:
     """Parse the options before the first positional argument, and return the rest of `argv`.
 
-    `parser` must collect the rest in `remainder`. Arguments after COMMAND belong to COMMAND, even
+    `parser` must be prepared with `add_remainder`. Arguments after COMMAND belong to COMMAND, even
     if they look like options of `leases`.
     """
     parser.parse_args(argv, options)

@@ -49,10 +49,10 @@ class Progress:
             print_message(self._describe_finished())
 
     def _describe_finished(self) -> str:
-        given_up = len(self._worker.given_up)
-        return f"{self._worker.done_count:,} done" + (
-            f", {given_up:,} given up" if given_up else ""
-        )
+        unknown = self._worker.unknown_count
+        counts = {"given up": len(self._worker.given_up) - unknown, "unknown": unknown}
+        failures = [f"{count:,} {state}" for state, count in counts.items() if count]
+        return ", ".join([f"{self._worker.done_count:,} done", *failures])
 
 
 def _is_in_foreground() -> bool:

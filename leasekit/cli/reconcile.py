@@ -7,17 +7,19 @@ from contextlib import closing, suppress
 from typing import Final
 
 import leases
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Row
 from leasekit.backends.retry import retry_briefly, retrying_tables
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
 from leasekit.cli.options import Options, create_parser
+from leasekit.queue import schema, sql
 
 DESCRIPTION: Final = """\
 Fence off all earlier workers after a restore or a lost write. This ends the
 lease of every name that is not done, and raises its epoch and fence by --margin
 so that lost epochs are not granted again. It does not recover lost data.
+An effect whose intent was lost can be repeated, so it lists unfinished jobs.
 
 Stop the workers first, and make a new backup afterwards. See
 docs/operations/backup-and-restore.md."""
@@ -35,6 +37,11 @@ UNRESOLVED_MESSAGES: Final = {
     "value": "{!r}: recorded as done, but its value is missing from the sink; verify the work",
     "exhausted": "{!r}: not reconciled: the epoch would overflow; use a new name",
 }
+LOST_INTENTS: Final = """\
+Intents recorded since the backup are lost, so effects that were already
+performed can be performed again. Before any job or `run --once` that uses
+effects runs again, ask the receivers what it did, and cancel it if necessary.
+This includes work that was added since the backup."""
 NEXT_STEPS: Final = """\
 Earlier workers are fenced off. Make a new backup, then restart the workers.
 If you restore an older backup later, use a --margin larger than the sum of all
@@ -77,9 +84,28 @@ def reconcile(argv: Sequence[str]) -> int:
     for name, kind, found, expected in findings:
         if kind in messages:
             print(messages[kind].format(name, found, expected))
+    _warn_of_lost_intents(backend, quiet=options.quiet)
     if not options.quiet:
         print(NEXT_STEPS)
     return 0
+
+
+def _warn_of_lost_intents(backend: Backend, *, quiet: bool) -> None:
+    """List the unfinished work. An empty effect table proves nothing, but satisfies --quiet."""
+
+    def select(template: str) -> list[Row]:
+        return retry_briefly(lambda: schema.select_jobs(backend, template, {}))
+
+    version = retry_briefly(lambda: schema.read_version(backend))
+    has_effects = version > schema.VERSION_WITHOUT_EFFECTS and select(sql.HAS_EFFECTS)
+    if quiet and not has_effects:
+        return
+    rows = select(sql.LIST_UNFINISHED_JOBS)
+    if has_effects:
+        rows += select(sql.LIST_UNFINISHED_WITH_EFFECTS)
+    print(LOST_INTENTS)
+    for (name,) in sorted(set(rows)):
+        print(f"{name!r}: unfinished; its effects may be repeated")
 
 
 def _refuse_corrupt_file(path: str) -> None:

@@ -21,7 +21,7 @@ exit status:
     0  the result was printed
   {ExitStatus.USAGE:3}  invalid arguments, or NAME is not a job
   {ExitStatus.NO_RESULT:3}  the job is done, but its result was not JSON or was too large to store
-  {ExitStatus.TAKEN:3}  the job had not finished after --wait
+  {ExitStatus.TAKEN:3}  the job had not finished after --wait, or is unknown
   {ExitStatus.GIVEN_UP:3}  the job was given up or cancelled
   {ExitStatus.FAILED:3}  the database is missing or cannot be read
 

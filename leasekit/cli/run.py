@@ -21,9 +21,9 @@ from leasekit.cli.execution import (
 )
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.messages import describe_error
-from leasekit.cli.options import parse_leading_options
+from leasekit.cli.options import parse_leading_name
 from leasekit.cli.signals import Signals
-from leasekit.errors import Cancelled, Done, Taken
+from leasekit.errors import Cancelled, Done, EffectUnknown, Taken
 from leasekit.lease.block import Held
 from leasekit.lease.hold import Holding, hold
 from leases import LeaseLost
@@ -51,9 +51,12 @@ exit status: that of COMMAND (128 + N if signal N killed it), or:
     0  NAME is already done; COMMAND was not run
   {ExitStatus.USAGE:3}  invalid arguments
   {ExitStatus.TAKEN:3}  COMMAND was not run: another worker still held NAME or FILE after --wait,
-       or --once was given and NAME is a job that was cancelled or given up
+       or --once was given and NAME is a job that is cancelled, given up or
+       unknown
   {ExitStatus.LOST:3}  the lease was lost through a takeover, `leases cancel` or
        `leases reconcile`; COMMAND may have run in part or in full
+  {ExitStatus.UNKNOWN:3}  COMMAND succeeded, but the outcome of a `leases effect` is unknown;
+       nothing was published
   {ExitStatus.TIMEOUT:3}  COMMAND exceeded --limit; nothing was published
   {ExitStatus.FAILED:3}  database or file error, or COMMAND did not create $LEASE_OUTPUT
 {SPAWN_STATUS_HELP}
@@ -109,6 +112,9 @@ def run_under_lease(
         raise CommandError(ExitStatus.TIMEOUT, f"{error}; nothing was published") from None
     except ValueError as error:  # the output cannot be published
         raise CommandError(ExitStatus.FAILED, str(error)) from None
+    except EffectUnknown as unknown:
+        message = f"{unknown}; nothing was published; `leases status` shows how to resolve it"
+        raise CommandError(ExitStatus.UNKNOWN, message) from None
     except Done as done:
         options.note(str(done))
     except Taken as taken:
@@ -157,8 +163,6 @@ def parse_name_and_command(
         help="how long to wait for another holder or an unavailable database, or 'forever' "
         f"(default: {options.wait:g}s)",
     )
-    options.name, *rest = parse_leading_options(parser, argv, options) or [""]
-    # In `leases run -- COMMAND ARGUMENT`, COMMAND would otherwise be mistaken for NAME.
-    if options.remainder[:1] == ["--"] and rest[:1] != ["--"]:
-        parser.error("no NAME before --; if the name starts with '-', use: -- NAME -- COMMAND")
+    message = "no NAME before --; if the name starts with '-', use: -- NAME -- COMMAND"
+    options.name, rest = parse_leading_name(parser, argv, options, message)
     parse_command(parser, rest, options, expected)

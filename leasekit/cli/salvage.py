@@ -21,8 +21,8 @@ from leasekit.cli.integrity import is_corruption
 from leasekit.cli.messages import print_message
 from leasekit.cli.options import Options, create_parser
 from leasekit.files.permissions import copy_permissions
-from leasekit.queue.schema import GET_VERSION, check_version
-from leasekit.queue.sql import ROW_VERSION
+from leasekit.queue.schema import EFFECT_TABLE, GET_VERSION, check_version
+from leasekit.queue.sql import EFFECT_VERSION, ROW_VERSION
 from leases import FULL_FSYNC
 
 DESCRIPTION: Final = """\
@@ -47,6 +47,7 @@ ROW_VERSIONS: Final = {
     "sink": ("resource", "({0}.fence, {0}.epoch, {0}.seq)"),
     QUEUE_TABLE: ("name", ROW_VERSION),
     OLD_QUEUE_TABLE: ("name", ROW_VERSION),
+    EFFECT_TABLE: ("name, step", EFFECT_VERSION),
 }
 GARBLED_SCHEMA_ERRORS: Final = "Could not decode", "syntax error", "unrecognized token"
 INVALID_TEXT: Final = object()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from shutil import get_terminal_size
@@ -16,8 +17,9 @@ from leasekit.backends.urls import locate
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.messages import escape_unprintable, print_message
 from leasekit.cli.options import NameOptions, create_parser
+from leasekit.errors import EffectUnknown
 from leasekit.queue.schema import DEFAULT_QUEUE
-from leasekit.queue.status import Job
+from leasekit.queue.status import Job, UnknownEffect
 from leasekit.queue.status import status as read_status
 
 DESCRIPTION: Final = """\
@@ -32,6 +34,7 @@ states:
   done        completion is recorded
   given up    failed permanently; `leases retry` requeues it
   cancelled   cancelled or skipped; `leases retry NAME` requeues it
+  unknown     an effect may or may not have happened; see `leases resolve`
   held        not a job, but leased, for example by `leases run`
 
 The "time left" column shows when the lease expires unless it is renewed
@@ -43,6 +46,7 @@ exit status:
   125  the database is missing or cannot be read"""
 
 MAX_ROWS: Final = 15  # in an abbreviated table, so that it fits on one screen with the counts
+MAX_EFFECTS: Final = 2  # explained below an abbreviated table
 MIN_TABLE_WIDTH: Final = 80
 MAX_NAME_WIDTH: Final = 30  # in an abbreviated table
 FIXED_COLUMNS_WIDTH: Final = 35  # state, attempts, time left, and the gaps between all columns
@@ -97,9 +101,7 @@ def status(argv: Sequence[str]) -> int:
         print_message(f"{name!r} is not in {where}")
     exit_status = ExitStatus.USAGE if unknown else 0
     if options.json:
-        jobs = [
-            {**job._asdict(), "queue": job.queue, "priority": job.priority} for job in report.jobs
-        ]
+        jobs = [_to_json(job) for job in report.jobs]
         print(json.dumps({"counts": report.counts, "jobs": jobs}))
         return exit_status
     if isinstance(sys.stdout, io.TextIOWrapper):
@@ -110,9 +112,43 @@ def status(argv: Sequence[str]) -> int:
     if report.jobs:
         abbreviate = bool(sys.stdout) and sys.stdout.isatty() and not options.names
         print("", *_format_table(report.jobs, abbreviate=abbreviate), sep="\n")
+        for line in _format_effects(report.jobs, options.db, abbreviate=abbreviate):
+            print(escape_unprintable(line))
     elif not any(report.counts.values()) and not unknown:
         print("the queue is empty")
     return exit_status
+
+
+def _to_json(job: Job) -> dict[str, object]:
+    fields = {**job._asdict(), "queue": job.queue, "priority": job.priority}
+    if job.effects:
+        fields["effects"] = [effect._asdict() for effect in job.effects]
+    return fields
+
+
+def _format_effects(jobs: list[Job], db: str | None, *, abbreviate: bool) -> Iterator[str]:
+    """Yield the step, the key and the two ways to resolve each effect whose outcome is unknown."""
+    effects = [(job.name, effect) for job in jobs for effect in job.effects]
+    shown = effects[:MAX_EFFECTS] if abbreviate else effects
+    for name, effect in shown:
+        yield ""
+        yield str(EffectUnknown(name, *effect))
+        yield "  if it took effect (--done also accepts the result as JSON):"
+        yield f"    {_resolve_command(name, effect, '--done', db)}"
+        yield "  if it did not, and its worker is dead and no request is in flight:"
+        yield f"    {_resolve_command(name, effect, '--again', db)}"
+    if len(effects) > len(shown):
+        yield ""
+        yield f"and {len(effects) - len(shown):,} more effects; use `leases status NAME` or --json"
+
+
+def _resolve_command(name: str, effect: UnknownEffect, decision: str, db: str | None) -> str:
+    options = [*([] if db is None else [f"--db={db}"]), "--attempt", str(effect.attempt)]
+    if name.startswith("-") or effect.step.startswith("-"):
+        arguments = [decision, *options, "--", name, effect.step]
+    else:
+        arguments = [name, effect.step, *options, decision]
+    return shlex.join(["leases", "resolve", *arguments])
 
 
 def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
@@ -123,7 +159,9 @@ def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
     rows = [("name", "queue", "state", "attempts", "time left", "worker or error")]
     for job in shown:
         detail = job.owner if job.state in ("running", "held") else job.reason
-        attempts = "" if job.state == "held" else str(job.attempts)
+        attempts = (
+            "" if job.state in ("held", "unknown") and job.queue is None else str(job.attempts)
+        )
         rows.append(
             (
                 escape_unprintable(job.name),

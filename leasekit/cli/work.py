@@ -29,8 +29,8 @@ USAGE: Final = """\
                    [--limit TIME] [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
 Run COMMAND for each job in a queue, highest priority first. Any number of
-workers can share a queue. Without --forever, each exits when all its jobs are
-done, given up or cancelled. Shows its progress if standard error is a terminal.
+workers can share a queue. Without --forever, each exits when no job is waiting
+or running. Shows its progress if standard error is a terminal.
 Requires a POSIX system.
 
 A job is done when COMMAND exits with status 0 and its --output, if any, is
@@ -54,8 +54,9 @@ EPILOG: Final = f"""\
 {SYNTAX_HELP}
 
 exit status: 128 + N if signal N stopped the worker, or:
-    0  no jobs are left to run, and this worker gave up none
+    0  no jobs are left to run, and neither 77 nor 123 applies
   {ExitStatus.USAGE:3}  invalid arguments
+  {ExitStatus.UNKNOWN:3}  this worker made at least one job unknown; see `leases status`
   {ExitStatus.GIVEN_UP:3}  this worker gave up at least one job; see `leases status`
   {ExitStatus.FAILED:3}  database or file error; a database outage is first retried for an hour
 {SPAWN_STATUS_HELP}
@@ -102,6 +103,8 @@ def work(argv: Sequence[str]) -> int:
             raise Interrupted(signum)
         if signals.grace_deadline is not None:
             raise Interrupted(signal.SIGTERM)
+    if worker.unknown_count:
+        return ExitStatus.UNKNOWN
     return ExitStatus.GIVEN_UP if given_up else 0
 
 

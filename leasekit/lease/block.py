@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import threading
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
 from leasekit.backends.base import Backend
 from leasekit.lease.cancellation import Cancellation
@@ -54,6 +55,84 @@ class Held(_HeldFields):
     payload: Any = None
     attempt: int = 1
     _holder: Holder | None = None
+
+    @overload
+    def effect(
+        self,
+        step: str,
+        function: Callable[[str], Awaitable[object]],
+        *,
+        check: Callable[[str], object] | None = None,
+        repeat: bool = False,
+    ) -> Coroutine[Any, Any, Any]: ...
+
+    @overload
+    def effect(
+        self,
+        step: str,
+        function: Callable[[str], object],
+        *,
+        check: Callable[[str], object] | None = None,
+        repeat: bool = False,
+    ) -> Any: ...
+
+    def effect(
+        self,
+        step: str,
+        function: Callable[[str], object],
+        *,
+        check: Callable[[str], object] | None = None,
+        repeat: bool = False,
+    ) -> Any:
+        """Call `function(key)` at most once across all attempts, and return its recorded result.
+
+            receipt = held.effect("mail", send)
+            receipt = await held.effect("mail", send_async)  # for an `async def` function
+
+        Use it for an external call that no fence can reject, in a queue job or a hold with
+        `once=True`. The method commits an *intent*, calls the function, and records the result.
+        Later attempts get that result without a call.
+
+        If the function raises an exception, or the worker dies, the intent stays open: the call may
+        or may not have taken effect. The work then cannot publish or complete until a late result,
+        `check` or `resolve` settles the step. Only `NotPerformed` clears the intent.
+
+        If the lease database is unavailable, the method retries until `held.lost` is set, and for
+        at least 5 seconds.
+
+        Args:
+            step: Identifies the call within the job, in the same way in every attempt. At most
+                1,024 bytes in UTF-8. Each call in a loop needs its own step.
+            function: Makes the call, and returns JSON of at most 1 MiB. It receives the step's
+                operation ID, 32 hexadecimal digits that can serve as an idempotency key. If it is a
+                coroutine function, the method returns a coroutine, which you must await.
+            check: Called with the key if the step has an open intent. It returns the result of the
+                earlier call, or `None` or `False` if it finds none. That never permits a second
+                call, because the first may still be in flight. It can be a coroutine function if
+                `function` is one.
+            repeat: Whether to call the function again, with the same key, if the step has an open
+                intent. The step is then at-least-once, and its intent does not hold up the job.
+
+        Returns:
+            The first result that was recorded for the step, decoded from JSON. A tuple therefore
+            becomes a list, even in the attempt that made the call.
+
+        Raises:
+            EffectUnknown: The step has an open intent, `check` did not confirm it, and `repeat` is
+                false.
+            EffectResultUnavailable: The step took effect, but its result is not JSON or is too
+                large.
+            LeaseLost: The attempt was superseded, cancelled or has ended. The function was not
+                called.
+            TimeoutError: `limit` has passed. The function was not called.
+            ValueError: The hold does not have `once=True`, or this attempt has already used the
+                step, in a call that returned or is still running.
+            TypeError: A function that is not a coroutine function returned an awaitable. The intent
+                stays open. To bind arguments, use `functools.partial` instead of `lambda`.
+        """
+        from leasekit.effects.functions import perform_function  # slow to import
+
+        return perform_function(holder_of(self), step, function, check, repeat=repeat)
 
 
 def holder_of(held: Held) -> Holder:

@@ -87,12 +87,14 @@ def hold(
     Raises:
         Taken: On entering, if another worker still holds the name or the output file after `wait`.
         Closed: On entering with `once=True`, if `name` is a queue job that was cancelled or given
-            up. A subclass of `Taken`.
+            up, or is unknown. A subclass of `Taken`.
         Done: On entering, with or without `once`, if `name` is already recorded as done.
         LeaseLost: On leaving, if another worker took over the name or the file, or `reconcile`
             ended the lease. Nothing is published after the loss is detected. Also on entering, if
             the file is taken over before the block starts.
         Cancelled: On leaving, if `cancel` revoked the lease. A subclass of `LeaseLost`.
+        EffectUnknown: On leaving with `once=True`, if a step of `Held.effect` without `repeat` was
+            started and has no result. Nothing is published or recorded.
         TimeoutError: On leaving, if the block ran longer than `limit`. Nothing is published or
             recorded.
         FileNotFoundError: From the call itself, if the directory of `output` does not exist. On
@@ -279,8 +281,10 @@ class Holding:
         self._retry_on_leaving(keeper.confirm)
         # Publish before recording completion, so that a crash in between repeats the work.
         if self.output:
+            if self._once:
+                self._retry_on_leaving(partial(_check_intents, keeper))
             self._retry_on_leaving(self.output.publish)
-        while self._once and not self._retry_on_leaving(keeper.complete):
+        while self._once and not self._retry_on_leaving(partial(_complete, keeper)):
             self._retry_on_leaving(keeper.confirm)  # the lease expired, for example in a slow sync
         self._is_finished = True
 
@@ -322,9 +326,28 @@ class Holding:
             self.tell(reason)
 
 
+# Only `once` needs the following imports, so other holds start faster.
+
+
 def _check_job_is_open(session: Session, name: str) -> None:
-    """Raise Closed if `name` is a queue job that was cancelled or given up."""
-    from leasekit.queue import schema, sql  # only `once` needs them, so other holds start faster
+    """Raise Closed if `name` is a queue job that was cancelled or given up, or is unknown."""
+    from leasekit.queue import schema, sql
 
     for (state,) in schema.select_jobs(session, sql.GET_CLOSED_STATE, {"name": name}):
         raise Closed(name, state)
+
+
+def _check_intents(keeper: LeaseKeeper) -> None:
+    """Raise EffectUnknown if the name has an open intent."""
+    from leasekit.effects import intents
+
+    with keeper.usable_session() as session:
+        if intents.has_effect_table(session):
+            intents.raise_if_intent_is_open(session, keeper.lease.resource)
+
+
+def _complete(keeper: LeaseKeeper) -> bool:
+    """Record completion. Return False if the lease expired."""
+    from leasekit.effects import intents
+
+    return keeper.complete(intents.complete_hold)

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import os
-from typing import Literal
+from collections.abc import Callable
+from typing import Literal, TypeVar
 
+from leasekit.backends.base import Session
+from leasekit.backends.retry import is_transient
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.lease.shared_session import SharedSession
+from leases import LeaseLost
 
 HolderKind = Literal["job", "once", "recurring"]
+_Result = TypeVar("_Result")
 
 
 class Holder:
@@ -36,3 +41,23 @@ class Holder:
         self.keeper.cancellation.raise_if_cancelled()
         if self.has_ended:
             raise self.keeper.describe_end()
+
+    def abandon(self, error: LeaseLost) -> None:
+        """Stop work whose lease is lost, so that it cannot be completed if it ignores `error`."""
+        if not self.has_ended:  # otherwise, the outcome is already being recorded
+            self.keeper.abandon(error)
+
+    async def call_database(
+        self, operation: Callable[[Session], _Result], *, is_async: bool
+    ) -> _Result:
+        """Call `operation` with a session of the lease database. Suspend only if `is_async`."""
+        try:
+            if not is_async:
+                return self.session.call(operation)
+            import asyncio  # slow to import
+
+            return await asyncio.wrap_future(self.session.submit(operation))
+        except Exception as error:
+            if is_transient(error):
+                self.outage = error  # so that a queue worker does not count the attempt
+            raise

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from datetime import datetime, timezone
 from typing import Final
@@ -53,7 +53,7 @@ class LeaseKeeper:
 
     def confirm(self) -> None:
         """Verify the lease, and claim it again if it has expired. Raise LeaseLost if it is lost."""
-        with self._reclaim_lock, self._usable_session() as session:
+        with self._reclaim_lock, self.usable_session() as session:
             self._confirm(session.leases)
 
     def confirm_while_running(self, session: Session) -> None:
@@ -125,17 +125,20 @@ class LeaseKeeper:
 
     def describe_loss(self) -> LeaseLost:
         """Read the latest epoch, and return the exception that reports the lease as lost."""
-        with self._usable_session() as session:
+        with self.usable_session() as session:
             return loss_error(self.lease, session.leases.get(self.lease.resource))
 
-    def complete(self) -> bool:
-        """Write the result to the sink and record completion. Return False if the lease expired."""
-        with self._usable_session() as session:
+    def complete(self, record: Callable[[Session, Lease, str], bool]) -> bool:
+        """Write the result to the sink, and call `record` with it to complete the lease.
+
+        Return False if the lease expired.
+        """
+        with self.usable_session() as session:
             resource = self.lease.resource
             result = result_of(session.sink.get(resource), self.initial_epoch)
             if session.sink.write(resource, self.lease.epoch, result) == "stale":
                 raise self.describe_loss()
-            return session.leases.complete(self.lease, result, now=clock())
+            return record(session, self.lease, result)
 
     def abandon(self, reason: Exception) -> None:
         """Stop renewing a lease that cannot be kept, and cancel the work."""
@@ -158,10 +161,10 @@ class LeaseKeeper:
             retry_briefly(self._release, self.busy_timeout_seconds)
 
     def _release(self) -> None:
-        with self._usable_session() as session:
+        with self.usable_session() as session:
             session.leases.release(self.lease, now=clock())
 
-    def _usable_session(self) -> AbstractContextManager[Session]:
+    def usable_session(self) -> AbstractContextManager[Session]:
         """Return the keeper's session, or a temporary one if the caller cannot use it."""
         if self._session.is_usable():
             return nullcontext(self._session)

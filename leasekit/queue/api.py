@@ -1,4 +1,4 @@
-"""Manage the queue: add, cancel, retry and forget jobs."""
+"""Manage the queue: add, cancel, retry and forget jobs, and resolve their effects."""
 
 from __future__ import annotations
 
@@ -12,13 +12,16 @@ from typing import Any, Final
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, clock
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate, locate_existing
+from leasekit.effects.intents import list_open_intents
+from leasekit.effects.store import check_step_name, resolve_step
 from leasekit.errors import Done
 from leasekit.lease.keeper import CANCEL_OWNER
 from leasekit.queue import transitions, values
 from leasekit.queue.names import check_job_name, check_queue_name
+from leasekit.queue.outcomes import JobResult
 from leasekit.queue.schema import DEFAULT_QUEUE
 from leasekit.queue.store import JobOptions, JobStore
-from leases import LARGEST, check_name, to_seconds
+from leases import LARGEST, check_int, check_name, to_seconds
 
 MAX_PRIORITY: Final = 2**31 - 1
 MAX_DELAY_SECONDS: Final = 100 * 366 * 86400
@@ -154,7 +157,7 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
 
     Raises:
         Done: A job is already done. To run it again, call `forget` and then `add`.
-        ValueError: A name is not in the queue.
+        ValueError: A name is not in the queue, or its job is unknown and needs `resolve`.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     if name is not _OMITTED:
@@ -168,7 +171,63 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
                 raise ValueError(f"{name!r} is not in the queue")
             if job.state == "done":
                 raise Done(name, job.lease.result or "")
+            if job.state == "unknown":
+                raise _unresolved_error("retry", name)
     return requeued
+
+
+def resolve(
+    name: str,
+    step: str,
+    *,
+    attempt: int,
+    done: object = _OMITTED,
+    again: bool = False,
+    db: str | os.PathLike[str] | None = None,
+) -> None:
+    """Record what became of a step of `Held.effect` whose outcome is unknown.
+
+        resolve("invoice/42", "mail", attempt=1, done={"id": "m-17"})
+        resolve("invoice/42", "mail", attempt=1, again=True)
+
+    Once a job has no open intent left, it is requeued with its attempt count reset, unless it was
+    cancelled. Repeating a call changes nothing: it succeeds, or fails if the step has moved on.
+
+    Args:
+        name: Name of the job, or of a hold with `once=True`.
+        step: Name of the step.
+        attempt: The step's attempt number, from 1, as `status` and `EffectUnknown` report it. It
+            keeps a late or repeated call from resolving a later attempt. It is not `Held.attempt`.
+        done: The step took effect, and this is its result: JSON of at most 1 MiB, or `None`. It can
+            also replace a result that could not be stored.
+        again: The step did not take effect, so the next attempt may call it, with the same key.
+            This is safe only if the earlier worker and its children are dead, and no request is in
+            flight.
+        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+
+    Raises:
+        TypeError: Neither or both of `done` and `again` were given, or JSON cannot represent a type
+            in `done`.
+        ValueError: The step was never started, is at another attempt, or already has a result.
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
+    """
+    check_name("name", name)
+    check_step_name(step)
+    check_int("attempt", attempt, 1)
+    if not isinstance(again, bool):
+        raise TypeError(f"again must be a bool, not {type(again).__name__}")
+    if again == (done is not _OMITTED):
+        raise TypeError("resolve() requires either done=RESULT or again=True")
+    result = None if again else JobResult(values.encode("done", done))
+    with _open_store(locate_existing(db)) as store:
+        retry_briefly(partial(resolve_step, store.session, name, step, attempt, result))
+
+
+def _unresolved_error(action: str, name: str) -> ValueError:
+    return ValueError(
+        f"cannot {action} {name!r}: the outcome of an effect is unknown; "
+        "`leases status` shows how to resolve it"
+    )
 
 
 def forget(
@@ -176,11 +235,11 @@ def forget(
 ) -> int:
     """Remove the records of finished work, so that its names can be used again.
 
-    This removes each job with its payload and result and, if the name is done, clears its
+    This removes each job with its payload, result and effects and, if the name is done, clears its
     completion and its value in the sink. Output files are not affected. The name's epoch and fence
     stay in the database, so that no epoch is granted twice. It gets new operation IDs, so the next
-    run repeats the steps of `leasekit.sql.record_once`. The names are processed in order, so after
-    an exception the earlier ones remain forgotten.
+    run repeats the steps of `Held.effect` and `leasekit.sql.record_once`. The names are processed
+    in order, so after an exception the earlier ones remain forgotten.
 
     Args:
         *names: Names that are done, given up or cancelled.
@@ -194,7 +253,8 @@ def forget(
         The number of names that were forgotten.
 
     Raises:
-        ValueError: A name is unknown or unfinished, or neither `names` nor `before` was given.
+        ValueError: A name does not exist, is unfinished or has an effect that needs `resolve`, or
+            neither `names` nor `before` was given.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     if before is not None:
@@ -205,6 +265,8 @@ def forget(
         for name in names:
             check_name("name", name)
             if not retry_briefly(partial(store.forget, [name])):
+                if retry_briefly(partial(list_open_intents, store.session, name)):
+                    raise _unresolved_error("forget", name)
                 raise ValueError(f"cannot forget {name!r}: it is unknown or unfinished")
         if before is None:
             return len(names)

@@ -11,6 +11,7 @@ from typing import Final
 
 from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient, retry_briefly
+from leasekit.effects.intents import raise_if_intent_is_open
 from leasekit.errors import Taken
 from leasekit.lease.block import Held, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
@@ -177,7 +178,14 @@ class Attempt:
     def success(self) -> Success:
         """Stop renewal, and return what the store needs to record the completion."""
         result = self.outcome if isinstance(self.outcome, JobResult) else NO_RESULT
-        return Success(self._claim.job, self._keeper.stop_renewal(), result)
+        lease = self._keeper.stop_renewal()
+        return Success(self._claim.job, lease, result, self._settings.max_attempts)
+
+    def describe_refusal(self, job: JobRecord | None) -> AttemptOutcome:
+        """Return the outcome of a success that did not complete the job, as it is stored now."""
+        if job and job.open_intent:
+            return self._describe_failure(job, transitions.OPEN_INTENT_REASON)
+        return lost_outcome(self.name, job)
 
     def _is_directory_of_jobs(self) -> bool:
         """Return whether the output file would take the place of other jobs' directory.
@@ -228,6 +236,7 @@ class Attempt:
             job = self._retry.call(partial(self._store.find, self.name))
             if job is None or not job.can_be_completed_by(self._keeper.lease):
                 raise loss_error(self._keeper.lease, job.lease if job else None)
+        self._retry.call(partial(raise_if_intent_is_open, self._store.session, self.name))
         self._retry.call(self._block.output.publish)
 
     def _record_skip(self) -> AttemptOutcome:
@@ -249,8 +258,8 @@ class Attempt:
             return AttemptOutcome(OutcomeKind.SETUP_FAILED, message, error)
         if isinstance(error, (OSError, ValueError)):
             reason = Failure(str(error)).storable_reason()
-            outcome = given_up_outcome(self.name, reason, error)
-            return self._record_unless_lost(partial(transitions.reject, reason=reason), outcome)
+            job = self._stop_and_update(partial(transitions.reject, reason=reason))
+            return self._describe_failure(job, reason, error)
         self._keeper.stop_renewal()
         raise error
 
@@ -275,15 +284,22 @@ class Attempt:
         job = self._stop_and_update(
             partial(transitions.fail, reason=reason, max_attempts=max_attempts)
         )
+        return self._describe_failure(job, reason, failure.error)
+
+    def _describe_failure(
+        self, job: JobRecord | None, reason: str, error: BaseException | None = None
+    ) -> AttemptOutcome:
+        """Return the outcome of a failed attempt, given the job as it is stored now."""
         if job is None or not job.is_held_by(self._keeper.lease):
             return lost_outcome(self.name, job)
         if job.state != "open":
-            return given_up_outcome(self.name, reason, failure.error)
+            return final_outcome(job, reason, error)
+        attempt = job.attempts or self._claim.job.attempts  # `resume` can have reset the count
         message = (
-            f"{name} failed (attempt {job.attempts} of {max_attempts}): {reason}; "
-            f"retrying in {transitions.backoff_ms(job.attempts) / 1000:g} s"
+            f"{quoted(self.name)} failed (attempt {attempt} of {self._settings.max_attempts}): "
+            f"{reason}; retrying in {transitions.backoff_ms(job.attempts) / 1000:g} s"
         )
-        return AttemptOutcome(OutcomeKind.FAILED, message, failure.error)
+        return AttemptOutcome(OutcomeKind.FAILED, message, error)
 
     def _has_lost_output(self) -> bool:
         try:
@@ -316,8 +332,12 @@ def lost_outcome(name: str, job: JobRecord | None) -> AttemptOutcome:
     return AttemptOutcome(OutcomeKind.LOST, f"lost the lease on {quoted(name)}")
 
 
-def given_up_outcome(
-    name: str, reason: str | None, error: BaseException | None = None
+def final_outcome(
+    job: JobRecord, reason: str | None, error: BaseException | None = None
 ) -> AttemptOutcome:
-    """Return the outcome for a job that will not run again."""
-    return AttemptOutcome(OutcomeKind.GIVEN_UP, f"{quoted(name)} was given up: {reason}", error)
+    """Return the outcome for a job that was given up or is unknown."""
+    name = quoted(job.name)
+    if job.state == "unknown":
+        message = f"{name} is now unknown: {reason}; `leases status` shows how to resolve it"
+        return AttemptOutcome(OutcomeKind.UNKNOWN, message, error)
+    return AttemptOutcome(OutcomeKind.GIVEN_UP, f"{name} was given up: {reason}", error)

@@ -54,7 +54,7 @@ def read_scope(session: Session, name: str) -> OperationScope:
 
 def read_installation(reader: schema.Reader) -> str | None:
     """Return the installation ID, or None if the database has none yet."""
-    if schema.read_version(reader) != schema.VERSION:
+    if schema.read_version(reader) <= schema.VERSION_WITHOUT_OPERATIONS:
         return None
     rows = reader.read((sql.GET_INSTALLATION_ID, {})).results[0]
     return str(rows[0][0]) if rows else None

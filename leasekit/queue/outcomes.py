@@ -64,6 +64,7 @@ class OutcomeKind(Enum):
     SUCCEEDED = auto()  # the output is published; the worker has yet to record the completion
     FAILED = auto()  # the job will be retried after a backoff
     GIVEN_UP = auto()  # the job has no attempts left, or can never start
+    UNKNOWN = auto()  # the job does not run again until an effect is resolved
     REQUEUED = auto()  # not counted: the worker is stopping, or could not use a lease
     SETUP_FAILED = auto()  # requeued, because this worker cannot create the output
     SKIPPED = auto()  # cancelled, because its name is a directory of other jobs

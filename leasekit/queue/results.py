@@ -40,7 +40,7 @@ def result(
 
     Raises:
         JobNotFound: No job has this name.
-        JobUnfinished: The job is still waiting or running after `wait`.
+        JobUnfinished: The job is still waiting, running or unknown after `wait`.
         JobFailed: The job was given up or cancelled.
         ResultUnavailable: The job succeeded, but its result could not be stored.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
@@ -106,7 +106,7 @@ class ResultPoller:
         if state in ("given up", "cancelled"):
             raise JobFailed(self._name, state, reason)
         if state != "done":
-            raise JobUnfinished(self._name)
+            raise JobUnfinished(self._name, is_unknown=state == "unknown")
         if result_error is not None:
             raise ResultUnavailable(self._name, result_error)
         return values.decode("the result", text)

@@ -2,36 +2,76 @@
 
 from __future__ import annotations
 
-from leasekit.backends.base import Query, Row, Transaction, Values
-from leasekit.queue import sql
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from leasekit.backends.base import Query, Row, Session, Transaction, Values
+from leasekit.errors import TransactionConflict
+from leasekit.queue import schema, sql
 from leasekit.queue.outcomes import NO_RESULT, JobResult
 from leasekit.queue.transitions import JobRecord
 from leases import LeaseRow, SinkRow
 
+MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
+_JOB_QUERIES: Final = sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK, sql.GET_OPEN_INTENT
+
+_Result = TypeVar("_Result")
+
+
+def transact(
+    session: Session, queries: list[Query], apply: Callable[[Transaction], _Result]
+) -> _Result:
+    """Run `queries` and `apply` in one transaction, and start again after a conflict."""
+    queries = [*queries, (schema.GET_VERSION, {})]  # a later release can migrate at any time
+    for _ in range(MAX_CONFLICTS):
+        with suppress(TransactionConflict), session.transaction(*queries) as transaction:
+            schema.check_version(transaction.results.pop()[0][0])
+            return apply(transaction)
+    raise TransactionConflict
+
 
 def job_queries(name: str) -> list[Query]:
-    """Return the queries that lock a job's row, and read its lease and its sink row."""
-    return [(template, {"name": name}) for template in (sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK)]
+    """Return the queries that lock a job's row, and read its lease, sink row and intents."""
+    return [(template, {"name": name}) for template in _JOB_QUERIES]
 
 
 def join_jobs(results: list[list[Row]]) -> list[JobRecord | None]:
     """Combine the results of one or more calls of `job_queries` as a LEFT JOIN would."""
     nulls = [(None, None, None, None)]
+    count = len(_JOB_QUERIES)
+    groups = (results[start : start + count] for start in range(0, len(results), count))
     return [
-        parse_job((*job[0], *(lease or nulls)[0], *(sink or nulls)[0])) if job else None
-        for job, lease, sink in zip(results[0::3], results[1::3], results[2::3], strict=True)
+        parse_job((*job[0], *(lease or nulls)[0], *(sink or nulls)[0], *intent[0])) if job else None
+        for job, lease, sink, intent in groups
     ]
 
 
 def parse_job(row: Row) -> JobRecord:
-    """Parse the columns of a job, its lease and its sink row. Those of a missing row are NULL."""
+    """Parse the columns of a job, its lease and its sink row, followed by its `open_intent`."""
     name, state, due, attempts, epoch, worker, staging_dir, reason, ready_at = row[:9]
-    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value = row[9:]
-    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
-    sink = SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value)
+    lease, sink = parse_lease_and_sink(name, row)
     return JobRecord(
-        name, state, due, attempts, epoch, worker, staging_dir, reason, lease, sink, ready_at
+        name,
+        state,
+        due,
+        attempts,
+        epoch,
+        worker,
+        staging_dir,
+        reason,
+        lease,
+        sink,
+        ready_at,
+        row[-1],
     )
+
+
+def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:
+    """Parse that part of a row for `parse_job`. The columns of a missing row are NULL."""
+    owner, lease_epoch, deadline, result, fence, sink_epoch, seq, value = row[9:17]
+    lease = LeaseRow(name, owner or "", lease_epoch or 0, deadline or 0, result)
+    return lease, SinkRow(name, fence or 0, sink_epoch or 0, seq or 0, value)
 
 
 class Changes:
@@ -42,6 +82,7 @@ class Changes:
         self._transaction = transaction
         self._jobs: list[Values] = []
         self._attempts: list[Values] = []
+        self._intents: list[Values] = []
         self._sinks: list[Values] = []
         self._leases: list[Values] = []
 
@@ -60,6 +101,8 @@ class Changes:
             self._attempts.append(attempt + expected)
         else:
             self._jobs.append(indexed + result + attempt + expected)
+        if new.state in ("given up", "unknown"):
+            self._intents.append((new.name, int(new.open_intent)))
         if new.sink != old.sink:
             self.replace_sink(old.sink, new.sink)
         if new.lease != old.lease:
@@ -78,6 +121,7 @@ class Changes:
         for update, rows in (
             (sql.UPDATE_JOB, self._jobs),
             (sql.UPDATE_ATTEMPT, self._attempts),
+            (sql.REQUIRE_OPEN_INTENT, self._intents),
             (sql.SWAP_SINK, self._sinks),
             (sql.SWAP_LEASE, self._leases),
         ):

@@ -3,7 +3,8 @@
     Version   Written by        Jobs are in      Version is recorded in
     1         before 0.12.0     leases_job       nothing
     2         0.12.0            leases_queue     leases_schema
-    3         0.13.0 or later   leases_queue     leases_schema
+    3         0.13.0            leases_queue     leases_schema
+    4         0.14.0 or later   leases_queue     leases_schema
 
 Releases before 0.12.0 check no version, and would run jobs without their payloads. Version 2
 therefore keeps a table named `leases_job` that has none of their columns. Each of their queue
@@ -12,6 +13,9 @@ create a second queue.
 
 Version 3 adds the tables of `leasekit.queue.operations`. It excludes 0.12.0, whose `forget` would
 keep a name's operation IDs, so that the next job of that name would skip its steps.
+
+Version 4 adds the table of `leasekit.effects`. It excludes 0.13.0, which would complete or forget a
+job that has an open intent.
 """
 
 from __future__ import annotations
@@ -35,14 +39,17 @@ from leasekit.errors import SchemaTooNew
 NO_QUEUE: Final = 0
 OLD_VERSION: Final = 1
 VERSION_WITHOUT_OPERATIONS: Final = 2
-VERSION: Final = 3
+VERSION_WITHOUT_EFFECTS: Final = 3
+VERSION: Final = 4
 VERSION_TABLE: Final = "leases_schema"
 GENERATION_TABLE: Final = "leases_generation"
+EFFECT_TABLE: Final = "leases_effect"
 DEFAULT_QUEUE: Final = "default"
 
 LIST_TABLES: Final = f"""
 SELECT name FROM {{tables}} WHERE name IN (
-    'lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_TABLE}', '{GENERATION_TABLE}'
+    'lease', 'sink', '{OLD_QUEUE_TABLE}', '{QUEUE_TABLE}', '{VERSION_TABLE}', '{GENERATION_TABLE}',
+    '{EFFECT_TABLE}'
 )
 """
 GET_VERSION: Final = "SELECT max(version) FROM leases_schema"
@@ -105,6 +112,26 @@ CREATE TABLE leases_installation (
 )
 """,
     "CREATE TABLE leases_generation (name {text} NOT NULL PRIMARY KEY, generation {text} NOT NULL)",
+)
+_ADD_VERSION_4: Final = (
+    """
+CREATE TABLE leases_effect (
+    name {text} NOT NULL,
+    step {text} NOT NULL,
+    operation_id {text} NOT NULL,
+    state {text} NOT NULL CHECK (state = 'open' OR state = 'cleared' OR state = 'done'),
+    attempt {integer} NOT NULL CHECK (attempt >= 1),
+    first_open_attempt {integer} NOT NULL,
+    may_repeat {integer} NOT NULL,
+    was_reported {integer} NOT NULL,
+    epoch {integer} NOT NULL,
+    call_id {text} NOT NULL,
+    result_error {text},
+    result {text},
+    PRIMARY KEY (name, step)
+)
+""",
+    "CREATE INDEX leases_effect_open ON leases_effect (name) WHERE state = 'open'",
     "DELETE FROM leases_schema",
     f"INSERT INTO leases_schema VALUES ({VERSION})",
 )
@@ -115,14 +142,14 @@ INSERT INTO leases_installation VALUES (1, {id}) ON CONFLICT (only_row) DO NOTHI
 _REQUIRE_OWNER: Final = "COMMENT ON TABLE leases_schema IS 'The version of the job queue'"
 # A role that could use or dump the queue before a migration needs no further GRANT.
 _GRANT_VERSION_2: Final = "GRANT SELECT ON leases_schema, leases_job TO PUBLIC"
-_GRANT_VERSION_3: Final = """
+_COPY_GRANTS: Final = """
 DO $$ DECLARE item record; BEGIN
     FOR item IN
         SELECT privilege_type, grantee
         FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
         WHERE oid = 'leases_queue'::regclass
     LOOP
-        EXECUTE 'GRANT ' || item.privilege_type || ' ON leases_installation, leases_generation TO '
+        EXECUTE 'GRANT ' || item.privilege_type || ' ON {} TO '
             || CASE item.grantee WHEN 0 THEN 'PUBLIC' ELSE item.grantee::regrole::text END;
     END LOOP;
 END $$
@@ -151,7 +178,7 @@ def migrate(session: Session) -> None:
     # Another process may have done it in the meantime, so look again under the lock.
     with session.transaction(("{lock_schema}", {}), (LIST_TABLES, {})) as transaction:
         tables = {name for (name,) in transaction.results[-1]}
-        if GENERATION_TABLE not in tables:
+        if EFFECT_TABLE not in tables:
             transaction.change_schema(_list_statements(tables, is_server=session.backend.is_server))
             transaction.execute(CREATE_INSTALLATION_ID, {"id": random_id()})
             return
@@ -170,8 +197,15 @@ def _list_statements(tables: Collection[str], *, is_server: bool) -> list[str]:
         if is_server:
             statements.append(_GRANT_VERSION_2)
     if is_server:
-        return [*statements, _REQUIRE_OWNER, *_ADD_VERSION_3, _GRANT_VERSION_3]
-    return [*statements, *_ADD_VERSION_3]
+        statements.append(_REQUIRE_OWNER)
+    new_tables = [EFFECT_TABLE]
+    if GENERATION_TABLE not in tables:
+        statements += _ADD_VERSION_3
+        new_tables += "leases_installation", GENERATION_TABLE
+    statements += _ADD_VERSION_4
+    if is_server:
+        statements.append(_COPY_GRANTS.format(", ".join(new_tables)))
+    return statements
 
 
 def random_id() -> str:
@@ -189,7 +223,9 @@ def version_of(tables: Collection[str], get_recorded: Callable[[], int | None]) 
     """Like `read_version`, given the result of LIST_TABLES and a way to run GET_VERSION."""
     if VERSION_TABLE in tables:
         check_version(get_recorded())
-        return VERSION if GENERATION_TABLE in tables else VERSION_WITHOUT_OPERATIONS
+        if EFFECT_TABLE in tables:
+            return VERSION
+        return VERSION_WITHOUT_EFFECTS if GENERATION_TABLE in tables else VERSION_WITHOUT_OPERATIONS
     return OLD_VERSION if OLD_QUEUE_TABLE in tables else NO_QUEUE
 
 

@@ -10,13 +10,29 @@ rewrites for a database that has not been migrated.
 from typing import Final
 
 from leasekit.backends.base import RowUpdate
-from leasekit.queue.schema import VERSION
+from leasekit.queue.schema import EFFECT_TABLE, VERSION
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
+
+# ---- Intents that keep a name from finishing; see `leasekit.effects`
+
+_FROM_OPEN_INTENTS: Final = """
+FROM leases_effect AS intent INDEXED BY leases_effect_open
+WHERE intent.state = 'open' AND may_repeat = 0
+"""
+_INTENTS_OF: Final = f"{_FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
+_OPEN_INTENT_OF: Final = f"SELECT coalesce(max(1 + was_reported), 0) {_INTENTS_OF}"  # an OpenIntent
+GET_OPEN_INTENT: Final = f"{_OPEN_INTENT_OF} {{name}}"
+_LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt"
+LIST_OPEN_INTENTS: Final = f"{_LIST_INTENTS} {_FROM_OPEN_INTENTS} ORDER BY intent.name, step"
+LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {_INTENTS_OF} {{name}} ORDER BY step"
 
 # ---- Reading one job
 
 _JOB_COLUMNS: Final = "name, state, due, attempts, epoch, owner, place, reason, ready_at"
+_LEASE_AND_SINK_COLUMNS: Final = """
+lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
+"""
 LOCK_JOB: Final = f"SELECT {_JOB_COLUMNS} FROM leases_queue WHERE name = {{name}} {{for_update}}"
 GET_LEASE: Final = "SELECT owner, epoch, deadline, result FROM lease WHERE resource = {name}"
 GET_SINK: Final = "SELECT fence, epoch, seq, value FROM sink WHERE resource = {name}"
@@ -71,10 +87,23 @@ FROM (VALUES {{rows}}) AS new (state, due, ready_at, result, result_error, {_ATT
 {_WHERE_JOBS_MATCH}
 """,
 )
-_OR_UPDATE_LEASE: Final = """
+# On PostgreSQL, a statement that locks a job's row can miss an intent that was committed after the
+# statement began. Later statements see it, so those that end a job check its intents again.
+REQUIRE_OPEN_INTENT: Final = RowUpdate(
+    one=f"""
+UPDATE leases_queue AS job SET reason = reason WHERE name = ? AND ({_OPEN_INTENT_OF} job.name) = ?
+""",
+    many=f"""
+UPDATE leases_queue AS job SET reason = reason FROM (VALUES {{rows}}) AS old (name, open_intent)
+WHERE job.name = old.name AND ({_OPEN_INTENT_OF} job.name) = open_intent
+""",
+)
+_OR_UPDATE_LEASE: Final = f"""
 ON CONFLICT (resource) DO UPDATE SET owner = excluded.owner, epoch = excluded.epoch,
 deadline = excluded.deadline, result = excluded.result
-WHERE lease.result IS NULL AND (lease.epoch, lease.deadline) =
+WHERE lease.result IS NULL
+AND (excluded.result IS NULL OR NOT EXISTS (SELECT 1 {_INTENTS_OF} lease.resource))
+AND (lease.epoch, lease.deadline) =
 """
 SWAP_LEASE: Final = RowUpdate(
     one=f"INSERT INTO lease VALUES (?, ?, ?, ?, ?) {_OR_UPDATE_LEASE} (?, ?)",
@@ -125,7 +154,7 @@ UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
 """
 # The caller sorts by the first three columns, because SQL does not keep the order of a subquery.
 LOCK_NEXT_JOBS: Final = f"""
-SELECT job.*, lease.owner, lease.epoch, deadline, lease.result, fence, sink.epoch, seq, value
+SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name)
 FROM (
     SELECT -priority AS rank, ready_at AS since, number, payload, {_JOB_COLUMNS}
     {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_FREE}
@@ -168,12 +197,15 @@ _IS_FORGOTTEN: Final = """
 IN (SELECT name FROM leases_generation WHERE name {in_names} AND generation = {generation})
 """
 FORGET: Final = (
-    """
-INSERT INTO leases_generation SELECT {each_name}, {generation} {from_names}
-WHERE EXISTS (SELECT 1 FROM lease WHERE resource = {each_name} AND result IS NOT NULL)
-OR EXISTS (
-    SELECT 1 FROM leases_queue AS job
-    WHERE job.name = {each_name} AND state IN ('done', 'given up', 'cancelled') {for_update})
+    f"""
+INSERT INTO leases_generation SELECT {{each_name}}, {{generation}} {{from_names}}
+WHERE NOT EXISTS (SELECT 1 {_INTENTS_OF} {{each_name}}) AND (
+    EXISTS (SELECT 1 FROM lease WHERE resource = {{each_name}} AND result IS NOT NULL)
+    OR EXISTS (
+        SELECT 1 FROM leases_queue AS job
+        WHERE job.name = {{each_name}} AND state IN ('done', 'given up', 'cancelled') {{for_update}}
+    )
+)
 ON CONFLICT (name) DO UPDATE SET generation = excluded.generation
 """,
     f"""
@@ -185,6 +217,7 @@ AND EXISTS (SELECT 1 FROM lease WHERE lease.resource = sink.resource AND result 
 UPDATE lease SET owner = '', deadline = 0, result = NULL
 WHERE resource {_IS_FORGOTTEN} AND result IS NOT NULL
 """,
+    f"DELETE FROM leases_effect WHERE name {_IS_FORGOTTEN}",
 )
 
 # ---- Operation IDs. A name that was never forgotten has the empty generation.
@@ -199,6 +232,38 @@ LIST_GENERATIONS: Final = """
 SELECT resource, coalesce(generation, ''), result IS NOT NULL
 FROM lease LEFT JOIN leases_generation ON name = resource WHERE resource IN
 """
+
+# ---- Effects
+
+HAS_EFFECT_TABLE: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EFFECT_TABLE}'"
+HAS_EFFECTS: Final = "SELECT 1 FROM leases_effect LIMIT 1"
+LOCK_LEASE: Final = GET_LEASE + " {for_update}"
+# In the order in which the queue updates these rows.
+LOCK_NAME: Final = LOCK_JOB, GET_SINK + " {for_update}", LOCK_LEASE
+# One row, even if the name is not a job or the step is new.
+GET_STEP: Final = f"""
+SELECT job.name, job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
+    {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}),
+    EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}}),
+    operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, effect.epoch,
+    call_id, effect.result_error, effect.result
+FROM (SELECT 1) AS only_row
+LEFT JOIN leases_queue AS job ON job.name = {{name}}
+LEFT JOIN lease ON lease.resource = {{name}}
+LEFT JOIN sink ON sink.resource = {{name}}
+LEFT JOIN leases_effect AS effect ON effect.name = {{name}} AND effect.step = {{step}}
+"""
+SAVE_EFFECT: Final = """
+INSERT INTO leases_effect VALUES (
+    {name}, {step}, {key}, {state}, {attempt}, {first_open_attempt}, {may_repeat}, {was_reported},
+    {epoch}, {call_id}, {result_error}, {result}
+)
+ON CONFLICT (name, step) DO UPDATE SET state = excluded.state, attempt = excluded.attempt,
+first_open_attempt = excluded.first_open_attempt, may_repeat = excluded.may_repeat,
+was_reported = excluded.was_reported, epoch = excluded.epoch, call_id = excluded.call_id,
+result_error = excluded.result_error, result = excluded.result
+"""
+COMPLETE_LEASE: Final = "UPDATE lease SET result = {result} WHERE resource = {name}"
 
 # ---- `status`. The parameter `queue` is NULL to select all queues.
 
@@ -227,6 +292,13 @@ STATUS_OF_LEASE: Final = (
 STATUS_OF_HELD_LEASES: Final = (
     _LEASE_STATUS + "WHERE deadline > {now} AND result IS NULL ORDER BY resource"
 )
+# A hold that ended with an open intent. Its name has no job whose state could say so.
+_UNKNOWN_HOLD_STATUS: Final = f"""
+SELECT resource, 'unknown', 0, 0, NULL, NULL, NULL, 0, NULL, 0, result IS NOT NULL FROM lease
+WHERE resource IN (SELECT intent.name {_FROM_OPEN_INTENTS}) AND deadline <= {{now}}
+"""
+STATUS_OF_UNKNOWN_HOLD: Final = _UNKNOWN_HOLD_STATUS + "AND resource = {name}"
+STATUS_OF_UNKNOWN_HOLDS: Final = _UNKNOWN_HOLD_STATUS + "ORDER BY resource"
 
 # ---- `leases check`, `leases reconcile` and `leases salvage`
 
@@ -238,7 +310,16 @@ LEFT JOIN lease ON lease.resource = name LEFT JOIN sink ON sink.resource = name
 WHERE state <> 'done' AND lease.result IS NULL
 AND (job.epoch > coalesce(lease.epoch, 0) OR job.epoch > coalesce(fence, 0))
 """
+LIST_UNFINISHED_JOBS: Final = """
+SELECT name FROM leases_queue AS job LEFT JOIN lease ON resource = name
+WHERE state <> 'done' AND lease.result IS NULL
+"""
+LIST_UNFINISHED_WITH_EFFECTS: Final = """
+SELECT DISTINCT name FROM leases_effect LEFT JOIN lease ON resource = name
+WHERE lease.result IS NULL
+"""
 ROW_IS_VALID: Final = """
 state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND attempts >= 0
 """
 ROW_VERSION: Final = "({0}.epoch, {0}.state <> 'open')"  # orders copies of a row; {0} is the table
+EFFECT_VERSION: Final = "({0}.state = 'done', {0}.attempt)"  # the same for `leases_effect`

@@ -16,6 +16,20 @@ from leasekit.queue.names import check_queue_name
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 
 
+class UnknownEffect(NamedTuple):
+    """One entry of `Job.effects`: a step that was started, and has no result. A named tuple.
+
+    Attributes:
+        step: Name of the step.
+        key: The key that the step's function received.
+        attempt: The step's attempt number, from 1, which `resolve` requires.
+    """
+
+    step: str
+    key: str
+    attempt: int
+
+
 class _JobFields(NamedTuple):
     name: str
     state: str
@@ -40,6 +54,8 @@ class Job(_JobFields):
     - `"given up"`: the job failed permanently, and does not run again until `retry`.
     - `"cancelled"`: the job was cancelled, and does not run again until `retry`.
     - `"held"`: the name is not a job, but has an unexpired lease, for example from `hold`.
+    - `"unknown"`: the job, or a hold with `once=True`, ended with an effect whose outcome is
+      unknown. A job does not run again until a late result arrives or you call `resolve`.
 
     Attributes:
         name: Name of the job or lease. An edit is listed under the path of its file.
@@ -53,10 +69,13 @@ class Job(_JobFields):
             `None` if there is neither.
         queue: Name of the job's queue, or `None` if the name is not a job.
         priority: The job's priority. 0 if the name is not a job.
+        effects: An `UnknownEffect` for each step that keeps the name from finishing. It is empty
+            while the name is running or held, because a call may still be in progress.
     """
 
     queue: str | None = None
     priority: int = 0
+    effects: tuple[UnknownEffect, ...] = ()
 
 
 class Status(NamedTuple):
@@ -65,7 +84,8 @@ class Status(NamedTuple):
     Attributes:
         counts: The number of names in each state. It always has the keys `"done"`, `"running"`,
             `"free again"`, `"waiting"`, `"given up"`, `"cancelled"` and `"held"`, which `Job`
-            defines. Jobs that are done are counted even if they are not listed.
+            defines. The key `"unknown"` is present only if a name is in that state. Jobs that are
+            done are counted even if they are not listed.
         jobs: A `Job` for each listed name: first the jobs in the queue, then other leases.
     """
 
@@ -99,7 +119,8 @@ def status(
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
-    read = partial(_read_status, backend, names, queue, list_done=done or bool(names))
+    distinct_names = tuple(dict.fromkeys(names))
+    read = partial(_read_status, backend, distinct_names, queue, list_done=done or bool(names))
     with backend.keep_connected():
         return retry_briefly(partial(schema.read_any_version, backend, read))
 
@@ -119,6 +140,12 @@ def _read_status(
         queries += select(sql.STATUS_OF_JOB, all_jobs)
     if queue is None and backend.read((sql.HAS_LEASES, {})).results[0]:
         queries += select(sql.STATUS_OF_LEASE, sql.STATUS_OF_HELD_LEASES)
+    intent_queries: list[Query] = []
+    if version > schema.VERSION_WITHOUT_EFFECTS:
+        if queue is None:
+            queries += select(sql.STATUS_OF_UNKNOWN_HOLD, sql.STATUS_OF_UNKNOWN_HOLDS)
+        intent_queries = select(sql.LIST_OPEN_INTENTS_OF_NAME, sql.LIST_OPEN_INTENTS)
+    queries += intent_queries
     must_count_done = has_queue and not list_done
     if must_count_done:
         queries.append((sql.COUNT_DONE, {"queue": queue}))
@@ -129,13 +156,19 @@ def _read_status(
     counts = dict.fromkeys(STATES, 0)
     if must_count_done:
         counts["done"] = results.pop()[0][0]
+    effects: dict[str, list[UnknownEffect]] = {}
+    for _ in intent_queries:
+        for name, *fields in results.pop():
+            effects.setdefault(name, []).append(UnknownEffect(*fields))
     jobs: dict[str, Job] = {}
     for row in chain.from_iterable(results):
         job = _describe_job(row, now)
         # A running job is also among the leases, and so is its output file.
         if job.name not in jobs and not job.name.startswith(FILE_SCHEME):
             jobs[job.name] = job
-            counts[job.state] = counts.get(job.state, 0) + 1  # the schema also allows "unknown"
+            counts[job.state] = counts.get(job.state, 0) + 1
+            if job.name in effects and job.state not in ("running", "held"):
+                job.effects = tuple(effects[job.name])
     return Status(counts, [job for job in jobs.values() if list_done or job.state != "done"])
 
 

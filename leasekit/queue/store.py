@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Container, Iterable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from leasekit.backends.base import BulkChange, Parameters, Query, Row, Session, Transaction, clock
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.queue import schema, sql, transitions, values
-from leasekit.queue.outcomes import JobResult
-from leasekit.queue.rows import Changes, job_queries, join_jobs, parse_job
+from leasekit.queue.outcomes import NO_RESULT, JobResult
+from leasekit.queue.rows import Changes, job_queries, join_jobs, parse_job, transact
 from leasekit.queue.transitions import JobRecord, Transition
 from leases import Lease, LeaseRow, SinkRow
-
-MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
-
-_Result = TypeVar("_Result")
 
 
 class JobOptions(NamedTuple):
@@ -55,13 +50,14 @@ class Success(NamedTuple):
     job: JobRecord  # as its claim stored it
     lease: Lease  # its last lease, whose epoch may have risen since
     result: JobResult
+    max_attempts: int  # applies if an open intent turns the success into a failure
 
 
 class Completion(NamedTuple):
     """The result of trying to record a successful attempt."""
 
     job: JobRecord | None  # as it is stored now
-    is_recorded: bool  # False if the attempt was superseded
+    is_recorded: bool  # False if the attempt was superseded, or the job has an open intent
     was_given_up: bool  # while the attempt was stalled
 
 
@@ -70,7 +66,7 @@ class QueueStep(NamedTuple):
 
     completions: Sequence[Completion]  # one for each success
     claims: Sequence[Claim] = ()
-    given_up: Sequence[JobRecord] = ()  # jobs that were next, but had no attempts left
+    given_up: Sequence[JobRecord] = ()  # had no attempts left; some may be in the state unknown
     has_more: bool = False  # whether the next call may find jobs that this one did not reach
 
 
@@ -120,7 +116,7 @@ class JobStore:
         started_ms = clock()
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
-        if all(success.job.is_held_by(success.lease) for success in successes):
+        if all(each.job.is_held_by(each.lease) and not each.job.open_intent for each in successes):
             try:
                 with self.session.transaction(lock_next) as transaction:
                     jobs = [success.job for success in successes]
@@ -132,7 +128,7 @@ class JobStore:
             jobs = join_jobs(transaction.results[1:])
             return self._step(transaction, successes, jobs, request, started_ms)
 
-        return self._transact([lock_next, *_queries_for(successes)], apply)
+        return transact(self.session, [lock_next, *_queries_for(successes)], apply)
 
     def _step(
         self,
@@ -196,7 +192,7 @@ class JobStore:
             changes.save()
             return completions
 
-        return self._transact(_queries_for(successes), apply) if successes else []
+        return transact(self.session, _queries_for(successes), apply) if successes else []
 
     def update(self, name: str, transition: Transition) -> JobRecord | None:
         """Apply a transition. Return the stored job, or None if `name` is not a job."""
@@ -211,7 +207,7 @@ class JobStore:
             changes.save()
             return new
 
-        return self._transact(job_queries(name), apply)
+        return transact(self.session, job_queries(name), apply)
 
     def update_attempt(self, lease: Lease, transition: Transition) -> JobRecord | None:
         """Like `update`, but apply the transition only if the attempt with `lease` is running."""
@@ -231,7 +227,7 @@ class JobStore:
         """Fence off the holder of a name that is not a job. Return the stored lease row, if any."""
 
         def apply(transaction: Transaction) -> LeaseRow | None:
-            _, lease_rows, sink_rows = transaction.results
+            _, lease_rows, sink_rows, _ = transaction.results
             if not lease_rows:
                 return None
             lease = LeaseRow(name, *lease_rows[0])
@@ -246,7 +242,7 @@ class JobStore:
             changes.save()
             return new_lease
 
-        return self._transact(job_queries(name), apply)
+        return transact(self.session, job_queries(name), apply)
 
     def add(self, names: Sequence[str], options: JobOptions) -> int:
         """Add jobs, and return how many are new. Raise JobConflict if an existing one differs."""
@@ -294,15 +290,6 @@ class JobStore:
         (rows,) = self.session.read((template, parameters)).results
         return rows
 
-    def _transact(self, queries: list[Query], apply: Callable[[Transaction], _Result]) -> _Result:
-        """Run `queries` and `apply` in one transaction, and start again after a conflict."""
-        queries = [*queries, (schema.GET_VERSION, {})]  # a later release can migrate at any time
-        for _ in range(MAX_CONFLICTS):
-            with suppress(TransactionConflict), self.session.transaction(*queries) as transaction:
-                schema.check_version(transaction.results.pop()[0][0])
-                return apply(transaction)
-        raise TransactionConflict
-
 
 def _queries_for(successes: Sequence[Success]) -> list[Query]:
     return [query for success in successes for query in job_queries(success.job.name)]
@@ -319,8 +306,8 @@ def _complete(
             continue
         new = job
         if job.can_be_completed_by(success.lease):
-            new = transitions.complete(job, changes.now)
-            changes.replace_job(job, new, success.result)
+            new = transitions.succeed(job, changes.now, max_attempts=success.max_attempts)
+            changes.replace_job(job, new, success.result if new.state == "done" else NO_RESULT)
         elif job.has_orphaned_lease(success.lease):
             new = transitions.requeue(job, changes.now)
             changes.replace_job(job, new)
@@ -356,7 +343,7 @@ def _claim(
             deadline = started_ms + new.lease.deadline - now
             lease = Lease(new.name, new.lease.owner, new.epoch, deadline)
             claims.append(Claim(new, lease, payload, old.worker))
-        elif new.state == "given up":
+        elif new.state != "done":
             given_up.append(new)
     return claims, given_up, excluded_count
 

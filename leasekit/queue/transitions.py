@@ -7,6 +7,7 @@ functions, and saves the result in one transaction. All times are in millisecond
 from __future__ import annotations
 
 from collections.abc import Callable
+from enum import IntEnum
 from typing import Final, NamedTuple
 
 from leasekit.lease.keeper import CANCEL_OWNER, is_same_grant, result_of
@@ -16,13 +17,22 @@ FIRST_BACKOFF_MS: Final = 1000
 BACKOFF_FACTOR: Final = 4
 MAX_BACKOFF_MS: Final = 3_600_000
 MAX_BACKOFF_EXPONENT: Final = 8  # already exceeds the maximum; avoids computing a huge power
+OPEN_INTENT_REASON: Final = "it returned while the outcome of an effect was unknown"
+
+
+class OpenIntent(IntEnum):
+    """Whether a job has started an effect that has no result and must not be repeated."""
+
+    NONE = 0
+    NEW = 1  # another attempt may be able to confirm it
+    REPORTED = 2  # a later attempt reached the step, and raised EffectUnknown
 
 
 class JobRecord(NamedTuple):
     """A job's rows in the queue table, the lease table and the sink."""
 
     name: str
-    state: str  # "open", "done", "given up" or "cancelled"
+    state: str  # "open", "done", "given up", "cancelled" or "unknown"
     due: int  # earliest time of the next attempt, or 0 if the job is ready
     attempts: int  # including a running one
     epoch: int  # the initial epoch of the latest attempt, or 0
@@ -32,6 +42,7 @@ class JobRecord(NamedTuple):
     lease: LeaseRow  # has epoch 0 if there is no row
     sink: SinkRow  # has fence 0 if there is no row
     ready_at: int = 0  # when a ready job became due; orders the jobs of one priority
+    open_intent: int = OpenIntent.NONE  # derived from the effect table
 
     def is_held_by(self, lease: Lease) -> bool:
         """Return whether `lease` is the job's latest lease. It may have expired."""
@@ -109,7 +120,17 @@ def claim(
         lease=LeaseRow(job.name, worker, epoch, now + ttl_ms, None),
         sink=SinkRow(job.name, epoch, sink.epoch, sink.seq, sink.value),
         ready_at=job.ready_at,
+        open_intent=job.open_intent,
     )
+
+
+def succeed(job: JobRecord, now: int, *, max_attempts: int) -> JobRecord:
+    """Record that the handler returned. With an open intent, that is a failure."""
+    if not job.open_intent:
+        return complete(job, now)
+    if job.worker is None:  # the outcome of this attempt is already recorded
+        return job
+    return fail(job, now, reason=OPEN_INTENT_REASON, max_attempts=max_attempts)
 
 
 def complete(job: JobRecord, now: int) -> JobRecord:
@@ -134,8 +155,8 @@ def complete(job: JobRecord, now: int) -> JobRecord:
 
 
 def fail(job: JobRecord, now: int, *, reason: str, max_attempts: int) -> JobRecord:
-    """Record a failed attempt. Schedule a retry, or give the job up if it has no attempts left."""
-    if job.attempts >= max_attempts:
+    """Record a failed attempt. Schedule a retry, unless none is left or none could succeed."""
+    if job.attempts >= max_attempts or job.open_intent == OpenIntent.REPORTED:
         return _give_up(_release(job), now, reason)
     return _release(job)._replace(due=now + backoff_ms(job.attempts), reason=reason)
 
@@ -174,11 +195,32 @@ def retry(job: JobRecord, now: int) -> JobRecord:
     """Make the job due now and reset its attempt count. A running attempt counts as the first."""
     if job.is_done():
         return _set_state(job, "done")
+    if job.state == "unknown" and job.open_intent:
+        return job
     if job.state == "open" and job.worker is not None and job.lease.deadline > now:
         return job._replace(attempts=1, due=0)
     is_ready = job.state == "open" and job.due == 0  # if so, it keeps its turn
     ready_at = job.ready_at if is_ready else now
     return _set_state(job, "open")._replace(attempts=0, due=0, ready_at=ready_at)
+
+
+def resume(job: JobRecord, now: int) -> JobRecord:
+    """Reset the attempts of a job that an effect no longer holds up, unless it was cancelled.
+
+    A running attempt does not count, because it may be about to fail with EffectUnknown.
+    """
+    if job.open_intent or job.state == "cancelled" or job.is_done():
+        return job
+    if job.state == "open" and job.worker is not None:
+        return job._replace(attempts=0, due=0)
+    return retry(job, now)
+
+
+def reopen(job: JobRecord, now: int) -> JobRecord:
+    """Let an unknown job that has no open intent use its remaining attempts, if it has any."""
+    if job.open_intent or job.state != "unknown":
+        return job
+    return job._replace(state="open", due=0, ready_at=now)
 
 
 def revoke(lease: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:
@@ -190,7 +232,7 @@ def revoke(lease: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:
 
 def backoff_ms(attempts: int) -> int:
     """Return the delay after that many failed attempts: 1 s, 4 s, 16 s and so on."""
-    exponent = min(attempts - 1, MAX_BACKOFF_EXPONENT)
+    exponent = min(max(0, attempts - 1), MAX_BACKOFF_EXPONENT)
     return min(int(FIRST_BACKOFF_MS * BACKOFF_FACTOR**exponent), MAX_BACKOFF_MS)
 
 
@@ -204,11 +246,12 @@ def _next_epoch(lease: LeaseRow, sink: SinkRow) -> int:
 
 
 def _uncount_attempt(job: JobRecord) -> JobRecord:
-    return job._replace(attempts=job.attempts - 1)
+    return job._replace(attempts=max(0, job.attempts - 1))  # `resume` can have reset it
 
 
 def _give_up(job: JobRecord, now: int, reason: str) -> JobRecord:
-    return _set_state(job, "given up")._replace(due=now, reason=reason)
+    state = "unknown" if job.open_intent else "given up"
+    return _set_state(job, state)._replace(due=now, reason=reason)
 
 
 def _set_state(job: JobRecord, state: str) -> JobRecord:

@@ -76,14 +76,14 @@ def is_same_value(first: str | None, second: str | None) -> bool:
     return one == other
 
 
-def to_result(value: object) -> JobResult:
-    """Return what to store for a handler's return value, which can be anything."""
+def to_result(value: object, what: str = "the handler's return value") -> JobResult:
+    """Return what to store for a return value, which can be anything."""
     try:
-        return JobResult(encode("the handler's return value", value))
+        return JobResult(encode(what, value))
     except (TypeError, ValueError) as error:
         return unstorable_result(str(error))
     except Exception as error:  # from a subclass of dict or list, or a concurrent change
-        return unstorable_result(f"encoding the handler's return value raised {type(error)}")
+        return unstorable_result(f"encoding {what} raised {type(error)}")
 
 
 def unstorable_result(reason: str) -> JobResult:

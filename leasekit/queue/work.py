@@ -28,7 +28,7 @@ def work(
     limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
 ) -> list[str]:
-    """Call `function` for each job in a queue, until all are done, given up or cancelled.
+    """Call `function` for each job in a queue, until none is waiting or running.
 
         def summarize(held):
             return {"words": len(held.payload["text"].split())}
@@ -42,9 +42,10 @@ def work(
     because those may fail.
 
     Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
-    `leasekit.sql.record_once` makes database writes idempotent. Even with `attempts=1`, a job runs
-    again if its worker is shut down during the attempt. Completion is recorded once, and a stale
-    worker cannot overwrite its successor's result or file.
+    `leasekit.sql.record_once` makes database writes idempotent, and `Held.effect` keeps external
+    calls from being repeated. Even with `attempts=1`, a job runs again if its worker is shut down
+    during the attempt. Completion is recorded once, and a stale worker cannot overwrite its
+    successor's result or file.
 
     An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
     required output, or if its worker dies. The job is retried with exponential backoff (1 s, 4 s,
@@ -85,8 +86,8 @@ def work(
         db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
-        The names of the jobs that this call gave up. Jobs that other workers gave up are not
-        included.
+        The names of the jobs that this call gave up or made unknown. Jobs that other workers ended
+        are not included.
 
     Raises:
         TypeError: `function` is not callable, or is a coroutine or generator function. Also raised

@@ -19,7 +19,7 @@ from leasekit.lease.keeper import worker_id
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.queue import transitions
-from leasekit.queue.attempt import Attempt, AttemptState, given_up_outcome, lost_outcome
+from leasekit.queue.attempt import Attempt, AttemptState, final_outcome
 from leasekit.queue.names import quoted
 from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
@@ -87,7 +87,8 @@ class Worker:
             soon as the running jobs are recorded.
         retry: Waits for the database during an outage, for up to an hour.
         done_count: The number of jobs that this worker completed.
-        given_up: The names of the jobs that this worker gave up.
+        given_up: The names of the jobs that this worker gave up or made unknown.
+        unknown_count: How many of those it made unknown.
     """
 
     def __init__(self, settings: WorkerSettings, reporter: Reporter) -> None:
@@ -101,6 +102,7 @@ class Worker:
         )
         self.done_count = 0
         self.given_up: list[str] = []
+        self.unknown_count = 0
         self._settings = settings
         self._reporter = reporter
         self._poll_seconds = (
@@ -180,7 +182,7 @@ class Worker:
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
         self._handle_completions(step.completions)
         for job in step.given_up:
-            self._handle_outcome(job.name, given_up_outcome(job.name, job.reason))
+            self._handle_outcome(job.name, final_outcome(job, job.reason))
         for attempt in attempts:
             if self._is_interrupted:
                 raise _Stopped
@@ -351,7 +353,7 @@ class Worker:
         del self._succeeded[: len(batch)]
         for attempt, completion in zip(batch, completions, strict=True):
             if not completion.is_recorded:
-                self._handle_outcome(attempt.name, lost_outcome(attempt.name, completion.job))
+                self._handle_outcome(attempt.name, attempt.describe_refusal(completion.job))
                 continue
             self.done_count += 1
             if completion.was_given_up:
@@ -370,5 +372,7 @@ class Worker:
         self._setup_failures = 0
         if outcome.message:
             self._reporter.warning(outcome.message, outcome.error)
-        if outcome.kind is OutcomeKind.GIVEN_UP:
+        if outcome.kind in (OutcomeKind.GIVEN_UP, OutcomeKind.UNKNOWN):
             self.given_up.append(name)
+        if outcome.kind is OutcomeKind.UNKNOWN:
+            self.unknown_count += 1

@@ -12,13 +12,10 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
-from leasekit.backends.retry import is_transient
 from leasekit.backends.sqlite import connect
 from leasekit.errors import Superseded
 from leasekit.lease.block import Held, holder_of
@@ -29,8 +26,6 @@ from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.state import FencedTransaction, state_of
 from leases import LeaseLost, check_name
-
-_Result = TypeVar("_Result")
 
 
 async def create_tables(adapter: Adapter) -> None:
@@ -73,7 +68,7 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     first_token = state.first_tokens.setdefault(database, token)
 
     holder.check_is_running()  # again, because the wait for the lock can be long
-    await _call_lease_database(adapter, holder, partial(_confirm, holder))
+    await holder.call_database(partial(_confirm, holder), is_async=adapter.is_async)
 
     # A lease database that was restored or recreated can confirm a stale worker. Any other holder
     # that has written since this one's first call is its successor.
@@ -111,7 +106,8 @@ async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:
         raise _not_fenced_error()
 
     if state.scope is None:
-        state.scope = await _call_lease_database(adapter, holder, partial(_read_scope, holder))
+        read = partial(_read_scope, holder)
+        state.scope = await holder.call_database(read, is_async=adapter.is_async)
     operation_id = state.scope.operation_id(step)
     inserted = await adapter.execute(
         statements.INSERT_OPERATION[adapter.engine],
@@ -162,21 +158,6 @@ def _is_uncommitted(file: str, operation_id: str) -> bool:
 # ---- Calls to the lease database
 
 
-async def _call_lease_database(
-    adapter: Adapter, holder: Holder, operation: Callable[[Session], _Result]
-) -> _Result:
-    try:
-        if not adapter.is_async:
-            return holder.session.call(operation)
-        import asyncio  # slow to import
-
-        return await asyncio.wrap_future(holder.session.submit(operation))
-    except Exception as error:
-        if is_transient(error):
-            holder.outage = error  # so that a queue worker does not count the attempt
-        raise
-
-
 def _confirm(holder: Holder, session: Session) -> None:
     """Verify the lease. If it is lost, also stop the work, so that it cannot be completed."""
     keeper = holder.keeper
@@ -188,8 +169,7 @@ def _confirm(holder: Holder, session: Session) -> None:
             if not session.read((IS_LATEST_ATTEMPT, attempt)).results[0]:
                 raise keeper.describe_end()
     except LeaseLost as error:
-        if not holder.has_ended:  # otherwise, the outcome is already being recorded
-            keeper.abandon(error)
+        holder.abandon(error)
         raise
 
 

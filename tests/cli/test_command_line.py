@@ -65,7 +65,8 @@ class ArgumentsTest(CommandTest):
     def test_help_lists_environment_and_exit_statuses(self):
         for subcommand in SUBCOMMANDS:
             output = self.run_in_process(subcommand, "--help")[1]
-            self.assertIn("\nenvironment:\n  LEASES_DB ", output)
+            variable = "LEASE_STORE" if subcommand == "effect" else "LEASES_DB"
+            self.assertIn(f"\nenvironment:\n  {variable} ", output)
             self.assertIn("\nexit status", output)
 
     def test_version_option_prints_the_library_version(self) -> None:
@@ -147,12 +148,13 @@ class MessageTest(CommandTest):
             "backup": ["b"],
             "cancel": ["a"],
             "forget": ["a"],
+            "resolve": ["a", "step", "--attempt", "1", "--again"],
             "result": ["a"],
             "run": ["a", "true"],
             "salvage": ["b"],
             "work": ["true"],
         }
-        for subcommand in SUBCOMMANDS.keys() - {"edit"}:  # `edit` needs no database
+        for subcommand in SUBCOMMANDS.keys() - {"edit", "effect"}:  # these do not need it
             argv = required_arguments.get(subcommand, [])
             status, stdout, stderr = self.run_in_process(subcommand, *argv)
             self.assertEqual((status, stdout, stderr.count("\n")), (2, "", 1), subcommand)

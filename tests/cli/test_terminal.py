@@ -29,10 +29,10 @@ print("interrupts:", len(received))"""
 # Delays forwarding, because two simultaneous signals would be delivered as one.
 DELAY_FORWARDING: Final = """
 import time
-def send_after_delay(process, signum, send=child._Child.send_signal):
+def send_after_delay(process, signum, send=child.Child.send_signal):
     time.sleep(0.2)
     send(process, signum)
-child._Child.send_signal = send_after_delay"""
+child.Child.send_signal = send_after_delay"""
 
 
 class TerminalTest(CommandTest):

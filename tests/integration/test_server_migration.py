@@ -54,6 +54,10 @@ class EarlierReleaseTest(PostgresSchemaTestCase, test_migration.EarlierReleaseTe
     pass
 
 
+class ThirdVersionTest(PostgresSchemaTestCase, test_migration.ThirdVersionTest):
+    pass
+
+
 class SecondVersionTest(PostgresSchemaTestCase, test_migration.SecondVersionTest):
     pass
 
@@ -167,4 +171,8 @@ class PrivilegeTest(PostgresSchemaTestCase):
 
 class SecondVersionPrivilegeTest(PrivilegeTest):
     release = test_migration.SecondVersionTest.release
+
+
+class ThirdVersionPrivilegeTest(PrivilegeTest):
+    release = test_migration.ThirdVersionTest.release
     queue_table = "leases_queue"

@@ -103,6 +103,8 @@ class PublicApiTest(QueueTestCase):
             "Changed": ("file", Path("output"), Path("input"), "reason"),
             "Closed": ("a", "cancelled"),
             "Done": ("a", "result"),
+            "EffectResultUnavailable": ("a", "step", 1, "reason"),
+            "EffectUnknown": ("a", "step", "key", 1),
             "Fenced": ("a", 1, 2),
             "JobConflict": ("a", "with a different payload"),
             "JobFailed": ("a", "given up", "reason"),

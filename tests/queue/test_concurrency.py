@@ -243,7 +243,7 @@ class BatchTest(QueueTestCase):
         claims = self.store.complete_and_claim([], self.request).claims
         self.store.pending = None
         self.successes = [
-            Success(each.job, each.lease, JobResult(f'"{each.job.name}"')) for each in claims
+            Success(each.job, each.lease, JobResult(f'"{each.job.name}"'), 5) for each in claims
         ]
 
     def step(self):

@@ -258,12 +258,12 @@ class SecondVersionTest(SchemaTestCase):
         after = self.dump()
         for table in "lease", "sink", "leases_queue":
             self.assertEqual(after[table], before[table])
-        self.assertEqual((after["leases_schema"], len(after["leases_installation"])), ([(3,)], 1))
+        self.assertEqual((after["leases_schema"], len(after["leases_installation"])), ([(4,)], 1))
 
         outcomes = json.loads(self.run_old(TRY_OPERATIONS))
         self.assertIn("forget", outcomes)
         for operation, outcome in outcomes.items():
-            self.assertIn("schema version 3", outcome, operation)
+            self.assertIn("schema version 4", outcome, operation)
         self.assertEqual(self.dump(), after)
 
     def test_installation_id_of_a_concurrent_migration_is_kept(self) -> None:
@@ -277,6 +277,22 @@ class SecondVersionTest(SchemaTestCase):
         with self.after_version_check(migrate):
             self.migrate()
         self.assertEqual([self.dump()], dumps)
+
+
+class ThirdVersionTest(SecondVersionTest):
+    """Release 0.13.0 wrote version 3 of the queue, which has no effects."""
+
+    release = "c7e096a"
+
+    def test_operation_ids_stay_the_same(self) -> None:
+        self.write_old_queue()
+        self.run_old("import leasekit; leasekit.forget('done')")
+        before = self.dump()
+        self.migrate()
+        after = self.dump()
+        for table in "leases_installation", "leases_generation":
+            self.assertEqual((len(after[table]), after[table]), (1, before[table]))
+        self.assertEqual(after["leases_effect"], [])
 
 
 class AtomicityTest(SchemaTestCase):

@@ -267,7 +267,7 @@ class _ModelLeaseSession:
         if template == sql.GET_OPERATION_SCOPE:
             return Snapshot(0, [[(self._call("read_installation"), "")]])
         constant_rows: dict[str, list[Row]] = {
-            schema.LIST_TABLES: [(schema.VERSION_TABLE,), (schema.GENERATION_TABLE,)],
+            schema.LIST_TABLES: [(schema.VERSION_TABLE,), (schema.EFFECT_TABLE,)],
             schema.GET_VERSION: [(schema.VERSION,)],
         }
         return Snapshot(0, [constant_rows[template]])

@@ -103,9 +103,9 @@ class AdmissionTest(SqlTestCase):
         self.assertEqual((self.items(), self.lease_row().deadline), (["inside"], 0))
 
     def test_hold_is_rejected_while_it_records_its_completion(self):
-        def write_and_complete(keeper, complete=LeaseKeeper.complete):
+        def write_and_complete(keeper, record, complete=LeaseKeeper.complete):
             self.assertRaises(LeaseLost, self.app.write, held, "outside")
-            return complete(keeper)
+            return complete(keeper, record)
 
         with mock.patch.object(LeaseKeeper, "complete", write_and_complete):
             with self.hold(once=True) as held:
@@ -205,10 +205,10 @@ class EndOfWorkTest(SqlTestCase):
         other = self.connect()
         other.connection.set_trace_callback(lambda statement: is_waiting.set())
 
-        def unlock_and_complete(keeper, complete=LeaseKeeper.complete):
+        def unlock_and_complete(keeper, record, complete=LeaseKeeper.complete):
             self.app.connection.commit()
             self.assertRaises(LeaseLost, late_write.result)
-            return complete(keeper)
+            return complete(keeper, record)
 
         with mock.patch.object(LeaseKeeper, "complete", unlock_and_complete):
             with ThreadPoolExecutor(1) as pool, self.hold(once=True) as held:

@@ -34,4 +34,10 @@ READ_CLOCK: Final = "SELECT {clock}"
 @cache
 def render_sql(template: str) -> str:
     """Return the SQL for a template, with psycopg's placeholders for its parameters."""
-    return re.sub(r"INDEXED BY \w+", "", template).format_map(DIALECT)
+    return remove_index_hints(template).format_map(DIALECT)
+
+
+@cache
+def remove_index_hints(statement: str) -> str:
+    """Remove SQLite's `INDEXED BY` clauses."""
+    return re.sub(r"INDEXED BY \w+", "", statement)

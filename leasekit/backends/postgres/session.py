@@ -27,7 +27,7 @@ from leasekit.backends.base import (
     Values,
     clock,
 )
-from leasekit.backends.postgres.dialect import READ_CLOCK, render_sql
+from leasekit.backends.postgres.dialect import READ_CLOCK, remove_index_hints, render_sql
 from leasekit.backends.postgres.errors import describe_error, translate_errors
 from leasekit.backends.postgres.probe import Probe
 from leasekit.backends.postgres.server_clock import ServerClockLeases
@@ -173,7 +173,7 @@ class PostgresTransaction:
             statement = update.many.format(rows=", ".join([row] * len(rows)))
         else:
             statement = update.one.replace("?", "%s")
-        checked = REQUIRE_CHANGES.format(statement, len(rows))
+        checked = REQUIRE_CHANGES.format(remove_index_hints(statement), len(rows))
         self._pending.append(self._manager.bind(checked, tuple(chain.from_iterable(rows))))
 
     def make_storable(self, text: str) -> str:

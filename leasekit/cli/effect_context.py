@@ -1,0 +1,68 @@
+"""The environment variables through which `run` and `work` describe an attempt to `leases effect`.
+
+$LEASE_CONTEXT is a comma-separated `EffectContext`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from leasekit.backends.base import Backend
+from leasekit.backends.urls import DB_VARIABLE
+from leasekit.lease.block import Held
+
+DATABASE_VARIABLE: Final = "LEASE_STORE"
+CONTEXT_VARIABLE: Final = "LEASE_CONTEXT"
+
+
+class EffectContext(NamedTuple):
+    """The content of $LEASE_CONTEXT."""
+
+    kind: str  # see `Holder.kind`
+    owner: str
+    steps_dir: str  # for marking the steps that the attempt has used; created on first use
+
+
+@contextmanager
+def provide_context(environment: dict[str, str], held: Held, db: str | None) -> Iterator[None]:
+    """Set the variables in a command's environment, and remove its step markers afterwards."""
+    for variable in DATABASE_VARIABLE, CONTEXT_VARIABLE:
+        environment.pop(variable, None)  # may be inherited from an enclosing `leases run`
+    if (holder := held._holder) is None:  # an edit without a database
+        yield
+        return
+    backend = holder.session.backend
+    steps_dir = os.path.join(_temporary_directory(backend), f".leases-steps-{os.urandom(16).hex()}")
+    context = EffectContext(holder.kind, holder.keeper.lease.owner, steps_dir)
+    # The address of a server lacks its password.
+    address = (db or os.environ[DB_VARIABLE]) if backend.is_server else backend.address
+    environment[DATABASE_VARIABLE] = address
+    environment[CONTEXT_VARIABLE] = ",".join(context)
+    try:
+        yield
+    finally:
+        if os.path.isdir(steps_dir):
+            from shutil import rmtree  # slow to import
+
+            rmtree(steps_dir, ignore_errors=True)
+
+
+def read_context() -> EffectContext | None:
+    """Return the context of the enclosing `run` or `work`, if there is one."""
+    fields = os.environ.get(CONTEXT_VARIABLE, "").split(",", len(EffectContext._fields) - 1)
+    return EffectContext(*fields) if len(fields) == len(EffectContext._fields) else None
+
+
+def _temporary_directory(backend: Backend) -> str:
+    """Return a writable directory if there is one. `tempfile` would slow down `leases run`."""
+    candidates = [os.environ.get("TMPDIR", ""), "/tmp", *fallback_directories(backend)]
+    usable = (path for path in candidates if os.path.isdir(path) and os.access(path, os.W_OK))
+    return os.path.abspath(next(usable, "/tmp"))
+
+
+def fallback_directories(backend: Backend) -> list[str]:
+    """Return places for temporary files in a container with a read-only file system."""
+    return ["/dev/shm", *([] if backend.is_server else [os.path.dirname(backend.address)])]

@@ -1,0 +1,75 @@
+"""`leases resolve`: record what became of an effect whose outcome is unknown."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from leasekit.cli.exits import usage_errors
+from leasekit.cli.options import Options, create_parser
+from leasekit.queue import api, values
+
+USAGE: Final = "NAME STEP --attempt N (--done [JSON] | --again) [--db PATH]"
+DESCRIPTION: Final = """\
+Record what became of an effect whose outcome is unknown. `leases status` shows
+the step, its key and its attempt. Look for the key at the receiver first.
+
+Once a job has no such effect left, it is requeued with its attempt count reset,
+unless it was cancelled."""
+EPILOG: Final = """\
+exit status:
+    0  the outcome is recorded
+    2  invalid arguments, or the step was never started, is at another attempt
+       or already has a result
+  125  database error
+
+example:
+  leases resolve invoice/42 mail --attempt 1 --done '{"id": "m-17"}'"""
+
+
+class ResolveOptions(Options):
+    """The arguments of `leases resolve`."""
+
+    name: str
+    step: str
+    attempt: int
+    done: str | None
+
+
+def resolve(argv: Sequence[str]) -> int:
+    """Run `leases resolve` and return its exit status."""
+    parser = create_parser("resolve", USAGE, DESCRIPTION, EPILOG)
+    parser.add_argument("name", metavar="NAME", help="name of the job, or of a `run --once`")
+    parser.add_argument("step", metavar="STEP", help="name of the step")
+    parser.add_argument(
+        "--attempt",
+        type=int,
+        required=True,
+        metavar="N",
+        help="the step's attempt number, from 1, so that repeating this command cannot resolve a "
+        "later call",
+    )
+    decision = parser.add_mutually_exclusive_group(required=True)
+    decision.add_argument(
+        "--done",
+        nargs="?",
+        const="null",
+        metavar="JSON",
+        help="the step took effect, with this result (default: null); `leases effect` replays a "
+        "JSON string as its standard output",
+    )
+    decision.add_argument(
+        "--again",
+        action="store_true",
+        help="the step did not take effect, so it may run again; safe only if the earlier worker "
+        "and its children are dead and no request is in flight",
+    )
+    options = parser.parse_args(argv, ResolveOptions())
+    name, step, attempt = options.name, options.step, options.attempt
+    with usage_errors():
+        if options.done is None:
+            api.resolve(name, step, attempt=attempt, again=True, db=options.db)
+        else:
+            value = values.decode("the value of --done", options.done)
+            api.resolve(name, step, attempt=attempt, done=value, db=options.db)
+    return 0

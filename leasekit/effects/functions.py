@@ -1,0 +1,160 @@
+"""`Held.effect`: perform an effect by calling a Python function or a coroutine function."""
+
+from __future__ import annotations
+
+import inspect
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
+
+from leasekit.backends.base import Session
+from leasekit.effects import protocol
+from leasekit.effects.store import check_step_name
+from leasekit.effects.transitions import Caller
+from leasekit.errors import EffectResultUnavailable
+from leasekit.lease.holder import Holder
+from leasekit.lease.synchronous import run_synchronously
+from leasekit.queue import values
+from leasekit.queue.operations import OperationScope, read_scope
+from leasekit.queue.outcomes import JobResult
+from leases import LeaseLost
+
+UserFunction = Callable[[str], object]
+_Result = TypeVar("_Result")
+
+
+@dataclass
+class _Steps:
+    """What one holder remembers between its effects."""
+
+    scope: OperationScope | None = None
+    used: dict[str, object] = field(default_factory=dict)  # steps that run or have returned
+
+
+_steps: Final[WeakKeyDictionary[Holder, _Steps]] = WeakKeyDictionary()
+
+
+def perform_function(
+    holder: Holder, step: str, function: UserFunction, check: UserFunction | None, *, repeat: bool
+) -> Any:
+    """Implement `Held.effect`."""
+    check_step_name(step)
+    _check_function("function", function)
+    is_async = _is_coroutine_function(function)
+    if check is not None:
+        _check_function("check", check)
+        if _is_coroutine_function(check) and not is_async:
+            raise TypeError("check can be a coroutine function only if function is one")
+    if not isinstance(repeat, bool):
+        raise TypeError(f"repeat must be a bool, not {type(repeat).__name__}")
+    if holder.kind == "recurring":
+        raise ValueError(
+            "effect requires a queue job or a hold with once=True, "
+            f"because every later run of {holder.keeper.lease.resource!r} would skip the step"
+        )
+    coroutine = _FunctionCall(holder, step, is_async=is_async).perform(
+        function, check, repeat=repeat
+    )
+    return coroutine if is_async else run_synchronously(coroutine)
+
+
+def _check_function(argument: str, function: object) -> None:
+    if not callable(function):
+        raise TypeError(f"{argument} must be callable, not {type(function).__name__}")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{argument} must not be a generator function: its body would never run")
+
+
+def _is_coroutine_function(function: UserFunction) -> bool:
+    """Also recognize an object with `async def __call__`."""
+    while isinstance(function, partial):
+        function = function.func
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
+        type(function).__call__
+    )
+
+
+class _FunctionCall:
+    """One use of `Held.effect`. It is also the protocol's `Driver`."""
+
+    def __init__(self, holder: Holder, step: str, *, is_async: bool) -> None:
+        self._holder = holder
+        self._step = step
+        self._is_async = is_async
+        self._steps = _steps.get(holder) or _steps.setdefault(holder, _Steps())
+
+    async def perform(
+        self, function: UserFunction, check: UserFunction | None, *, repeat: bool
+    ) -> Any:
+        self._holder.check_is_running()
+        if self._steps.used.setdefault(self._step, self) is not self:  # atomic
+            raise protocol.reused_step_error(self._step)
+        try:
+            return await self._perform(function, check, repeat=repeat)
+        except EffectResultUnavailable as error:
+            if error.step != self._step:  # from a nested effect
+                del self._steps.used[self._step]
+            raise
+        except BaseException:
+            del self._steps.used[self._step]
+            raise
+
+    async def _perform(
+        self, function: UserFunction, check: UserFunction | None, *, repeat: bool
+    ) -> Any:
+        keeper = self._holder.keeper
+        name = keeper.lease.resource
+        if self._steps.scope is None:
+            read = partial(read_scope, name=name)
+            self._steps.scope = await protocol.run_with_retries(self, read)
+        caller = Caller(name, keeper.lease.owner, keeper.initial_epoch, self._holder.kind == "job")
+        call = protocol.new_call(caller, self._steps.scope, self._step, repeat=repeat)
+        confirm = partial(self._confirm, check) if check else None
+        return await protocol.perform(self, call, partial(self._call, function), confirm)
+
+    async def _call(self, function: UserFunction, key: str) -> JobResult:
+        value = await self._value_of("function", function, key)
+        return values.to_result(value, "the function's return value")
+
+    async def _confirm(self, check: UserFunction, key: str) -> JobResult | None:
+        value = await self._value_of("check", check, key)
+        if value is None or value is False:
+            return None
+        # Unlike the function, `check` can be corrected and called again.
+        return JobResult(values.encode("the return value of check", value))
+
+    async def _value_of(self, argument: str, function: UserFunction, key: str) -> object:
+        value = function(key)
+        if self._is_async and inspect.isawaitable(value):
+            value = await value
+        if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
+            if inspect.iscoroutine(value):
+                value.close()
+            raise TypeError(
+                f"{argument} returned a {type(value).__name__} instead of finishing its call; "
+                "for asyncio, pass an `async def` function or a functools.partial of one"
+            )
+        return value
+
+    # ---- The methods of `Driver`
+
+    async def run(self, operation: Callable[[Session], _Result]) -> _Result:
+        try:
+            return await self._holder.call_database(operation, is_async=self._is_async)
+        except LeaseLost as error:
+            self._holder.abandon(error)
+            raise
+
+    async def sleep(self, seconds: float) -> None:
+        if not self._is_async:
+            time.sleep(seconds)
+            return
+        import asyncio  # slow to import
+
+        await asyncio.sleep(seconds)
+
+    def is_stopping(self) -> bool:
+        return self._holder.keeper.cancellation.lost.is_set() or self._holder.has_ended

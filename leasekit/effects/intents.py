@@ -1,0 +1,53 @@
+"""Keep work that has an open intent from publishing, and a hold from completing.
+
+The queue's own transitions keep a job from completing.
+"""
+
+from __future__ import annotations
+
+from leasekit.backends.base import Parameters, Row, Session, clock
+from leasekit.errors import EffectUnknown
+from leasekit.lease.keeper import is_same_grant
+from leasekit.queue import sql
+from leases import Lease, LeaseRow
+
+
+def has_effect_table(session: Session) -> bool:
+    """Return whether the database can have intents. A hold migrates it only for an effect."""
+    return bool(session.read((sql.HAS_EFFECT_TABLE, {})).results[0])
+
+
+def list_open_intents(session: Session, name: str) -> list[Row]:
+    """Return the name, step, key and attempt of each intent that keeps `name` from finishing."""
+    return session.read((sql.LIST_OPEN_INTENTS_OF_NAME, {"name": name})).results[0]
+
+
+def raise_if_intent_is_open(session: Session, name: str) -> None:
+    """Raise EffectUnknown if an intent keeps `name` from finishing."""
+    if intents := list_open_intents(session, name):
+        raise EffectUnknown(*intents[0])
+
+
+def complete_hold(session: Session, lease: Lease, result: str) -> bool:
+    """Like `Leases.complete`, but raise EffectUnknown if the name has an open intent.
+
+    Both happen in one transaction, because a thread or process that outlives the block can still
+    commit an intent.
+    """
+    if not has_effect_table(session):
+        return session.leases.complete(lease, result, now=clock())
+    parameters: Parameters = {"name": lease.resource, "result": result}
+    queries = (sql.LOCK_LEASE, parameters), (sql.LIST_OPEN_INTENTS_OF_NAME, parameters)
+    with session.transaction(*queries) as transaction:
+        leases, intents = transaction.results
+        row = LeaseRow(lease.resource, *leases[0]) if leases else None
+        if row is None or not is_same_grant(row, lease):
+            return False
+        if row.result is not None:  # the reply to an earlier commit was lost
+            return row.result == result
+        if intents:
+            raise EffectUnknown(*intents[0])
+        if row.deadline <= transaction.now:
+            return False
+        transaction.execute(sql.COMPLETE_LEASE, parameters)
+    return True

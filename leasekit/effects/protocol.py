@@ -1,0 +1,124 @@
+"""The order of an effect's transactions and its call, for Python functions and for commands.
+
+The functions are coroutines so that one implementation serves all callers. With a synchronous
+driver they never suspend; see `run_synchronously`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
+from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, POLL_SECONDS, is_transient
+from leasekit.effects import store
+from leasekit.effects.transitions import Call, Caller, Effect
+from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
+from leasekit.queue import schema, values
+from leasekit.queue.operations import OperationScope
+from leasekit.queue.outcomes import JobResult
+
+_Result = TypeVar("_Result")
+Function = Callable[[str], Awaitable[JobResult]]  # takes the key
+Check = Callable[[str], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
+
+
+class Driver(Protocol):
+    """Reaches the lease database for one caller."""
+
+    async def run(self, operation: Callable[[Session], _Result]) -> _Result:
+        """Call `operation` with a session. Operations end in the order in which they start."""
+
+    async def sleep(self, seconds: float) -> None:
+        """Wait before a retry."""
+
+    def is_stopping(self) -> bool:
+        """Return whether to stop waiting for an unavailable database."""
+
+
+def new_call(caller: Caller, scope: OperationScope, step: str, *, repeat: bool) -> Call:
+    """Return the argument of `perform`."""
+    return Call(caller, step, scope.operation_id(step), schema.random_id(), repeat)
+
+
+def reused_step_error(step: str) -> ValueError:
+    """Return the error for a step that is running or has returned in this attempt."""
+    return ValueError(
+        f"step {step!r} was already used in this attempt; give each call its own step"
+    )
+
+
+async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Any:
+    """Return the step's result. Call `function` only after committing this call's own intent."""
+    effect = await run_with_retries(driver, partial(store.find, call=call))
+    if effect and effect.state == "done":
+        return _result_of(call, effect)
+    if effect and effect.state == "open" and check:
+        confirmed = await check(effect.key)
+        if confirmed is not None:
+            return await _record(driver, call, effect, confirmed)
+
+    withdraw = partial(store.withdraw, call=call)
+    effect = await run_with_retries(
+        driver, partial(store.begin, call=call), if_interrupted=withdraw
+    )
+    if effect.state == "done":
+        return _result_of(call, effect)
+    if not effect.is_open_intent_of(call):
+        raise EffectUnknown(call.caller.name, call.step, effect.key, effect.attempt)
+
+    try:
+        result = await function(effect.key)
+    except NotPerformed as error:
+        # If it comes from a nested effect, it says nothing about the rest of this function.
+        error._key = error._key or effect.key
+        if error._key == effect.key:
+            await run_with_retries(driver, withdraw, if_interrupted=withdraw)
+        raise
+    return await _record(driver, call, effect, result)
+
+
+async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Any:
+    """Record a result, and return the one that stands."""
+    record = partial(store.record, call=call, intent=intent, result=result)
+    return _result_of(call, await run_with_retries(driver, record, if_interrupted=record))
+
+
+def _result_of(call: Call, effect: Effect) -> Any:
+    if effect.result_error is not None:
+        name = call.caller.name
+        raise EffectResultUnavailable(name, call.step, effect.attempt, effect.result_error)
+    return values.decode("the result", effect.result)
+
+
+async def run_with_retries(
+    driver: Driver,
+    operation: Callable[[Session], _Result],
+    *,
+    if_interrupted: Callable[[Session], object] | None = None,
+) -> _Result:
+    """Run an operation, and wait out an outage unless the caller is stopping.
+
+    After Ctrl-C or a cancellation, try `if_interrupted` once. It keeps an outcome that this process
+    knows from becoming unknown.
+    """
+    started = time.monotonic()
+    try:
+        while True:
+            try:
+                return await driver.run(operation)
+            except Exception as error:
+                timeout = BUSY_TIMEOUT_SECONDS if driver.is_stopping() else MAX_OUTAGE_SECONDS
+                if not is_transient(error) or time.monotonic() - started >= timeout:
+                    raise
+            await driver.sleep(POLL_SECONDS)
+    except (Exception, GeneratorExit):  # a coroutine that is being closed cannot wait
+        raise
+    except BaseException:
+        if if_interrupted:
+            with suppress(*DATABASE_ERRORS):
+                await driver.run(if_interrupted)
+        raise

@@ -1,0 +1,179 @@
+"""The state transitions of one step, as pure functions.
+
+    (new) or cleared  --begin-->  open  --record, or resolve with a result-->  done
+                                  open  --withdraw, or resolve without one-->  cleared
+
+Only `begin` is fenced. The others state facts about a call, which hold whoever reports them.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from leasekit.lease.keeper import loss_error
+from leasekit.queue import transitions as job_transitions
+from leasekit.queue import values
+from leasekit.queue.outcomes import JobResult
+from leasekit.queue.transitions import JobRecord, OpenIntent, Transition
+from leases import Lease, LeaseRow, SinkRow
+
+
+class Caller(NamedTuple):
+    """The attempt at a job, or the hold, that uses effects."""
+
+    name: str
+    owner: str
+    epoch: int  # `held.epoch`
+    is_job: bool
+
+
+class Call(NamedTuple):
+    """One use of `Held.effect` or `leases effect`."""
+
+    caller: Caller
+    step: str
+    key: str
+    id: str  # random; identifies the intent that this call commits
+    may_repeat: bool
+
+
+class Effect(NamedTuple):
+    """A step's row in the effect table."""
+
+    key: str
+    state: Literal["open", "cleared", "done"]
+    attempt: int  # the number of intents so far
+    first_open_attempt: int  # lower than `attempt` if a repeated call left an earlier one open
+    may_repeat: bool
+    was_reported: bool  # whether a later holder has raised EffectUnknown for the intent
+    epoch: int  # of the caller that committed the intent
+    call_id: str
+    result_error: str | None = None
+    result: str | None = None
+
+    def is_open_intent_of(self, call: Call) -> bool:
+        """Return whether `call` committed the latest intent, and that intent is still open."""
+        return self.state == "open" and self.call_id == call.id
+
+    def with_result(self, result: JobResult) -> Effect:
+        """Return the row of the step once it is done."""
+        return self._replace(state="done", result=result.json, result_error=result.error)
+
+
+class StepRecord(NamedTuple):
+    """What the database stores about a step and its name."""
+
+    effect: Effect | None  # None if the step was never started
+    lease: LeaseRow
+    sink: SinkRow
+    job: JobRecord | None  # None if the name is not a job
+    has_other_intent: bool  # whether another step keeps the name from finishing
+
+
+def is_current(stored: StepRecord, caller: Caller) -> bool:
+    """Return whether the caller may start a call.
+
+    The deadline does not matter: a worker that paused with no rival can continue. The fence alone
+    is not enough, because releasing, completing, giving up and forgetting do not raise it.
+    """
+    lease, job = stored.lease, stored.job
+    if stored.sink.fence != caller.epoch or lease.owner != caller.owner:
+        return False
+    if lease.deadline == 0 or lease.result is not None:
+        return False
+    if job is None:
+        return not caller.is_job
+    if caller.is_job and (job.epoch != caller.epoch or job.worker is None):
+        return False
+    return job.state == "open"
+
+
+def check_is_current(stored: StepRecord, caller: Caller) -> None:
+    """Raise LeaseLost unless the caller may start a call."""
+    if not is_current(stored, caller):
+        raise loss_error(Lease(caller.name, caller.owner, caller.epoch, 0), stored.lease)
+
+
+def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
+    """Record the intent of `call`, unless the step is done or has an intent that forbids it."""
+    effect = stored.effect
+    if effect and effect.is_open_intent_of(call):  # the reply to an earlier commit was lost
+        return stored
+    check_is_current(stored, call.caller)
+    if effect and effect.state == "done":
+        return stored
+    attempt = first_open_attempt = effect.attempt + 1 if effect else 1
+    if effect and effect.state == "open":
+        if not call.may_repeat:
+            # The holder that made the call does not count, so that its job gets another attempt.
+            was_reported = effect.epoch != call.caller.epoch
+            refused = effect._replace(may_repeat=False, was_reported=was_reported)
+            return stored._replace(effect=refused)
+        first_open_attempt = effect.first_open_attempt
+    intent = Effect(
+        key=effect.key if effect else call.key,
+        state="open",
+        attempt=attempt,
+        first_open_attempt=first_open_attempt,
+        may_repeat=call.may_repeat,
+        was_reported=False,
+        epoch=call.caller.epoch,
+        call_id=call.id,
+    )
+    return stored._replace(effect=intent)
+
+
+def record(stored: StepRecord, now: int, *, key: str, result: JobResult) -> StepRecord:
+    """Record a result, unless the step has one or `key` belongs to a job that was forgotten."""
+    effect = stored.effect
+    if effect is None or effect.key != key or effect.state == "done":
+        return stored
+    new = stored._replace(effect=effect.with_result(result))
+    is_unknown = stored.job is not None and stored.job.state == "unknown"
+    if is_unknown or effect.was_reported:
+        return _update_job(new, now, job_transitions.resume)
+    return new
+
+
+def withdraw(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
+    """Clear the intent of a call that had no effect, unless another call may have had one."""
+    effect = stored.effect
+    if effect is None or not effect.is_open_intent_of(call):
+        return stored
+    if effect.first_open_attempt != effect.attempt:
+        return stored
+    # This grants no attempts, or a job whose calls always end in this way might run forever.
+    new = stored._replace(effect=effect._replace(state="cleared"))
+    return _update_job(new, now, job_transitions.reopen)
+
+
+def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | None) -> StepRecord:
+    """Apply an operator's decision: a result, or None to allow another call.
+
+    Raise ValueError, with a reason that does not name the step, if it no longer applies.
+    """
+    effect = stored.effect
+    if effect is None:
+        raise ValueError("it was never started")
+    if effect.attempt != attempt:
+        raise ValueError(f"it is at attempt {effect.attempt}, not {attempt}")
+    if result is None:
+        if effect.state == "done":
+            raise ValueError("it took effect")
+        new = effect._replace(state="cleared")
+    elif effect.state != "done" or effect.result_error is not None:
+        new = effect.with_result(result)
+    elif values.is_same_value(effect.result, result.json):
+        new = effect
+    else:
+        raise ValueError("it already has a different result")
+    if new == effect:
+        return stored
+    return _update_job(stored._replace(effect=new), now, job_transitions.resume)
+
+
+def _update_job(stored: StepRecord, now: int, transition: Transition) -> StepRecord:
+    """Apply a transition to the job of a step that was just settled, if it was the last one."""
+    if stored.job is None or stored.has_other_intent:
+        return stored
+    return stored._replace(job=transition(stored.job._replace(open_intent=OpenIntent.NONE), now))
