@@ -37,7 +37,9 @@ from leasekit.queue.operations import read_scope
 from leasekit.queue.outcomes import JobResult
 from leases import LeaseLost
 
-USAGE: Final = "STEP [--repeat] [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"
+USAGE: Final = """\
+STEP [--repeat] [--db PATH] [-q]
+                     [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
 Run COMMAND at most once across all attempts at a job. Use it inside the command
 of `leases work` or `leases run --once`, for a call that no fence can reject,

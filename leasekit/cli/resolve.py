@@ -9,7 +9,9 @@ from leasekit.cli.exits import usage_errors
 from leasekit.cli.options import Options, create_parser
 from leasekit.queue import api, values
 
-USAGE: Final = "NAME STEP --attempt N (--done [JSON] | --again) [--db PATH]"
+USAGE: Final = """\
+NAME STEP --attempt N (--done [JSON] | --again)
+                      [--db PATH]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and its attempt. Look for the key at the receiver first.

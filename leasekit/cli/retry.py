@@ -17,7 +17,7 @@ This does not run the jobs: start `leases work` if no worker is running."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the jobs were requeued, or there were none
-    2  invalid arguments, or a NAME is not in the queue or needs `leases resolve`
+    2  invalid arguments, or a NAME is not in the queue or is an unknown job
   125  a NAME is already done, or a database error occurred"""
 
 

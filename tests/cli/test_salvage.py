@@ -26,6 +26,15 @@ class SalvageTest(DatabaseTestCase):
         self.salvage()
         self.assertEqual(self.query("SELECT lease.epoch, fence FROM lease, sink"), [(5, 5)])
 
+    def test_latest_version_of_a_duplicate_effect_is_kept(self):
+        self.run_in_process("add")
+        self.execute("""INSERT INTO leases_effect VALUES
+            ('job', 'step0', 'key', 'cleared', 1, 1, 0, 0, 1, 'id', NULL, NULL),
+            ('job', 'step1', 'key', 'open', 2, 2, 0, 0, 2, 'id', NULL, NULL)""")
+        self.replace_bytes("leases_effect", b"step0", b"step1")
+        self.salvage()
+        self.assertEqual(self.query("SELECT state, attempt FROM leases_effect"), [("open", 2)])
+
     def test_invalid_rows_are_skipped(self):
         self.populate(4)
         self.replace_bytes("lease", b"name0000", b"\0")

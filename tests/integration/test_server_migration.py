@@ -171,8 +171,9 @@ class PrivilegeTest(PostgresSchemaTestCase):
 
 class SecondVersionPrivilegeTest(PrivilegeTest):
     release = test_migration.SecondVersionTest.release
+    queue_table = "leases_queue"
 
 
 class ThirdVersionPrivilegeTest(PrivilegeTest):
     release = test_migration.ThirdVersionTest.release
-    queue_table = "leases_queue"
+    queue_table = "leases_queue, leases_installation, leases_generation"

@@ -97,9 +97,6 @@ class SqlTestCase(QueueTestCase):
             yield held
             raise InterruptedError
 
-    def expire_leases(self):
-        self.execute("UPDATE lease SET deadline = 1 WHERE deadline > 0")
-
     def run_job(self, handler, **options):
         """Run a worker, and raise any exception that its handler raised."""
         errors = []

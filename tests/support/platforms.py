@@ -33,6 +33,7 @@ POSIX_ONLY = {
         cli.test_command_line.MessageTest.test_run_works_with_closed_standard_streams
         lease.test_outage.WaitingCommandTest
         queue.test_queue_outage.SignalTest
+        cli.test_effect_command
         cli.test_run
         cli.test_run_cleanup
         cli.test_run_signals

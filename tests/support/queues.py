@@ -68,6 +68,10 @@ class QueueTestCase(HoldTestCase):
             with session.transaction() as transaction:
                 transaction.execute(statement, {})
 
+    def expire_leases(self) -> None:
+        """Make every unreleased lease look as if its holder had stalled."""
+        self.execute("UPDATE lease SET deadline = 1 WHERE deadline > 0")
+
     def work(self, handler: Callable[[Held], object], **options) -> list[str]:
         """Run a worker, and return the names of the jobs that it gave up."""
         return work(handler, **options)
