@@ -90,6 +90,19 @@ class ExampleProgramTest(CommandTest):
         self.db = self.target / "shop.db"
         self.assertEqual(self.query("SELECT * FROM payment"), fenced_import.PAYMENTS)
 
+    @unittest.skipUnless(os.name == "posix", "it requires SIGKILL")
+    def test_agent_resumes_after_sigkill_and_repeats_no_call(self):
+        exit_status, output, stderr = self.run_example("agent")
+        self.assertEqual(exit_status, 0, stderr)
+        self.assertRegex(stderr, r"\A'ticket/42' was taken over from .*\n\Z")
+        self.assertIn("the worker was killed\nattempt 2\n", output)
+        self.assertIn(output, code_blocks(README, "text"))
+        self.assertEqual(self.output_of("agent"), "result: delivered\n")
+        for log in "model.log", "mail.log":
+            self.assertEqual(len((self.target / log).read_text().splitlines()), 1, log)
+        (job,) = status("ticket/42", db=self.db).jobs
+        self.assertEqual((job.state, job.attempts), ("done", 2))
+
     def test_asyncio_queue_saves_each_page_once(self):
         self.output_of("asyncio_queue")
         self.assertEqual(

@@ -1,0 +1,93 @@
+"""Run the code of the effects guide, with mocks in place of its clients."""
+
+import os
+import re
+import unittest
+from contextlib import suppress
+from unittest import mock
+
+from leasekit import EffectUnknown, add, hold, result, retry, status, work
+from tests.project.documentation import ExampleTest, blocks_by_heading, code_blocks
+
+PAGE = "docs/guides/effects.md"
+PROGRAMS = "Call a function", "With asyncio"
+CHECK = "Confirm an earlier call"
+REPEAT = "Allow a repeated call"
+NOT_PERFORMED = "Report that nothing happened"
+JOB = "invoice/45"
+KEY = re.compile("[0-9a-f]{32}")
+
+
+class EffectsGuideTest(ExampleTest):
+    def setUp(self):
+        super().setUp()
+        self.mail, self.model = mock.Mock(), mock.Mock()
+
+    def load(self, heading, name):
+        namespace = {"mail": self.mail, "model": self.model}
+        exec(blocks_by_heading(PAGE, "python")[heading], namespace)
+        return namespace[name]
+
+    def fail_once(self, handler, reason):
+        """Run a new job whose only attempt fails for `reason`, and return the job's state."""
+        add(JOB, payload="text", db=self.db)
+        with self.assertLogs("leasekit"):
+            self.assertEqual(work(handler, attempts=1, db=self.db), [JOB])
+        (job,) = status(JOB, db=self.db).jobs
+        self.assertIn(reason, job.reason)
+        return job.state
+
+    def finish(self, handler):
+        """Run the job again, and return its result."""
+        retry(JOB, db=self.db)
+        self.assertEqual(work(handler, attempts=1, db=self.db), [])
+        return result(JOB, db=self.db)
+
+    def test_every_python_block_has_a_test(self):
+        headings = [*PROGRAMS, CHECK, REPEAT, NOT_PERFORMED]
+        self.assertEqual(list(blocks_by_heading(PAGE, "python")), headings)
+
+    def test_programs_print_what_their_comments_say(self):
+        for heading in PROGRAMS:
+            self.check_program(blocks_by_heading(PAGE, "python")[heading])
+
+    def test_check_confirms_a_call_but_never_permits_another(self):
+        send_invoice = self.load(CHECK, "send_invoice")
+        self.mail.send.side_effect = TimeoutError
+        self.mail.find.side_effect = None, False, "m-17"
+        with suppress(TimeoutError), hold(JOB, once=True, db=self.db) as held:
+            send_invoice(held)
+        for _not_found in None, False:
+            with self.assertRaises(EffectUnknown), hold(JOB, once=True, db=self.db) as held:
+                send_invoice(held)
+        with hold(JOB, once=True, db=self.db) as held:
+            self.assertEqual(send_invoice(held), "m-17")
+        self.mail.send.assert_called_once()
+        self.mail.find.assert_called_with(**self.mail.send.call_args.kwargs)
+
+    def test_repeat_calls_again_with_the_same_key(self):
+        draft_reply = self.load(REPEAT, "draft_reply")
+        self.model.ask.side_effect = TimeoutError("timed out"), "a reply"
+        self.assertEqual(self.fail_once(draft_reply, "timed out"), "given up")
+        self.assertEqual(self.finish(draft_reply), "a reply")
+        first, second = self.model.ask.call_args_list
+        self.assertEqual(first, second)
+
+    def test_refused_connection_allows_another_call(self):
+        send_invoice = self.load(NOT_PERFORMED, "send_invoice")
+        self.mail.send.side_effect = ConnectionRefusedError, "m-17"
+        self.assertEqual(self.fail_once(send_invoice, "NotPerformed"), "given up")
+        self.assertEqual(self.finish(send_invoice), "m-17")
+
+    def test_timeout_makes_the_job_unknown(self):
+        send_invoice = self.load(NOT_PERFORMED, "send_invoice")
+        self.mail.send.side_effect = TimeoutError("timed out")
+        self.assertEqual(self.fail_once(send_invoice, "timed out"), "unknown")
+
+    @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
+    def test_status_prints_the_documented_explanation(self):
+        # test_manual.py checks the `console` blocks, which cannot show a random key.
+        _, make_unknown, _ = code_blocks(PAGE, "console")
+        self.run_session(make_unknown)
+        (documented,) = code_blocks(PAGE, "text")
+        self.assertIn(KEY.sub("", documented), KEY.sub("", self.shell(f"leases status {JOB}")))
