@@ -1,0 +1,280 @@
+"""The lease database of one name as an immutable value, and the transactions that change it.
+
+The transactions run the real stores and transitions. Only what the product does in SQL or in
+`leases.py` is restated here. `test_model` compares `Database.read_step` and `forget` with the SQL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from types import SimpleNamespace
+from typing import Final, NamedTuple
+from unittest import mock
+
+from leasekit.backends.base import Parameters, Query, Snapshot
+from leasekit.effects import intents
+from leasekit.effects import store as effect_store
+from leasekit.effects.store import StepTransition
+from leasekit.effects.transitions import Effect, StepRecord
+from leasekit.errors import EffectUnknown
+from leasekit.lease.keeper import DEFAULT_RESULT, is_same_grant
+from leasekit.queue import sql, transitions
+from leasekit.queue.outcomes import NO_RESULT, JobResult
+from leasekit.queue.store import JobStore, Success, _complete
+from leasekit.queue.transitions import JobRecord, OpenIntent, Transition
+from leases import Lease, LeaseRow, SinkRow
+
+NAME: Final = "job"
+STEPS: Final = "mail", "payment"
+# The clock stands still. A lease expires when the model moves its deadline into the past.
+NOW: Final = 2
+TTL_MS: Final = 1
+EXPIRED: Final = NOW - 1  # not 0, which means released
+UNEXPIRED: Final = NOW + TTL_MS
+
+
+class QueueRow(NamedTuple):
+    """The columns of a job that affect more than timing and messages."""
+
+    state: str = "open"
+    attempts: int = 0
+    epoch: int = 0
+    worker: str | None = None
+
+
+class Database(NamedTuple):
+    """All rows of the name."""
+
+    job: QueueRow | None  # None for a hold, and for a job that was forgotten
+    lease: LeaseRow = LeaseRow(NAME, "", 0, 0, None)
+    sink: SinkRow = SinkRow(NAME, 0, 0, 0, None)
+    effects: tuple[Effect | None, ...] = (None,) * len(STEPS)
+    generation: int = 0
+
+    def effect(self, step: str) -> Effect | None:
+        return self.effects[STEPS.index(step)]
+
+    def with_effect(self, step: str, effect: Effect | None) -> Database:
+        return self._replace(effects=with_item(self.effects, STEPS.index(step), effect))
+
+    def with_deadline(self, deadline: int) -> Database:
+        return self._replace(lease=self.lease._replace(deadline=deadline))
+
+    def with_job(self, job: JobRecord) -> Database:
+        row = QueueRow(job.state, job.attempts, job.epoch, job.worker)
+        return Database(row, job.lease, job.sink, self.effects, self.generation)
+
+    def job_state(self) -> str | None:
+        return self.job.state if self.job else None
+
+    def blocking_intents(self) -> list[Effect]:
+        """Return the open intents without `repeat`."""
+        return [row for row in self.effects if row and row.state == "open" and not row.may_repeat]
+
+    def read_job(self) -> JobRecord | None:
+        if self.job is None:
+            return None
+        kinds = [
+            OpenIntent.REPORTED if intent.was_reported else OpenIntent.NEW
+            for intent in self.blocking_intents()
+        ]
+        state, attempts, epoch, worker = self.job
+        kind = max(kinds, default=OpenIntent.NONE)
+        return JobRecord(
+            NAME, state, 0, attempts, epoch, worker, None, None, self.lease, self.sink, 0, kind
+        )
+
+    def read_step(self, step: str) -> StepRecord:
+        effect = self.effect(step)
+        has_other_intent = any(intent is not effect for intent in self.blocking_intents())
+        return StepRecord(effect, self.lease, self.sink, self.read_job(), has_other_intent)
+
+
+class ModelSession(JobStore):
+    """Stands in for a `Session`, a `JobStore` and the `Changes` of a transaction.
+
+    Attributes:
+        database: The rows after the transactions so far.
+    """
+
+    now = NOW
+
+    def __init__(self, database: Database) -> None:
+        self.database = database
+
+    # ---- For `leasekit.effects.store`; see `modelled_storage`
+
+    def read_step(self, name: str, step: str) -> StepRecord:
+        return self.database.read_step(step)
+
+    def update_step(self, name: str, step: str, transition: StepTransition) -> Effect | None:
+        new = transition(self.read_step(name, step), NOW)
+        self.database = self.database.with_effect(step, new.effect)
+        if new.job:
+            self.database = self.database.with_job(new.job)
+        return new.effect
+
+    # ---- For `leasekit.queue.store`
+
+    def update(self, name: str, transition: Transition) -> JobRecord | None:
+        if job := self.database.read_job():
+            self.replace_job(job, transition(job, NOW))
+        return self.database.read_job()
+
+    def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
+        self.database = self.database.with_job(new)
+
+    # ---- For `intents.complete_hold`
+
+    def read(self, query: Query) -> Snapshot:
+        assert query[0] == sql.HAS_EFFECT_TABLE
+        return Snapshot(NOW, [[(1,)]])
+
+    @contextmanager
+    def transaction(self, *queries: Query) -> Iterator[SimpleNamespace]:
+        database = self.database
+        rows = {
+            sql.LOCK_LEASE: [database.lease[1:]],
+            sql.LIST_OPEN_INTENTS_OF_NAME: [
+                (NAME, STEPS[database.effects.index(intent)], intent.key, intent.attempt)
+                for intent in database.blocking_intents()
+            ],
+        }
+        results = [rows[template] for template, _ in queries]
+        yield SimpleNamespace(now=NOW, results=results, execute=self._execute)
+
+    def _execute(self, template: str, parameters: Parameters) -> None:
+        assert template == sql.COMPLETE_LEASE
+        lease = self.database.lease._replace(result=parameters["result"])
+        self.database = self.database._replace(lease=lease)
+
+
+@contextmanager
+def modelled_storage() -> Iterator[None]:
+    """Replace the two functions of `leasekit.effects.store` that run SQL."""
+    with mock.patch.multiple(
+        effect_store, read_step=ModelSession.read_step, update_step=ModelSession.update_step
+    ):
+        yield
+
+
+def with_item(items: tuple, index: int, item: object) -> tuple:
+    return (*items[:index], item, *items[index + 1 :])
+
+
+# ---- Transactions. Each returns the new rows, which equal the old ones if it is refused.
+
+
+def expire(database: Database) -> Database:
+    is_held = database.lease.deadline == UNEXPIRED and database.lease.result is None
+    return database.with_deadline(EXPIRED) if is_held else database
+
+
+def reclaim(database: Database, lease: Lease) -> Database:
+    """Claim an expired lease again without sealing the sink, as `LeaseKeeper` does."""
+    row = database.lease
+    if not is_same_grant(row, lease) or row.deadline > NOW or row.result is not None:
+        return database
+    return database._replace(lease=row._replace(epoch=row.epoch + 1, deadline=UNEXPIRED))
+
+
+def claim_job(database: Database, owner: str, max_attempts: int) -> Database:
+    """Let the lease expire, and claim the job. This gives it up if it has no attempts left."""
+    if database.job_state() != "open":
+        return database
+    claim = partial(transitions.claim, worker=owner, max_attempts=max_attempts, ttl_ms=TTL_MS)
+    return _update(expire(database), claim)
+
+
+def succeed_job(database: Database, lease: Lease, max_attempts: int) -> Database:
+    session, job = ModelSession(database), database.read_job()
+    _complete(session, [Success(job, lease, NO_RESULT, max_attempts)], [job])
+    return session.database
+
+
+def fail_job(database: Database, lease: Lease, max_attempts: int) -> Database:
+    session = ModelSession(database)
+    session.update_attempt(lease, partial(transitions.fail, reason="", max_attempts=max_attempts))
+    return session.database
+
+
+def requeue_job(database: Database, lease: Lease) -> Database:
+    session = ModelSession(database)
+    session.update_attempt(lease, transitions.requeue)
+    return session.database
+
+
+def acquire_hold(database: Database, owner: str) -> Database:
+    """Let the lease expire, claim it and seal the sink."""
+    if database.lease.result is not None:
+        return database
+    epoch = max(database.lease.epoch, database.sink.fence) + 1
+    lease = LeaseRow(NAME, owner, epoch, UNEXPIRED, None)
+    return database._replace(lease=lease, sink=database.sink._replace(fence=epoch))
+
+
+def complete_hold(database: Database, lease: Lease) -> Database:
+    """Leave the block without an exception."""
+    if not _is_held(database, lease):  # a reclaim, if one is possible, is a separate move
+        return database
+    sink = SinkRow(NAME, lease.epoch, lease.epoch, 0, DEFAULT_RESULT)
+    session = ModelSession(database._replace(sink=sink))
+    with suppress(EffectUnknown):
+        intents.complete_hold(session, lease, DEFAULT_RESULT)
+    return release_hold(session.database, lease)
+
+
+def release_hold(database: Database, lease: Lease) -> Database:
+    return database.with_deadline(0) if _is_held(database, lease) else database
+
+
+def cancel(database: Database) -> Database:
+    if database.job:
+        return _update(database, transitions.cancel)
+    if database.lease.result is not None or database.lease.deadline == 0:
+        return database
+    lease, sink = transitions.revoke(database.lease, database.sink)
+    return database._replace(lease=lease, sink=sink)
+
+
+def retry(database: Database) -> Database:
+    return _update(database, transitions.retry)
+
+
+def resolve(database: Database, step: str, attempt: int, result: JobResult | None) -> Database:
+    session = ModelSession(database)
+    with suppress(ValueError):
+        effect_store.resolve_step(session, NAME, step, attempt, result)
+    return session.database
+
+
+def forget(database: Database) -> Database:
+    """Restate `sql.FORGET`."""
+    lease, sink = database.lease, database.sink
+    is_done = lease.result is not None
+    is_finished = is_done or database.job_state() in ("done", "given up", "cancelled")
+    if database.blocking_intents() or not is_finished:
+        return database
+    if is_done:
+        lease, sink = (
+            LeaseRow(NAME, "", lease.epoch, 0, None),
+            SinkRow(NAME, sink.fence, 0, 0, None),
+        )
+    return Database(None, lease, sink, generation=database.generation + 1)
+
+
+def add(database: Database) -> Database:
+    return database if database.job else database._replace(job=QueueRow())
+
+
+def _update(database: Database, transition: Transition) -> Database:
+    session = ModelSession(database)
+    session.update(NAME, transition)
+    return session.database
+
+
+def _is_held(database: Database, lease: Lease) -> bool:
+    row = database.lease
+    return is_same_grant(row, lease) and row.deadline > NOW and row.result is None
