@@ -636,11 +636,12 @@ def _format_trace(
 
 _RESOLVED: Final = EffectBounds(has_check=True, can_resolve=True)
 DEEP_SEARCHES: Final = {
-    "four-workers": _RESOLVED._replace(workers=4, intents=3, can_retry=True, cancels=1),
-    "pauses": _RESOLVED._replace(workers=3, reclaims=1, loses_replies=True),
+    "four-workers": _RESOLVED._replace(workers=4, can_retry=True),
+    "three-workers": _RESOLVED._replace(workers=3, max_attempts=1, can_retry=True, cancels=1),
+    "pauses": _RESOLVED._replace(reclaims=1, loses_replies=True, can_retry=True),
     "orphans": _RESOLVED._replace(has_child=True, forgets=1, shares_owner=True),
-    "repeat": _RESOLVED._replace(workers=3, repeat=(False, True)),
-    "two-steps": _RESOLVED._replace(steps=2),
+    "repeat": _RESOLVED._replace(repeat=(False, True)),
+    "two-steps": _RESOLVED._replace(steps=2, intents=1),
     "hold": _RESOLVED._replace(is_job=False, has_child=True, forgets=1, reclaims=1, intents=1),
 }
 

@@ -120,6 +120,12 @@ class EffectModelTest(unittest.TestCase):
         self.assertEqual(set(result.violations), {Violation.DUPLICATE})
         self.assertIn("forget", result.violations[Violation.DUPLICATE])
 
+    def test_known_limit_retry_during_a_pause_ends_the_paused_attempt(self):
+        # `retry` treats a worker whose lease has expired as dead. This causes no duplicate.
+        result = explore(EffectBounds(workers=1, reclaims=1, can_retry=True))
+        self.assertEqual(set(result.violations), {Violation.CURRENT_REFUSED})
+        self.assertIn("retry", result.violations[Violation.CURRENT_REFUSED])
+
 
 class EffectModelControlTest(unittest.TestCase):
     """Each control removes one rule, and finds a violation that `EffectModelTest` excludes."""
