@@ -29,8 +29,6 @@ class EffectContext(NamedTuple):
 @contextmanager
 def provide_context(environment: dict[str, str], held: Held, db: str | None) -> Iterator[None]:
     """Set the variables in a command's environment, and remove its step markers afterwards."""
-    for variable in DATABASE_VARIABLE, CONTEXT_VARIABLE:
-        environment.pop(variable, None)  # may be inherited from an enclosing `leases run`
     if (holder := held._holder) is None:  # an edit without a database
         yield
         return

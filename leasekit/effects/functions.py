@@ -157,4 +157,4 @@ class _FunctionCall:
         await asyncio.sleep(seconds)
 
     def is_stopping(self) -> bool:
-        return self._holder.keeper.cancellation.lost.is_set() or self._holder.has_ended
+        return self._holder.keeper.cancellation.lost.is_set()

@@ -47,9 +47,9 @@ def record(session: Session, call: Call, intent: Effect, result: JobResult) -> E
     """Try to record the result of an intent, and return a row with the result that stands."""
     transition = partial(transitions.record, key=intent.key, result=result)
     effect = update_step(session, call.caller.name, call.step, transition)
-    if effect is None or effect.key != intent.key:  # the job was forgotten during the call
-        return intent.with_result(result)
-    return effect
+    if effect and (effect.key, effect.state) == (intent.key, "done"):
+        return effect
+    return intent.with_result(result)  # the job was forgotten during the call
 
 
 def withdraw(session: Session, call: Call) -> None:
@@ -108,5 +108,5 @@ def _parse_step(name: str, row: Row) -> StepRecord:
 
 
 def _to_parameters(effect: Effect) -> Parameters:
-    flags = {"may_repeat": int(effect.may_repeat), "was_reported": int(effect.was_reported)}
-    return {**effect._asdict(), **flags}
+    fields = effect._asdict().items()
+    return {name: int(value) if isinstance(value, bool) else value for name, value in fields}

@@ -1,9 +1,11 @@
 """The state transitions of one step, as pure functions.
 
-    (new) or cleared  --begin-->  open  --record, or resolve with a result-->  done
-                                  open  --withdraw, or resolve without one-->  cleared
+    begin                              new, cleared or forgotten -> open
+    record, or resolve with a result   open or cleared -> done
+    withdraw, or resolve without one   open -> cleared
 
 Only `begin` is fenced. The others state facts about a call, which hold whoever reports them.
+`forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
 from __future__ import annotations
@@ -41,11 +43,12 @@ class Effect(NamedTuple):
     """A step's row in the effect table."""
 
     key: str
-    state: Literal["open", "cleared", "done"]
+    state: Literal["open", "cleared", "done", "forgotten"]
     attempt: int  # the number of intents so far
     first_open_attempt: int  # lower than `attempt` if a repeated call left an earlier one open
     may_repeat: bool
     was_reported: bool  # whether a later holder has raised EffectUnknown for the intent
+    was_resolved: bool  # at any attempt
     epoch: int  # of the caller that committed the intent
     call_id: str
     result_error: str | None = None
@@ -83,9 +86,7 @@ def is_current(stored: StepRecord, caller: Caller) -> bool:
         return False
     if job is None:
         return not caller.is_job
-    if caller.is_job and (job.epoch != caller.epoch or job.worker is None):
-        return False
-    return job.state == "open"
+    return job.state == "open" and (job.worker is not None or not caller.is_job)
 
 
 def check_is_current(stored: StepRecord, caller: Caller) -> None:
@@ -111,12 +112,13 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
             return stored._replace(effect=refused)
         first_open_attempt = effect.first_open_attempt
     intent = Effect(
-        key=effect.key if effect else call.key,
+        key=effect.key if effect and effect.state != "forgotten" else call.key,
         state="open",
         attempt=attempt,
         first_open_attempt=first_open_attempt,
         may_repeat=call.may_repeat,
         was_reported=False,
+        was_resolved=effect.was_resolved if effect else False,
         epoch=call.caller.epoch,
         call_id=call.id,
     )
@@ -126,7 +128,7 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
 def record(stored: StepRecord, now: int, *, key: str, result: JobResult) -> StepRecord:
     """Record a result, unless the step has one or `key` belongs to a job that was forgotten."""
     effect = stored.effect
-    if effect is None or effect.key != key or effect.state == "done":
+    if effect is None or effect.key != key or effect.state in ("done", "forgotten"):
         return stored
     new = stored._replace(effect=effect.with_result(result))
     is_unknown = stored.job is not None and stored.job.state == "unknown"
@@ -153,7 +155,7 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
     Raise ValueError, with a reason that does not name the step, if it no longer applies.
     """
     effect = stored.effect
-    if effect is None:
+    if effect is None or effect.state == "forgotten":
         raise ValueError("it was never started")
     if effect.attempt != attempt:
         raise ValueError(f"it is at attempt {effect.attempt}, not {attempt}")
@@ -169,7 +171,8 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
         raise ValueError("it already has a different result")
     if new == effect:
         return stored
-    return _update_job(stored._replace(effect=new), now, job_transitions.resume)
+    resolved = stored._replace(effect=new._replace(was_resolved=True))
+    return _update_job(resolved, now, job_transitions.resume)
 
 
 def _update_job(stored: StepRecord, now: int, transition: Transition) -> StepRecord:

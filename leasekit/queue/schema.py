@@ -119,11 +119,14 @@ CREATE TABLE leases_effect (
     name {text} NOT NULL,
     step {text} NOT NULL,
     operation_id {text} NOT NULL,
-    state {text} NOT NULL CHECK (state = 'open' OR state = 'cleared' OR state = 'done'),
+    state {text} NOT NULL CHECK (
+        state = 'open' OR state = 'cleared' OR state = 'done' OR state = 'forgotten'
+    ),
     attempt {integer} NOT NULL CHECK (attempt >= 1),
     first_open_attempt {integer} NOT NULL,
     may_repeat {integer} NOT NULL,
     was_reported {integer} NOT NULL,
+    was_resolved {integer} NOT NULL,
     epoch {integer} NOT NULL,
     call_id {text} NOT NULL,
     result_error {text},

@@ -217,7 +217,12 @@ AND EXISTS (SELECT 1 FROM lease WHERE lease.resource = sink.resource AND result 
 UPDATE lease SET owner = '', deadline = 0, result = NULL
 WHERE resource {_IS_FORGOTTEN} AND result IS NOT NULL
 """,
-    f"DELETE FROM leases_effect WHERE name {_IS_FORGOTTEN}",
+    # A resolved step keeps its attempt number, or the same `resolve` would apply to the next job.
+    f"DELETE FROM leases_effect WHERE name {_IS_FORGOTTEN} AND was_resolved = 0",
+    f"""
+UPDATE leases_effect SET state = 'forgotten', result_error = NULL, result = NULL
+WHERE name {_IS_FORGOTTEN}
+""",
 )
 
 # ---- Operation IDs. A name that was never forgotten has the empty generation.
@@ -245,8 +250,8 @@ GET_STEP: Final = f"""
 SELECT job.name, job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
     {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}),
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}}),
-    operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, effect.epoch,
-    call_id, effect.result_error, effect.result
+    operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
+    effect.epoch, call_id, effect.result_error, effect.result
 FROM (SELECT 1) AS only_row
 LEFT JOIN leases_queue AS job ON job.name = {{name}}
 LEFT JOIN lease ON lease.resource = {{name}}
@@ -256,9 +261,10 @@ LEFT JOIN leases_effect AS effect ON effect.name = {{name}} AND effect.step = {{
 SAVE_EFFECT: Final = """
 INSERT INTO leases_effect VALUES (
     {name}, {step}, {key}, {state}, {attempt}, {first_open_attempt}, {may_repeat}, {was_reported},
-    {epoch}, {call_id}, {result_error}, {result}
+    {was_resolved}, {epoch}, {call_id}, {result_error}, {result}
 )
-ON CONFLICT (name, step) DO UPDATE SET state = excluded.state, attempt = excluded.attempt,
+ON CONFLICT (name, step) DO UPDATE SET operation_id = excluded.operation_id,
+state = excluded.state, attempt = excluded.attempt, was_resolved = excluded.was_resolved,
 first_open_attempt = excluded.first_open_attempt, may_repeat = excluded.may_repeat,
 was_reported = excluded.was_reported, epoch = excluded.epoch, call_id = excluded.call_id,
 result_error = excluded.result_error, result = excluded.result
@@ -292,10 +298,10 @@ STATUS_OF_LEASE: Final = (
 STATUS_OF_HELD_LEASES: Final = (
     _LEASE_STATUS + "WHERE deadline > {now} AND result IS NULL ORDER BY resource"
 )
-# A hold that ended with an open intent. Its name has no job whose state could say so.
+# A name with an open intent. The row applies only if the name is neither a job nor held.
 _UNKNOWN_HOLD_STATUS: Final = f"""
 SELECT resource, 'unknown', 0, 0, NULL, NULL, NULL, 0, NULL, 0, result IS NOT NULL FROM lease
-WHERE resource IN (SELECT intent.name {_FROM_OPEN_INTENTS}) AND deadline <= {{now}}
+WHERE resource IN (SELECT intent.name {_FROM_OPEN_INTENTS})
 """
 STATUS_OF_UNKNOWN_HOLD: Final = _UNKNOWN_HOLD_STATUS + "AND resource = {name}"
 STATUS_OF_UNKNOWN_HOLDS: Final = _UNKNOWN_HOLD_STATUS + "ORDER BY resource"
@@ -316,10 +322,10 @@ WHERE state <> 'done' AND lease.result IS NULL
 """
 LIST_UNFINISHED_WITH_EFFECTS: Final = """
 SELECT DISTINCT name FROM leases_effect LEFT JOIN lease ON resource = name
-WHERE lease.result IS NULL
+WHERE state <> 'forgotten' AND lease.result IS NULL
 """
 ROW_IS_VALID: Final = """
 state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND attempts >= 0
 """
 ROW_VERSION: Final = "({0}.epoch, {0}.state <> 'open')"  # orders copies of a row; {0} is the table
-EFFECT_VERSION: Final = "({0}.state = 'done', {0}.attempt)"  # the same for `leases_effect`
+EFFECT_VERSION: Final = "({0}.attempt, {0}.state = 'done')"  # the same for `leases_effect`

@@ -209,7 +209,7 @@ def resume(job: JobRecord, now: int) -> JobRecord:
 
     A running attempt does not count, because it may be about to fail with EffectUnknown.
     """
-    if job.open_intent or job.state == "cancelled" or job.is_done():
+    if job.state == "cancelled":
         return job
     if job.state == "open" and job.worker is not None:
         return job._replace(attempts=0, due=0)
@@ -218,7 +218,7 @@ def resume(job: JobRecord, now: int) -> JobRecord:
 
 def reopen(job: JobRecord, now: int) -> JobRecord:
     """Let an unknown job that has no open intent use its remaining attempts, if it has any."""
-    if job.open_intent or job.state != "unknown":
+    if job.state != "unknown":
         return job
     return job._replace(state="open", due=0, ready_at=now)
 

@@ -29,8 +29,8 @@ class SalvageTest(DatabaseTestCase):
     def test_latest_version_of_a_duplicate_effect_is_kept(self):
         self.run_in_process("add")
         self.execute("""INSERT INTO leases_effect VALUES
-            ('job', 'step0', 'key', 'cleared', 1, 1, 0, 0, 1, 'id', NULL, NULL),
-            ('job', 'step1', 'key', 'open', 2, 2, 0, 0, 2, 'id', NULL, NULL)""")
+            ('job', 'step0', 'key', 'cleared', 1, 1, 0, 0, 0, 1, 'id', NULL, NULL),
+            ('job', 'step1', 'key', 'open', 2, 2, 0, 0, 0, 2, 'id', NULL, NULL)""")
         self.replace_bytes("leases_effect", b"step0", b"step1")
         self.salvage()
         self.assertEqual(self.query("SELECT state, attempt FROM leases_effect"), [("open", 2)])

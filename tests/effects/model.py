@@ -141,7 +141,6 @@ class EffectBounds(NamedTuple):
     can_retry: bool = False
     cancels: int = 0
     forgets: int = 0
-    replays_after_forget: bool = False  # whether an `--again` can reach the next generation
 
 
 class EffectExploration(NamedTuple):
@@ -478,7 +477,10 @@ class _EffectSearch:
     def _administer(self, state: _EffectState) -> _Moves:
         bounds, old = self._bounds, state.database
         if bounds.can_retry:
-            yield ("retry",), _with_database(state, self._apply(old, db.retry))
+            retried = _with_database(state, self._apply(old, db.retry))
+            if old.lease.deadline == db.EXPIRED:  # `retry` ends an attempt whose lease has expired
+                retried = retried._replace(current=None)
+            yield ("retry",), retried
         if state.cancels_left:
             new = self._apply(old, db.cancel)
             cancelled = state._replace(
@@ -487,9 +489,7 @@ class _EffectSearch:
             yield ("cancel",), state if new == old else cancelled
         if old.generation < bounds.forgets:
             new = self._apply(old, db.forget)
-            last_again = state.last_again if bounds.replays_after_forget else None
-            forgotten = state._replace(database=new, last_again=last_again)
-            yield ("forget",), state if new == old else forgotten
+            yield ("forget",), _with_database(state, new)
         if bounds.is_job and old.job is None:
             yield ("add",), _with_database(state, self._apply(old, db.add))
 

@@ -262,7 +262,11 @@ def forget(database: Database) -> Database:
             LeaseRow(NAME, "", lease.epoch, 0, None),
             SinkRow(NAME, sink.fence, 0, 0, None),
         )
-    return Database(None, lease, sink, generation=database.generation + 1)
+    effects = tuple(
+        effect._replace(state="forgotten", result=None) if effect and effect.was_resolved else None
+        for effect in database.effects
+    )
+    return Database(None, lease, sink, effects, database.generation + 1)
 
 
 def add(database: Database) -> Database:

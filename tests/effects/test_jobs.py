@@ -63,6 +63,11 @@ class UnknownStateTest(JobTestCase):
         self.work(lambda held: held.effect("mail", self.send_and_time_out, check=check), attempts=4)
         self.assert_job("unknown", 4)
 
+    def test_successful_effect_grants_no_attempt(self):
+        self.work(lambda held: self.mail(held) / 0, attempts=1)
+        self.assertEqual((self.job().state, self.job().attempts), ("given up", 1))
+        self.assertEqual(self.session().read(("SELECT epoch FROM lease", {})).results, [[(1,)]])
+
     def test_worker_that_died_on_the_last_attempt(self):
         self.leave_intent()
         self.claim_and_die()
@@ -159,6 +164,30 @@ class ResolveTest(JobTestCase):
             resolve("job", "mail", attempt=1, again=True)
         self.work(self.fail)
         self.assertEqual(self.calls, self.calls[:1] * 2)
+
+    def test_command_does_not_apply_to_the_next_job_of_the_same_name(self):
+        self.make_unknown()
+        resolve("job", "mail", attempt=1, again=True)
+        self.work(self.mail)
+        forget("job")
+        stored = self.session().read(("SELECT result FROM leases_effect", {})).results
+        self.assertEqual(stored, [[(None,)]])
+        self.assertRaises(ValueError, resolve, "job", "mail", attempt=2, done=1)
+        add("job")
+        self.make_unknown()
+        for decision in {"again": True}, {"done": 1}:
+            self.assertRaises(ValueError, resolve, "job", "mail", attempt=1, **decision)
+        self.assertEqual(self.job().effects, (("mail", self.calls[2], 3),))
+        self.assertNotEqual(self.calls[2], self.calls[0])
+
+    def test_running_job_can_still_be_requeued(self):
+        def handler(held):
+            resolve("job", "mail", attempt=1, done=1)
+            raise KeyboardInterrupt
+
+        self.leave_intent()
+        self.assertRaises(KeyboardInterrupt, self.work, handler)
+        self.assert_job("waiting", 0)
 
     def test_repeating_it_does_not_requeue_a_job_that_failed_later(self):
         self.make_unknown()
@@ -264,6 +293,17 @@ class LateReplyTest(JobTestCase):
 
         self.assertEqual(self.stall_during_call(start_next_generation, self.send), "receipt 2")
         self.assert_job("unknown", 1)
+
+    def test_receipt_for_a_forgotten_job_is_only_returned(self):
+        def resolve_and_forget():
+            cancel("job")
+            resolve("job", "mail", attempt=1, done="first")
+            forget("job")
+
+        self.assertEqual(self.stall_during_call(resolve_and_forget, self.send), "receipt 1")
+        add("job")
+        self.work(self.mail)
+        self.assertEqual(result("job"), "receipt 2")
 
     def test_not_performed_grants_no_attempt(self):
         self.stall_during_call(self.become_unknown, self.refuse)

@@ -114,17 +114,8 @@ class EffectModelTest(unittest.TestCase):
     def test_child_that_outlives_its_hold(self):
         self.check(HOLD_ORPHANS, *ORPHAN_WITNESSES, Witness.NEW_GENERATION_DELIVERS)
 
-    def test_known_limit_again_replayed_after_forget_causes_a_duplicate(self):
-        # A step's attempt numbers restart in each generation, so the old command matches again.
-        result = explore(GENERATIONS._replace(replays_after_forget=True))
-        self.assertEqual(set(result.violations), {Violation.DUPLICATE})
-        self.assertIn("forget", result.violations[Violation.DUPLICATE])
-
-    def test_known_limit_retry_during_a_pause_ends_the_paused_attempt(self):
-        # `retry` treats a worker whose lease has expired as dead. This causes no duplicate.
-        result = explore(EffectBounds(workers=1, reclaims=1, can_retry=True))
-        self.assertEqual(set(result.violations), {Violation.CURRENT_REFUSED})
-        self.assertIn("retry", result.violations[Violation.CURRENT_REFUSED])
+    def test_retry_during_a_pause(self):
+        self.assertEqual(explore(EffectBounds(reclaims=1, can_retry=True)).violations, {})
 
 
 class EffectModelControlTest(unittest.TestCase):
@@ -202,7 +193,7 @@ class ModelledSqlTest(unittest.TestCase):
         searches = (
             EffectBounds(steps=2, intents=1, workers=1, max_attempts=1, cancels=1),
             EffectBounds(repeat=(False, True), intents=1),
-            EffectBounds(repeat=(False, True), intents=1, is_job=False),
+            EffectBounds(repeat=(False, True), intents=1, is_job=False, can_resolve=True),
         )
         examples = {shape(each): each for bounds in searches for each in explore(bounds).databases}
         with temporary_databases() as (path, _):
@@ -224,7 +215,7 @@ class ModelledSqlTest(unittest.TestCase):
 def shape(database):
     """Return the values on which the SQL's conditions depend."""
     effects = tuple(
-        effect and (effect.state, effect.may_repeat, effect.was_reported)
+        effect and (effect.state, effect.may_repeat, effect.was_reported, effect.was_resolved)
         for effect in database.effects
     )
     return database.job_state(), database.lease.result, effects
