@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -58,7 +58,17 @@ def perform_function(
     coroutine = _FunctionCall(holder, step, is_async=is_async).perform(
         function, check, repeat=repeat
     )
-    return coroutine if is_async else run_synchronously(coroutine)
+    if not is_async:
+        return run_synchronously(coroutine)
+    holder.end_checks.append(partial(_check_was_awaited, step, coroutine))
+    return coroutine
+
+
+def _check_was_awaited(step: str, coroutine: Coroutine[Any, Any, Any]) -> TypeError | None:
+    """Keep work that has skipped a step by mistake from being recorded as done."""
+    if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
+        return None
+    return TypeError(f"step {step!r} was never awaited, so its function was not called")
 
 
 def _check_function(argument: str, function: object) -> None:

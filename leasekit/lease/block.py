@@ -105,7 +105,8 @@ class Held(_HeldFields):
                 1,024 bytes in UTF-8. Each call in a loop needs its own step.
             function: Makes the call, and returns JSON of at most 1 MiB. It receives the step's
                 operation ID, 32 hexadecimal digits that can serve as an idempotency key. If it is a
-                coroutine function, the method returns a coroutine, which you must await.
+                coroutine function, the method returns a coroutine. The work fails if it ends
+                without having awaited it.
             check: Called with the key if the step has an open intent. It returns the result of the
                 earlier call, or `None` or `False` if it finds none. That never permits a second
                 call, because the first may still be in flight. It can be a coroutine function if
@@ -188,9 +189,9 @@ class LeasedBlock:
         return held
 
     def end(self) -> None:
-        """Record that the user's code has ended, so that its `Held` permits no more writes."""
+        """Record that the user's code has ended."""
         if self._holder:
-            self._holder.has_ended = True
+            self._holder.end()
 
     def warn_if_discarded(self, error: BaseException, *, once: bool = False) -> None:
         """Log the work that is lost to an exception for which Python prints no traceback."""

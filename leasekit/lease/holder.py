@@ -26,6 +26,7 @@ class Holder:
         pid: The process that holds the lease.
         has_ended: Whether the block or the handler has ended. The lease can be held for longer.
         outage: The latest transient error of the lease database that the user's code received.
+        end_checks: Each returns an exception that fails the work, or None. They run when it ends.
     """
 
     def __init__(self, keeper: LeaseKeeper, session: SharedSession, kind: HolderKind) -> None:
@@ -35,6 +36,14 @@ class Holder:
         self.pid = os.getpid()
         self.has_ended = False
         self.outage: Exception | None = None
+        self.end_checks: list[Callable[[], Exception | None]] = []
+
+    def end(self) -> None:
+        """Record that the user's code has ended, so that its `Held` permits no more writes."""
+        self.has_ended = True
+        for check in self.end_checks:
+            if error := check():
+                self.keeper.cancellation.cancel(error)
 
     def check_is_running(self) -> None:
         """Raise an exception if this process already knows that the work must not write."""

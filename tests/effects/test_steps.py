@@ -296,6 +296,31 @@ class ConcurrencyTest(EffectTestCase):
         asyncio.run(coroutines.work(handler))
         self.assertEqual(result("job"), ["found", "also found", "receipt 3!", "receipt 4"])
 
+    def test_step_that_was_never_awaited_fails_the_work(self):
+        def forget_to_await(held):
+            self.addCleanup(held.effect("mail", self.send_async).close)
+
+        with self.assertRaisesRegex(TypeError, "never awaited"), self.hold("hold") as held:
+            forget_to_await(held)
+        add("job")
+        self.assertEqual(self.work(forget_to_await, attempts=1), ["job"])
+        with self.hold("hold") as held:
+            held.effect("mail", self.send_async).close()  # on purpose
+
+    def test_suspended_step_can_be_closed(self):
+        async def close_while_it_records(held):
+            async def send(key):
+                return self.send(key)
+
+            coroutine = held.effect("mail", send)
+            while not self.calls:
+                await asyncio.wait([coroutine.send(None)])
+            coroutine.close()
+
+        with self.failing_hold() as held:
+            asyncio.run(close_while_it_records(held))
+        self.assertEqual(len(self.calls), 1)
+
     @contextmanager
     def busy_database_thread(self, held):
         release = threading.Event()
