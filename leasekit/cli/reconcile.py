@@ -38,10 +38,10 @@ UNRESOLVED_MESSAGES: Final = {
     "exhausted": "{!r}: not reconciled: the epoch would overflow; use a new name",
 }
 LOST_INTENTS: Final = """\
-Intents recorded since the backup are lost, so effects that were already
-performed can be performed again. Before any job or `run --once` that uses
-effects runs again, ask the receivers what it did, and cancel it if necessary.
-This includes work that was added since the backup."""
+If the database lost recent writes, it may have lost the intents of effects,
+which can then be performed a second time. Before a job or `run --once` that
+uses effects runs again, check with its receivers, and cancel it if necessary.
+This includes work that was added after the backup."""
 NEXT_STEPS: Final = """\
 Earlier workers are fenced off. Make a new backup, then restart the workers.
 If you restore an older backup later, use a --margin larger than the sum of all

@@ -17,12 +17,12 @@ Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and its attempt. Look for the key at the receiver first.
 
 Once a job has no such effect left, it is requeued with its attempt count reset,
-unless it was cancelled."""
+unless it was cancelled. After resolving a `run --once`, run it again yourself."""
 EPILOG: Final = """\
 exit status:
     0  the outcome is recorded
     2  invalid arguments, or the step was never started, is at another attempt
-       or already has a result
+       or already has a stored result
   125  database error
 
 example:

@@ -267,7 +267,7 @@ def forget(
             if not retry_briefly(partial(store.forget, [name])):
                 if retry_briefly(partial(list_open_intents, store.session, name)):
                     raise _unresolved_error("forget", name)
-                raise ValueError(f"cannot forget {name!r}: it is unknown or unfinished")
+                raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
         if before is None:
             return len(names)
         return len(names) + _forget_completed(store, before)

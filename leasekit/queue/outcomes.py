@@ -20,7 +20,8 @@ class Failure(NamedTuple):
     @classmethod
     def from_exception(cls, error: Exception) -> Failure:
         """Describe an exception in one line."""
-        if isinstance(error, TimeoutError):  # usually `limit`, for which a traceback says nothing
+        # A timeout with a message is usually `limit`, for which a traceback says nothing.
+        if isinstance(error, TimeoutError) and error.args:
             return cls(str(error))
         from traceback import format_exception_only  # slow to import; survives a broken __str__
 

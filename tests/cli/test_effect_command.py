@@ -175,7 +175,7 @@ class UnknownJobTest(EffectCommandTestCase):
         self.work("true")
         self.run_in_process("add", "waiting")
         self.assertRegex(
-            self.run_in_process("reconcile")[1], "(?s)Intents.*\n'waiting': unfinished"
+            self.run_in_process("reconcile")[1], "(?s)lost the intents.*\n'waiting': unfinished"
         )
         self.assertEqual(self.run_in_process("reconcile", "-q")[1], "")
         self.run_once(f"{EFFECT} mail true; false", name="hold")

@@ -79,7 +79,7 @@ class ForgetTest(QueueCommandTestCase):
         self.assertEqual(self.jobs(), [("new", "done", 1), ("open", "open", 0)])
         rows = self.query("SELECT result, value FROM lease JOIN sink USING (resource)")
         self.assertEqual(sorted(rows, key=str), [("done", "done"), (None, None), (None, None)])
-        message = "leases: cannot forget 'open': it is unknown or unfinished\n"
+        message = "leases: cannot forget 'open': it does not exist or is unfinished\n"
         self.assertEqual(self.run_in_process("forget", "open"), (2, "", message))
 
     def test_finished_jobs_are_forgotten_by_age(self) -> None:

@@ -68,6 +68,13 @@ class UnknownStateTest(JobTestCase):
         self.assertEqual((self.job().state, self.job().attempts), ("given up", 1))
         self.assertEqual(self.session().read(("SELECT epoch FROM lease", {})).results, [[(1,)]])
 
+    def test_timeout_without_a_message_still_gives_a_reason(self):
+        def time_out(key):
+            raise TimeoutError  # as asyncio.wait_for does
+
+        self.work(lambda held: held.effect("mail", time_out), attempts=1)
+        self.assertEqual((self.job().state, self.job().reason), ("unknown", "TimeoutError"))
+
     def test_worker_that_died_on_the_last_attempt(self):
         self.leave_intent()
         self.claim_and_die()
