@@ -328,4 +328,4 @@ ROW_IS_VALID: Final = """
 state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND attempts >= 0
 """
 ROW_VERSION: Final = "({0}.epoch, {0}.state <> 'open')"  # orders copies of a row; {0} is the table
-EFFECT_VERSION: Final = "({0}.attempt, {0}.state = 'done')"  # the same for `leases_effect`
+EFFECT_VERSION: Final = "({0}.attempt, {0}.state = 'forgotten', {0}.state = 'done')"  # likewise

@@ -102,6 +102,15 @@ __main__.main(["effect", "mail", "echo", "ran"])"""
         self.environment["TMPDIR"] = str(self.folder)
         self.assertEqual((self.leases(script, program=("sh", "-c"))[0], self.calls()), (76, []))
 
+    def test_command_of_a_forgotten_job_cannot_start_a_command(self):
+        self.environment["TMPDIR"] = str(self.folder)
+        self.run_in_process("add", "job")
+        self.work("export -p > variables; kill -9 $PPID", "--ttl", "0.1")
+        self.assertEqual(self.work("true")[0], 123)
+        self.run_in_process("forget", "job")
+        script = f". ./variables; {EFFECT} mail {SEND}"
+        self.assertEqual((self.leases(script, program=("sh", "-c"))[0], self.calls()), (76, []))
+
     def test_only_work_and_run_once_can_use_effects(self):
         recurring = f"{shlex.join(LEASES)} run inner {EFFECT} mail {SEND}"
         for status, _, stderr in self.leases("effect", "mail", "true"), self.run_once(recurring):

@@ -194,6 +194,15 @@ class TableTest(CommandTest):
         report = json.loads(self.run_in_process("status", "--json")[1])
         self.assertEqual((report["counts"]["waiting"], len(report["jobs"])), (30_000, 30_000))
 
+    def test_only_the_first_unknown_effects_are_explained(self):
+        add(*"abcde", db=self.db)
+        with self.assertLogs("leasekit"):
+            work(lambda held: held.effect("mail", lambda key: 1 / 0), attempts=1, db=self.db)
+        output = self.on_terminal("status")[1]
+        self.assertEqual(output.count("--again"), 2)
+        self.assertIn("and 3 more effects", output)
+        self.assertEqual(self.run_in_process("status")[1].count("--again"), 5)
+
     def test_long_and_wide_names_and_errors_fit(self) -> None:
         long_name = "a/very/long/name/of/a/report/that/ends/in/its/day/2026-12-02"
         self.run_in_process("add", long_name, "报告" * 30 + "/2026", "\x1b[2J")

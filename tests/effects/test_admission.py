@@ -164,6 +164,13 @@ class AdmissionTest(EffectTestCase):
 
         with before_completion(lambda: cancel("job")), self.assertRaises(Cancelled), self.hold():
             pass
+
+        def take_over():
+            self.execute("UPDATE lease SET owner = 'rival', epoch = epoch + 1")
+
+        with before_completion(take_over), self.assertRaises(LeaseLost), self.hold("taken"):
+            pass
+        self.assertEqual(self.job("taken").state, "held")
         with before_completion(self.expire_leases), self.hold() as held:
             pass
         with self.tables() as (table, _):
@@ -177,7 +184,7 @@ class DatabaseErrorTest(EffectTestCase):
         patch.start()
         self.addCleanup(patch.stop)
 
-    def fail_once(self, module, name, error, *, after_commit):
+    def fail_once(self, module, name, error, *, after_commit, meanwhile=lambda: None):
         """Make the next call of a function raise `error`."""
         function = getattr(module, name)
         errors = [error]
@@ -185,6 +192,7 @@ class DatabaseErrorTest(EffectTestCase):
         def call(*arguments, **options):
             if errors and after_commit:
                 function(*arguments, **options)
+                meanwhile()
             if errors:
                 raise errors.pop()
             return function(*arguments, **options)
@@ -199,8 +207,22 @@ class DatabaseErrorTest(EffectTestCase):
                     with self.hold(f"{name} {after_commit}") as held:
                         self.assertEqual(held.effect("mail", self.send), "receipt 1")
 
+    def test_intent_with_a_lost_reply_is_used_even_after_a_takeover(self):
+        options = {"after_commit": True, "meanwhile": lambda: cancel("job")}
+        with self.fail_once(store, "begin", OutcomeUnknown(), **options):
+            with self.failing_hold() as held:
+                self.assertEqual(held.effect("mail", self.send), "receipt 1")
+
+    def test_intent_with_a_lost_reply_is_not_used_once_it_was_resolved(self):
+        options = {"meanwhile": lambda: resolve("job", "mail", attempt=1, again=True)}
+        with self.fail_once(store, "begin", OutcomeUnknown(), after_commit=True, **options):
+            with self.failing_hold() as held:
+                self.assertRaises(TimeoutError, held.effect, "mail", self.send_and_time_out)
+        self.assertEqual(self.job().effects, (("mail", *self.calls, 2),))
+
     def test_lost_reply_to_the_completion_of_a_hold(self):
-        with self.fail_once(intents, "complete_hold", OutcomeUnknown(), after_commit=True):
+        options = {"after_commit": True, "meanwhile": self.expire_leases}
+        with self.fail_once(intents, "complete_hold", OutcomeUnknown(), **options):
             with self.hold() as held:
                 held.effect("mail", self.send)
         with self.assertRaises(Done), self.hold():

@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from unittest import mock
 
@@ -197,6 +197,12 @@ class OpenIntentTest(EffectTestCase):
             self.assertRaises(TimeoutError, held.effect, "llm", self.send_and_time_out, repeat=True)
         self.assertEqual((self.file.read_text(), self.job().state), ("sent", "done"))
 
+    def test_open_intent_does_not_concern_a_recurring_hold(self):
+        self.leave_intent()
+        with hold("job", output=self.file) as held:
+            held.output.write_text("published")
+        self.assertEqual(self.file.read_text(), "published")
+
     def test_call_in_progress_is_not_listed_as_unknown(self):
         with self.hold() as held:
             listed = held.effect("mail", lambda key: (self.job().state, self.job().effects))
@@ -253,10 +259,16 @@ class MisuseTest(EffectTestCase):
             self.assertEqual(held.effect("é" * 512, self.send), "receipt 1")
 
     def test_call_that_has_not_run_is_not_recorded_as_done(self):
+        async def stream():
+            yield
+
         with self.failing_hold() as held:
+            self.assertRaises(TypeError, held.effect, "stream", lambda key: stream())
             self.assertRaises(TypeError, held.effect, "await", lambda key: asyncio.sleep(0))
             self.assertRaises(TypeError, held.effect, "yield", lambda key: (each for each in key))
-        self.assertEqual([effect.step for effect in self.job().effects], ["await", "yield"])
+        self.assertEqual(
+            [effect.step for effect in self.job().effects], ["await", "stream", "yield"]
+        )
 
 
 class ConcurrencyTest(EffectTestCase):
@@ -309,15 +321,21 @@ class ConcurrencyTest(EffectTestCase):
 
     def test_suspended_step_can_be_closed(self):
         async def close_while_it_records(held):
-            async def send(key):
-                return self.send(key)
+            with ExitStack() as stack:
 
-            coroutine = held.effect("mail", send)
-            while not self.calls:
-                await asyncio.wait([coroutine.send(None)])
-            coroutine.close()
+                async def send(key):
+                    stack.enter_context(self.busy_database_thread(held))
+                    return self.send(key)
 
-        with self.failing_hold() as held:
+                coroutine = held.effect("mail", send)
+                future = coroutine.send(None)
+                while not self.calls:
+                    await asyncio.wait([future])
+                    future = coroutine.send(None)
+                coroutine.close()
+            await asyncio.wait([future])
+
+        with self.hold() as held:
             asyncio.run(close_while_it_records(held))
         self.assertEqual(len(self.calls), 1)
 

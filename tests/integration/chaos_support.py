@@ -102,7 +102,7 @@ class ChaosTestCase(CommandTest):
                 worker.send_signal(kill_signal)
                 worker.wait(GRACE_SECONDS)
                 kill_signal = signal.SIGKILL
-        leftovers = _session_processes({worker.pid for worker in self.workers})
+        leftovers = session_processes({worker.pid for worker in self.workers})
         for process in leftovers:
             with suppress(ProcessLookupError):
                 os.kill(process, signal.SIGKILL)
@@ -167,7 +167,7 @@ class OutageTestCase(ChaosTestCase):
         self.assert_all_done()
 
 
-def _session_processes(sessions: set[int]) -> dict[int, str]:
+def session_processes(sessions: set[int]) -> dict[int, str]:
     """Return the command line of every live process in `sessions`, by PID."""
     processes = {}
     for folder in Path("/proc").glob("[0-9]*"):

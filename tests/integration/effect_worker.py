@@ -25,7 +25,7 @@ from leasekit import EffectUnknown, Held, LeaseLost, coroutines, work
 from leasekit.backends.retry import is_transient
 from leasekit.effects import store
 from tests.integration import effect_client as client
-from tests.integration.chaos_support import _session_processes
+from tests.integration.chaos_support import session_processes
 from tests.integration.sql_process_contention import Reports
 from tests.integration.sql_process_control import WorkerProcess, wait_until
 from tests.support.commands import LEASES, ROOT, patched_leases
@@ -81,7 +81,7 @@ class EffectWorker(WorkerProcess):
 
     def signal_session(self, signum: int) -> list[int]:
         """Send a signal to the live processes of the session, and return their PIDs."""
-        pids = list(_session_processes({self.pid})) if self.kind is Kind.SHELL else []
+        pids = list(session_processes({self.pid})) if self.kind is Kind.SHELL else []
         for pid in pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, signum)

@@ -14,7 +14,9 @@ from unittest import mock
 
 import leasekit
 from leasekit import SchemaTooNew
+from leasekit.backends.urls import locate
 from leasekit.queue import schema
+from leasekit.queue.operations import read_installation
 from tests.project.test_released import extract_release
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, patched_leases
 
@@ -288,6 +290,8 @@ class ThirdVersionTest(SecondVersionTest):
         self.write_old_queue()
         self.run_old("import leasekit; leasekit.forget('done')")
         before = self.dump()
+        installation = read_installation(locate(self.address))  # as `prune` does, without migrating
+        self.assertEqual([(1, installation)], before["leases_installation"])
         self.migrate()
         after = self.dump()
         for table in "leases_installation", "leases_generation":
