@@ -100,7 +100,8 @@ class _FunctionCall:
         self, function: UserFunction, check: UserFunction | None, *, repeat: bool
     ) -> Any:
         self._holder.check_is_running()
-        if self._steps.used.setdefault(self._step, self) is not self:  # atomic
+        token = object()  # not `self`, which would keep the holder alive
+        if self._steps.used.setdefault(self._step, token) is not token:  # atomic
             raise protocol.reused_step_error(self._step)
         try:
             return await self._perform(function, check, repeat=repeat)

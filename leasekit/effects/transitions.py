@@ -4,7 +4,7 @@
     record, or resolve with a result   open or cleared -> done
     withdraw, or resolve without one   open -> cleared
 
-Only `begin` is fenced. The others state facts about a call, which hold whoever reports them.
+Only `begin` is fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 

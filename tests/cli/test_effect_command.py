@@ -188,6 +188,10 @@ class UnknownJobTest(EffectCommandTestCase):
         )
         self.assertEqual(self.run_in_process("reconcile", "-q")[1], "")
         self.run_once(f"{EFFECT} mail true; false", name="hold")
+        self.run_once(f"{EFFECT} mail false", name="forgotten")
+        self.run_in_process("resolve", "forgotten", "mail", "--attempt", "1", "--done")
+        self.run_once("true", name="forgotten")
+        self.assertEqual(self.run_in_process("forget", "forgotten")[0], 0)
         lines = self.run_in_process("reconcile", "-q")[1].splitlines()
         listed = [line.split(":")[0] for line in lines if "unfinished;" in line]
         self.assertEqual(listed, ["'hold'", "'waiting'"])

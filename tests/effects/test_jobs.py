@@ -312,6 +312,19 @@ class LateReplyTest(JobTestCase):
         self.work(self.mail)
         self.assertEqual(result("job"), "receipt 2")
 
+    def test_receipt_for_a_deleted_repeat_intent_is_only_returned(self):
+        def forget_and_send(key):
+            cancel("job")
+            forget("job")
+            return self.send(key)
+
+        with self.failing_hold() as held:
+            self.assertEqual(held.effect("llm", forget_and_send, repeat=True), "receipt 1")
+
+    def test_not_performed_does_not_requeue_a_cancelled_job(self):
+        self.stall_during_call(lambda: cancel("job"), self.refuse)
+        self.assertEqual((self.job().state, self.job().effects), ("cancelled", ()))
+
     def test_not_performed_grants_no_attempt(self):
         self.stall_during_call(self.become_unknown, self.refuse)
         self.assertEqual((self.job().state, self.job().effects, self.calls), ("given up", (), []))

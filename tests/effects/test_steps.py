@@ -1,7 +1,9 @@
 """`Held.effect` calls a function at most once, and replays its result."""
 
 import asyncio
+import gc
 import threading
+import weakref
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from unittest import mock
@@ -92,6 +94,14 @@ class ReplayTest(EffectTestCase):
                 ) as transaction:
                     held.effect("mail", self.send)
             self.assertEqual(transaction.call_count, expected)
+
+    def test_finished_attempt_is_not_kept_in_memory(self):
+        with self.hold() as held:
+            held.effect("mail", self.send)
+        holder = weakref.ref(held._holder)
+        del held
+        gc.collect()
+        self.assertIsNone(holder())
 
     def test_intent_is_committed_before_the_call(self):
         query = "SELECT state, operation_id FROM leases_effect", {}
