@@ -28,6 +28,10 @@ from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseTable, is_mounted
 
 SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database
+READ_ONLY_MESSAGE: Final = "attempt to write a readonly database"
+JOURNAL_HINT: Final = (
+    "; a writer has crashed: to roll back its transaction, run `leases status` with write access"
+)
 
 DIALECT: Final = Dialect(
     parameter_format=":{}",  # {now} is a parameter too
@@ -77,7 +81,7 @@ class SQLiteBackend:
         return SQLiteSession(self, timeout_seconds)
 
     def read(self, *queries: Query) -> Snapshot:
-        """Run queries without writing anything.
+        """Run queries without changing any committed data.
 
         Even a read-only connection creates -wal and -shm files, which fails in another user's
         directory. An idle database is therefore read without locking, and the result is discarded
@@ -88,7 +92,13 @@ class SQLiteBackend:
                 snapshot = self._read("mode=ro&immutable=1", queries)
                 if idle_version(self.address) == version:
                     return snapshot
-        return self._read("mode=ro", queries)
+        try:
+            return self._read("mode=ro", queries)
+        except sqlite3.OperationalError as error:
+            if READ_ONLY_MESSAGE not in str(error) or not _can_write(self.address):
+                raise
+        # A writer has crashed in rollback-journal mode, and SQLite must first undo its changes.
+        return self._read("mode=rw", queries)
 
     def keep_connected(self) -> AbstractContextManager[object]:
         """Do nothing: a connection that stays open would create -wal and -shm files."""
@@ -245,7 +255,9 @@ def connect(path: str, uri_parameters: str = "mode=rw") -> Iterator[sqlite3.Conn
         ) as connection:
             yield connection
     except sqlite3.Error as error:
-        error.args = (f"{error} (database: {path})",)
+        has_journal = os.path.exists(f"{os.path.realpath(path)}-journal")
+        hint = JOURNAL_HINT if has_journal and READ_ONLY_MESSAGE in str(error) else ""
+        error.args = (f"{error} (database: {path}){hint}",)
         raise
 
 

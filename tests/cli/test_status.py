@@ -7,6 +7,7 @@ import json
 import os
 import sqlite3
 import stat
+import sys
 import unittest
 from contextlib import closing, redirect_stdout
 from pathlib import Path
@@ -142,6 +143,36 @@ class ReadOnlyTest(QueueTestCase):
         self.addCleanup(os.seteuid, 0)
         os.seteuid(NOBODY_UID)
         self.assertEqual(status().counts["waiting"], 1)
+
+
+class CrashedWriterTest(CommandTest):
+    """In rollback-journal mode, a read-only connection cannot undo a dead writer's changes."""
+
+    def crash_during_a_write(self):
+        program = """
+import os, sqlite3
+connection = sqlite3.connect("jobs.db")
+connection.executescript("PRAGMA journal_mode = DELETE; PRAGMA cache_size = 1")
+connection.execute("UPDATE leases_queue SET state = 'done', result = zeroblob(1000000)")
+os._exit(0)"""
+        self.assertEqual(self.leases(program, program=(sys.executable, "-c")), (0, "", ""))
+
+    def test_status_and_result_read_the_committed_state(self):
+        add("a", db=self.db)
+        self.crash_during_a_write()
+        self.assertEqual(status(db=self.db).counts["waiting"], 1)
+        self.crash_during_a_write()
+        self.assertEqual(self.run_in_process("result", "a")[0], 75)
+
+    def test_commands_that_must_not_touch_a_damaged_file_say_what_to_do(self):
+        add("a", db=self.db)
+        self.crash_during_a_write()
+        for argv in ("check",), ("backup", "copy.db"), ("salvage", "new.db"):
+            exit_status, _, stderr = self.run_in_process(*argv)
+            self.assertEqual(exit_status, 125)
+            self.assertIn("`leases status`", stderr)
+        self.run_in_process("status")
+        self.assertEqual(self.run_in_process("check")[0], 0)
 
 
 class TableTest(CommandTest):
