@@ -34,7 +34,6 @@ import argparse
 import json
 import sys
 import time
-from collections import deque
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import nullcontext
 from enum import Enum
@@ -60,6 +59,7 @@ from tests.effects.model_call import (
 from tests.effects.model_database import NAME, STEPS, Database, QueueRow, with_item
 from tests.effects.model_mutants import Mutant
 from tests.sql.model_holder import Position
+from tests.support.search import search_states
 
 WORKERS: Final = "ABCD"
 CHILD: Final = -1  # the index of the child process in `_EffectState.calls`
@@ -207,24 +207,13 @@ class _EffectSearch:
         database = Database(QueueRow() if bounds.is_job else None)
         calls = (None,) * (bounds.workers + 1)
         initial = _EffectState(database, calls, bounds.reclaims, bounds.cancels)
-        parents: dict[_EffectState, tuple[_Event, _EffectState] | None] = {initial: None}
-        traces: dict[_Observation, list[str]] = {}
-        pending = deque([initial])
-        while pending and until not in traces:
-            state = pending.popleft()
-            for event, successor in self._moves(state):
-                while self._observed:
-                    if (observation := self._observed.pop()) not in traces:
-                        traces[observation] = _format_trace(parents, state, event)
-                if successor is not state:
-                    link = event, state
-                    if parents.setdefault(successor, link) is link:
-                        pending.append(successor)
+        states, found = search_states(initial, self._moves, self._observed, until)
+        traces = {key: _format_trace(events) for key, events in found.items()}
         return EffectExploration(
-            len(parents),
+            len(states),
             {key: trace for key, trace in traces.items() if isinstance(key, EffectViolation)},
             {key: trace for key, trace in traces.items() if isinstance(key, EffectWitness)},
-            list(dict.fromkeys(state.database for state in parents)),
+            list(dict.fromkeys(state.database for state in states)),
         )
 
     def _observe(self, observation: _Observation, condition: object = True) -> None:
@@ -622,16 +611,8 @@ def _with_call(calls: tuple, process: int, position: Position | None) -> tuple:
     return with_item(calls, process % len(calls), position)
 
 
-def _format_trace(
-    parents: dict[_EffectState, tuple[_Event, _EffectState] | None],
-    state: _EffectState,
-    last: _Event,
-) -> list[str]:
-    events = [last]
-    while link := parents[state]:
-        event, state = link
-        events.append(event)
-    return [" ".join(str(word) for word in event if word != "") for event in reversed(events)]
+def _format_trace(events: list[_Event]) -> list[str]:
+    return [" ".join(str(word) for word in event if word != "") for event in events]
 
 
 _RESOLVED: Final = EffectBounds(has_check=True, can_resolve=True)

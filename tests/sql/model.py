@@ -20,7 +20,6 @@ one holder, savepoints, the additional check for queue jobs, `forget` and `prune
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Hashable, Iterator
 from enum import Enum
 from typing import Final, NamedTuple
@@ -38,6 +37,7 @@ from tests.sql.model_holder import (
     HolderReplayer,
     Position,
 )
+from tests.support.search import search_states
 
 HOLDERS: Final = "ABC"  # a holder's token is its index plus one
 NEW_ROW_TOKEN: Final = 0
@@ -143,20 +143,10 @@ class _ModelSearch:
 
     def run(self, until: Violation | None) -> Exploration:
         initial = _ModelState(_LeaseDatabase(self._settings.expiries, self._settings.cancels))
-        parents: dict[_ModelState, tuple[_Event, _ModelState] | None] = {initial: None}
-        schedules: dict[Violation | Witness, str] = {}
-        pending = deque([initial])
-        while pending and until not in schedules:
-            state = pending.popleft()
-            for event, successor in self._moves(state):
-                while self._observed:
-                    if (observation := self._observed.pop()) not in schedules:
-                        schedules[observation] = _format_schedule(parents, state, event)
-                link = event, state
-                if parents.setdefault(successor, link) is link:
-                    pending.append(successor)
+        states, traces = search_states(initial, self._moves, self._observed, until)
+        schedules = {key: _format_schedule(events) for key, events in traces.items()}
         return Exploration(
-            len(parents),
+            len(states),
             {key: text for key, text in schedules.items() if isinstance(key, Violation)},
             {key: text for key, text in schedules.items() if isinstance(key, Witness)},
         )
@@ -387,11 +377,5 @@ def _with_write(transaction: _OpenTransaction, row: str, token: int) -> _OpenTra
     )
 
 
-def _format_schedule(
-    parents: dict[_ModelState, tuple[_Event, _ModelState] | None], state: _ModelState, last: _Event
-) -> str:
-    events = [last]
-    while link := parents[state]:
-        event, state = link
-        events.append(event)
-    return "; ".join(" ".join(map(str, event)).strip() for event in reversed(events))
+def _format_schedule(events: list[_Event]) -> str:
+    return "; ".join(" ".join(map(str, event)).strip() for event in events)
