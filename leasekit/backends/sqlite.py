@@ -95,7 +95,7 @@ class SQLiteBackend:
         try:
             return self._read("mode=ro", queries)
         except sqlite3.OperationalError as error:
-            if READ_ONLY_MESSAGE not in str(error) or not _can_write(self.address):
+            if READ_ONLY_MESSAGE not in str(error):
                 raise
         # A writer has crashed in rollback-journal mode, and SQLite must first undo its changes.
         return self._read("mode=rw", queries)

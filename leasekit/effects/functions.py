@@ -50,11 +50,7 @@ def perform_function(
             raise TypeError("check can be a coroutine function only if function is one")
     if not isinstance(repeat, bool):
         raise TypeError(f"repeat must be a bool, not {type(repeat).__name__}")
-    if holder.kind == "recurring":
-        raise ValueError(
-            "effect requires a queue job or a hold with once=True, "
-            f"because every later run of {holder.keeper.lease.resource!r} would skip the step"
-        )
+    holder.check_can_have_steps("effect")
     coroutine = _FunctionCall(holder, step, is_async=is_async).perform(
         function, check, repeat=repeat
     )

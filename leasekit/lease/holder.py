@@ -51,6 +51,14 @@ class Holder:
         if self.has_ended:
             raise self.keeper.describe_end()
 
+    def check_can_have_steps(self, function: str) -> None:
+        """Raise ValueError for a recurring hold, whose runs would all share their operation IDs."""
+        if self.kind == "recurring":
+            raise ValueError(
+                f"{function} requires a queue job or a hold with once=True, "
+                f"because every later run of {self.keeper.lease.resource!r} would skip the step"
+            )
+
     def abandon(self, error: LeaseLost) -> None:
         """Stop work whose lease is lost, so that it cannot be completed if it ignores `error`."""
         if not self.has_ended:  # otherwise, the outcome is already being recorded

@@ -92,11 +92,7 @@ async def record_once(adapter: Adapter, held: Held, step: str) -> bool:
 async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:
     holder = holder_of(held)
     check_name("step", step)
-    if holder.kind == "recurring":
-        raise ValueError(
-            "record_once requires a queue job or a hold with once=True, "
-            f"because every later run of {held.name!r} would skip the step"
-        )
+    holder.check_can_have_steps("record_once")
     holder.check_is_running()
     state = state_of(holder)
     connection = await adapter.describe_connection()
