@@ -7,7 +7,7 @@ import signal
 import sys
 
 from leasekit.backends.urls import DB_VARIABLE
-from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest
+from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest, patched_leases
 
 EFFECT = shlex.join([*LEASES, "effect"])
 SEND = "sh -c 'echo $LEASE_KEY >> calls; echo receipt'"
@@ -129,6 +129,27 @@ __main__.main(["effect", "mail", "echo", "ran"])"""
         script = f"cd / && {EFFECT} mail echo receipt"
         self.assertEqual(self.run_once(script, "--db", self.db.name), (0, "receipt\n", ""))
 
+    def test_closed_standard_output(self):
+        self.assertEqual(self.run_once(f"{EFFECT} mail {SEND} >&-"), (0, "", ""))
+        self.assertEqual(len(self.calls()), 1)
+
+    def test_steps_are_marked_beside_the_database_if_nothing_else_is_writable(self):
+        program = patched_leases(
+            "import os; os.access = lambda path, *_, **__: path.startswith(os.getcwd())"
+        )
+        self.environment.pop("TMPDIR", None)
+        argv = (
+            "run",
+            "job",
+            "--once",
+            "--db",
+            self.db.name,
+            "sh",
+            "-c",
+            f"{EFFECT} mail true && ls -A",
+        )
+        self.assertIn(".leases-steps-", self.leases(*argv, program=program)[1])
+
     def test_missing_database_is_not_created(self):
         self.assertEqual(self.run_once(f"{EFFECT} --db typo.db mail {SEND}")[0], 125)
         self.assertFalse((self.folder / "typo.db").exists())
@@ -145,6 +166,13 @@ class UnknownJobTest(EffectCommandTestCase):
             [(job["state"], job.get("effects")) for job in self.jobs()],
             [("unknown", effects), ("given up", None)],
         )
+
+    def test_progress_counts_unknown_jobs_separately(self):
+        self.run_in_process("add", "job", "broken")
+        program = patched_leases("import os; os.isatty = lambda descriptor: descriptor == 2")
+        script = f"test $LEASE_NAME = job && {EFFECT} mail false"
+        stderr = self.leases("work", "--attempts=1", "sh", "-c", script, program=program)[2]
+        self.assertEqual(stderr.splitlines()[-1], "leases: 0 done, 1 given up, 1 unknown")
 
     def test_commands_that_status_prints_resolve_the_job(self):
         names = "-dash", "it's $(touch injected)"

@@ -35,6 +35,15 @@ class SalvageTest(DatabaseTestCase):
         self.salvage()
         self.assertEqual(self.query("SELECT state, attempt FROM leases_effect"), [("open", 2)])
 
+    def test_result_of_a_forgotten_effect_does_not_come_back(self):
+        self.run_in_process("add")
+        self.execute("""INSERT INTO leases_effect VALUES
+            ('job', 'step0', 'key', 'done', 1, 1, 0, 0, 1, 1, 'id', NULL, '1'),
+            ('job', 'step1', 'key', 'forgotten', 1, 1, 0, 0, 1, 1, 'id', NULL, NULL)""")
+        self.replace_bytes("leases_effect", b"step0", b"step1")
+        self.salvage()
+        self.assertEqual(self.query("SELECT state FROM leases_effect"), [("forgotten",)])
+
     def test_invalid_rows_are_skipped(self):
         self.populate(4)
         self.replace_bytes("lease", b"name0000", b"\0")

@@ -14,6 +14,7 @@ from pathlib import Path
 from unittest import mock
 
 from leasekit import Held, add, cancel, hold, status, work
+from leasekit.backends import sqlite
 from leasekit.cli.status import _width
 from leasekit.queue.status import STATES
 from tests.support.commands import CommandTest
@@ -163,6 +164,21 @@ os._exit(0)"""
         self.assertEqual(status(db=self.db).counts["waiting"], 1)
         self.crash_during_a_write()
         self.assertEqual(self.run_in_process("result", "a")[0], 75)
+
+    def test_other_errors_are_neither_retried_nor_blamed_on_a_crash(self):
+        add("a", db=self.db)
+        with self.assertRaisesRegex(sqlite3.OperationalError, r"readonly.*\)$"):
+            with sqlite.connect(str(self.db), "mode=ro") as connection:
+                connection.execute("DELETE FROM leases_queue")
+        with closing(sqlite3.connect(self.db)) as writer:
+            writer.execute("PRAGMA journal_mode = DELETE").fetchall()
+            writer.execute("BEGIN EXCLUSIVE")
+            writer.execute("DELETE FROM leases_queue")
+            with mock.patch.object(sqlite, "BUSY_TIMEOUT_SECONDS", 0):
+                with mock.patch.object(sqlite, "connect", wraps=sqlite.connect) as connect:
+                    with self.assertRaisesRegex(sqlite3.OperationalError, r"locked.*\)$"):
+                        status(db=self.db)
+        connect.assert_called_once()
 
     def test_commands_that_must_not_touch_a_damaged_file_say_what_to_do(self):
         add("a", db=self.db)

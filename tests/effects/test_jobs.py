@@ -1,6 +1,7 @@
 """A job with an open intent becomes unknown, and stays so until the step is settled."""
 
 from contextlib import suppress
+from functools import partial
 
 from leasekit import (
     Closed,
@@ -14,6 +15,8 @@ from leasekit import (
     retry,
     status,
 )
+from leasekit.queue import transitions
+from leasekit.queue.store import JobStore
 from tests.effects.support import EffectTestCase
 
 
@@ -80,6 +83,12 @@ class UnknownStateTest(JobTestCase):
         self.claim_and_die()
         self.assertEqual(self.work(self.fail, attempts=1), ["job"])
         self.assert_job("unknown", 1)
+
+    def test_claim_returns_the_job_as_it_is_stored(self):
+        self.leave_intent()
+        store = JobStore(self.session())
+        claim = partial(transitions.claim, worker="A", max_attempts=1, ttl_ms=10**6)
+        self.assertEqual(store.update("job", claim), store.find("job"))
 
     def test_job_that_cannot_start(self):
         self.leave_intent()
@@ -347,8 +356,10 @@ class LateReplyTest(JobTestCase):
                 held.effect("mail", self.send, check=lambda key: "late")
                 raise
 
-        self.assertEqual(self.work(handler, attempts=1), [])
+        with self.assertLogs("leasekit") as logs:
+            self.assertEqual(self.work(handler, attempts=1), [])
         self.assertEqual(result("job"), "late")
+        self.assertRegex(logs.output[0], r"attempt 1 of 1\).*retrying in 1 s")
 
     def test_stalled_worker_that_ignores_the_error_leaves_the_job_unknown(self):
         def handler(held):

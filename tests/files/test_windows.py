@@ -70,7 +70,7 @@ class WindowsOutputTest(QueueTestCase):
 @windows_only
 class WindowsCommandTest(CommandTest):
     def test_subcommands_that_run_a_program_are_unsupported(self) -> None:
-        for subcommand in "run", "work", "edit":
+        for subcommand in "run", "work", "edit", "effect":
             status, stdout, stderr = self.run_in_process(subcommand, "a", "program")
             self.assertEqual((status, stdout), (125, ""))
             self.assertRegex(stderr, rf"\Aleases: {subcommand} requires a POSIX system.*\n\Z")
