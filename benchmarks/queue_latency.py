@@ -47,7 +47,7 @@ class IdleWorker:
         self._process = process
         self._db = db
         self._job_count = 0
-        self._lines: queue.SimpleQueue[tuple[str, float]] = queue.SimpleQueue()
+        self._lines: queue.Queue[tuple[str, float]] = queue.Queue()
         # A handler can start before `add` returns, so another thread notes the time.
         threading.Thread(target=self._read_lines, daemon=True).start()
 

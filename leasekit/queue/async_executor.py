@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from queue import SimpleQueue
 
 from leasekit.lease.block import Held
 from leasekit.lease.threads import start_with_signals_blocked
@@ -16,6 +15,7 @@ from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.executors import wait_for_batch
 from leasekit.queue.outcomes import Failure, HandlerOutcome, Unfinished
+from leasekit.queue.wakeup import Wakeup
 from leasekit.queue.worker import Worker
 
 
@@ -29,7 +29,7 @@ class AsyncExecutor:
         self._context = copy_context()  # each task gets a copy
         self._tasks: set[asyncio.Task[HandlerOutcome]] = set()
         self._running: set[Attempt] = set()
-        self._wakeups: SimpleQueue[None] = SimpleQueue()
+        self._wakeup = Wakeup()
         self._is_stopping = False
         self._error: BaseException | None = None
         worker.sleep = self.wait
@@ -65,7 +65,7 @@ class AsyncExecutor:
         if not self._is_stopping:
             self._is_stopping = True
             self._worker.stop()
-            self._wakeups.put(None)
+            self._wakeup.set()
             for task in self._tasks:
                 task.cancel()
 
@@ -102,7 +102,7 @@ class AsyncExecutor:
     def _end(self, attempt: Attempt, outcome: HandlerOutcome) -> None:
         attempt.set_outcome(outcome)
         self._running.discard(attempt)
-        self._wakeups.put(None)
+        self._wakeup.set()
 
     # ---- On the worker's thread
 
@@ -121,7 +121,7 @@ class AsyncExecutor:
 
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended or `run` was cancelled, or after the timeout."""
-        wait_for_batch(self._wakeups, self._running, timeout_seconds)
+        wait_for_batch(self._wakeup, self._running, timeout_seconds)
         if self._loop.is_closed():
             self._worker.stop()
 

@@ -5,25 +5,23 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Sized
-from contextlib import suppress
 from contextvars import copy_context
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from typing import Final
 
 from leasekit.lease.block import Held
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.handlers import run_handler
+from leasekit.queue.wakeup import Wakeup
 
 # Less than the commit that it can save. Windows would round any wait up to about 15 ms.
 BATCH_DELAY_SECONDS: Final = 0.0 if os.name == "nt" else 0.0002
 
 
-def wait_for_batch(ended: SimpleQueue[None], running: Sized, timeout_seconds: float) -> None:
+def wait_for_batch(ended: Wakeup, running: Sized, timeout_seconds: float) -> None:
     """Wait for a handler to end, and then for as long as the others follow it immediately."""
-    with suppress(Empty):
-        ended.get(timeout=timeout_seconds)
-        while running or not ended.empty():
-            ended.get(timeout=BATCH_DELAY_SECONDS)
+    while ended.wait(timeout_seconds):
+        timeout_seconds = BATCH_DELAY_SECONDS if running else 0
 
 
 class InlineExecutor:
@@ -58,7 +56,7 @@ class ThreadExecutor:
         self._context = copy_context()  # of the caller of `work`; each handler gets a copy
         self._threads: list[threading.Thread] = []
         self._submitted: SimpleQueue[Attempt | None] = SimpleQueue()  # None ends the threads
-        self._ended: SimpleQueue[None] = SimpleQueue()  # only wakes the worker
+        self._ended = Wakeup()
         self._running: set[Attempt] = set()
 
     def submit(self, attempt: Attempt) -> None:
@@ -95,5 +93,5 @@ class ThreadExecutor:
             attempt.set_outcome(outcome)
             self._running.discard(attempt)
             del attempt, outcome  # an idle thread must not keep a payload or a traceback alive
-            self._ended.put(None)
+            self._ended.set()
         self._submitted.put(None)  # for the next thread

@@ -10,12 +10,13 @@ import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from types import FrameType
 from typing import Any, Final
 
 from leasekit.lease.threads import start_with_signals_blocked
 from leasekit.queue.settings import WorkerSettings
+from leasekit.queue.wakeup import Wakeup
 from leasekit.queue.worker import Worker
 
 SIGTERM_STATUS: Final = 128 + signal.SIGTERM
@@ -62,6 +63,7 @@ class _Listener:
         self._worker = worker
         self._grace_seconds = min(grace_seconds, threading.TIMEOUT_MAX)
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # `put` is safe in a signal handler
+        self._closed = Wakeup()
         self._thread = threading.Thread(target=self._run, name="leasekit-grace", daemon=True)
 
     def start(self) -> None:
@@ -74,17 +76,15 @@ class _Listener:
             self._wakeups.put(None)
 
     def close(self) -> None:
+        self._closed.set()
         self._wakeups.put(None)
         with suppress(RuntimeError):  # it was never started
             self._thread.join()
 
     def _run(self) -> None:
         self._wakeups.get()
-        if self.was_signalled:
-            try:
-                self._wakeups.get(timeout=self._grace_seconds)
-            except Empty:
-                self._worker.interrupt()
+        if self.was_signalled and not self._closed.wait(self._grace_seconds):
+            self._worker.interrupt()
 
 
 class _SharedHandler:

@@ -1,7 +1,9 @@
 """A worker that runs several handlers on threads, and records their outcomes in batches."""
 
+import signal
 import sys
 import threading
+import time
 import unittest
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -13,7 +15,7 @@ from leasekit.files import listing
 from leasekit.queue import transitions
 from leasekit.queue.outcomes import JobResult
 from leasekit.queue.store import ClaimRequest, JobStore, Success
-from leasekit.queue.worker import MAX_BATCH_SIZE
+from leasekit.queue.worker import FILE_POLL_SECONDS, MAX_BATCH_SIZE
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 
@@ -56,6 +58,27 @@ class ThreadTest(QueueTestCase):
         add("slow", "quick")
         self.work(handler, concurrency=2, attempts=1)
         self.assertEqual(result("slow"), ["quick", "later"])
+
+    @unittest.skipUnless(hasattr(signal, "pthread_kill"), "it requires POSIX")
+    def test_worker_claims_new_jobs_after_a_pause_that_outlasts_its_wait(self):
+        def pause(signum, frame):
+            time.sleep(2 * FILE_POLL_SECONDS)
+            has_paused.set()
+
+        def handler(held):
+            if held.name == "later":
+                return "claimed"
+            time.sleep(FILE_POLL_SECONDS / 2)  # so that the signal interrupts the worker's wait
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+            has_paused.wait(TIMEOUT_SECONDS)
+            add("later")
+            return result("later", wait=TIMEOUT_SECONDS)
+
+        has_paused = threading.Event()
+        self.addCleanup(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, pause))
+        add("slow")
+        self.work(handler, concurrency=2, attempts=1)
+        self.assertEqual(result("slow"), "claimed")
 
     def test_each_job_has_its_own_outcome_and_file(self):
         def handler(held):
