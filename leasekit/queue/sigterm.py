@@ -82,8 +82,8 @@ class _Listener:
             self._thread.join()
 
     def _run(self) -> None:
-        self._wakeups.get()
-        if self.was_signalled and not self._closed.wait(self._grace_seconds):
+        self._wakeups.get()  # until the signal, or until `close`
+        if not self._closed.wait(self._grace_seconds):
             self._worker.interrupt()
 
 
