@@ -15,6 +15,7 @@ from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Caller
 from leasekit.errors import EffectResultUnavailable
+from leasekit.lease.callables import check_function
 from leasekit.lease.holder import Holder
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.queue import values
@@ -42,10 +43,10 @@ def perform_function(
 ) -> Any:
     """Implement `Held.effect`."""
     check_step_name(step)
-    _check_function("function", function)
+    check_function("function", function)
     is_async = _is_coroutine_function(function)
     if check is not None:
-        _check_function("check", check)
+        check_function("check", check)
         if _is_coroutine_function(check) and not is_async:
             raise TypeError("check can be a coroutine function only if function is one")
     if not isinstance(repeat, bool):
@@ -65,13 +66,6 @@ def _check_was_awaited(step: str, coroutine: Coroutine[Any, Any, Any]) -> TypeEr
     if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
         return None
     return TypeError(f"step {step!r} was never awaited, so its function was not called")
-
-
-def _check_function(argument: str, function: object) -> None:
-    if not callable(function):
-        raise TypeError(f"{argument} must be callable, not {type(function).__name__}")
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(f"{argument} must not be a generator function: its body would never run")
 
 
 def _is_coroutine_function(function: UserFunction) -> bool:

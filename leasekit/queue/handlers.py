@@ -12,6 +12,7 @@ from types import FrameType
 from typing import Final
 
 from leasekit.lease.block import Held
+from leasekit.lease.callables import check_function
 from leasekit.queue.outcomes import NO_RESULT, Failure, HandlerOutcome, Unfinished
 from leasekit.queue.values import to_result
 
@@ -25,12 +26,9 @@ COROUTINE_ADVICE: Final = (
 
 def check_handler(function: object) -> None:
     """Raise TypeError if calling `function` would not run its body."""
-    if not callable(function):
-        raise TypeError(f"function must be callable, not {type(function).__name__}")
+    check_function("function", function)
     if inspect.iscoroutinefunction(function):
         raise TypeError("function is a coroutine function; use leasekit.coroutines.work")
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError("function must not be a generator function: its body would never run")
 
 
 def run_handler(function: Callable[[Held], object], held: Held) -> HandlerOutcome:

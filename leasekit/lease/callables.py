@@ -1,0 +1,13 @@
+"""Validate the functions that users pass as handlers and effects."""
+
+from __future__ import annotations
+
+import inspect
+
+
+def check_function(argument: str, function: object) -> None:
+    """Raise TypeError if `function` is not callable, or is a generator function."""
+    if not callable(function):
+        raise TypeError(f"{argument} must be callable, not {type(function).__name__}")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{argument} must not be a generator function: its body would never run")
