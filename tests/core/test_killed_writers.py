@@ -38,6 +38,9 @@ class KilledWriterTest(DatabaseTest):
             target=work_until_killed, args=(worker_pipe, str(self.path), seed)
         )
         process.start()
+        # If the test fails, stop the worker before its directory is removed.
+        self.addCleanup(process.join, TIMEOUT_SECONDS)
+        self.addCleanup(process.kill)
         worker_pipe.close()
         return process, pipe
 
