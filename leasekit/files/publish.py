@@ -32,6 +32,11 @@ from leases import LeaseLost, check_name
 # A staging directory is named .FILE.KIND-TOKEN, with a suffix while it is being removed.
 REMOVED_SUFFIX: Final = "-"
 TOKEN_PATTERN: Final = re.compile(f"[a-z0-9_]+{REMOVED_SUFFIX}?")
+# A longer token would lower MAX_FILE_NAME_BYTES. Earlier releases fence off only the directories
+# that match TOKEN_PATTERN, so a token cannot use other characters either.
+TOKEN_LENGTH: Final = 15
+TOKEN_DIGITS: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
+TOKEN_RANDOM_BITS: Final = 35  # the remaining digits hold the time until the year 2183
 # Windows refuses to replace an open file. On POSIX, a PermissionError is not transient.
 RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
 RENAME_RETRY_SECONDS: Final = 0.1
@@ -231,7 +236,13 @@ STAGING_STEPS: Final = (
 
 def new_token() -> str:
     """Return a unique token. Tokens sort by their creation time, to about a millisecond."""
-    return f"{time.time_ns() >> 20:011x}{os.urandom(2).hex()}"
+    random_bits = int.from_bytes(os.urandom(8), "big") % 2**TOKEN_RANDOM_BITS
+    number = (time.time_ns() >> 20) << TOKEN_RANDOM_BITS | random_bits
+    token = ""
+    for _ in range(TOKEN_LENGTH):
+        number, digit = divmod(number, len(TOKEN_DIGITS))
+        token = TOKEN_DIGITS[digit] + token
+    return token
 
 
 def staging_path(file: str, token: str, kind: str = StagedFile.staging_kind) -> str:
