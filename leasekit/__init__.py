@@ -4,7 +4,8 @@
 queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines`
 has asyncio versions of `hold`, `edit`, `add`, `work` and `result`. `leasekit.sql` fences the
 application's own database transactions. `Held.effect` keeps retries from repeating an external
-call, and `resolve` settles one whose outcome is unknown.
+call, and `resolve` settles one whose outcome is unknown. `history` returns what happened to each
+name, within the limits that `retention` sets.
 
 Durations are numbers of seconds or `datetime.timedelta` objects. The database stores deadlines as
 milliseconds of Unix time, so code that uses `leases` directly on the same database must use those
@@ -57,6 +58,8 @@ from leasekit.lease.hold import hold
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:
+    from leasekit.events.reader import history
+    from leasekit.events.retention import retention
     from leasekit.files.edit import edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
@@ -95,9 +98,11 @@ __all__ = [
     "cancel",
     "edit",
     "forget",
+    "history",
     "hold",
     "resolve",
     "result",
+    "retention",
     "retry",
     "status",
     "work",
@@ -107,6 +112,8 @@ __all__ = [
 _LAZY_EXPORTS: Final = {
     "edit": "files.edit",
     **dict.fromkeys(("add", "cancel", "forget", "resolve", "retry"), "queue.api"),
+    "history": "events.reader",
+    "retention": "events.retention",
     "result": "queue.results",
     "status": "queue.status",
     "work": "queue.work",

@@ -15,6 +15,7 @@ from leasekit.backends.suspension import defer_suspension
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, exit_by_signal
 from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import ENVIRONMENT_HELP
+from leasekit.cli.verbose import printing_events
 from leases import LeasesError, __version__
 
 EXIT_BROKEN_PIPE: Final = 141  # 128 + SIGPIPE, which Windows does not define
@@ -27,10 +28,12 @@ SUBCOMMANDS: Final = {
     "effect": "run a command at most once across the attempts at a job",
     "result": "print the result of a job",
     "status": "show the jobs in the queue and the leases that are held",
+    "log": "show what happened to jobs, runs and edits",
     "cancel": "cancel jobs or revoke leases",
     "retry": "requeue jobs that were cancelled or given up",
     "resolve": "record what became of an effect whose outcome is unknown",
     "forget": "remove finished jobs, so that their names can be reused",
+    "retention": "show or set how much history is kept",
     "backup": "copy a SQLite database, even while it is in use",
     "check": "check the database for damage, without modifying it",
     "salvage": "copy the readable rows of a corrupt database to a new file",
@@ -75,7 +78,7 @@ def _run(argv: Sequence[str]) -> int:
     """Run a subcommand, and turn its exceptions into messages and exit statuses."""
     try:
         try:
-            with defer_suspension():
+            with defer_suspension(), printing_events():
                 return _dispatch(argv)
         finally:
             print(end="", flush=True)

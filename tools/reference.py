@@ -39,6 +39,8 @@ EXTRA_NAMES = {
         "to_seconds",
     ],
     "leasekit": [
+        "events.reader.Event",
+        "events.retention.Retention",
         "files.edit.HeldCopy",
         "queue.status.Job",
         "queue.status.Status",

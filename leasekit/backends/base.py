@@ -16,6 +16,7 @@ from leases import Lease, Leases, Sink
 
 BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
 FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
+MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 QUEUE_TABLE: Final = "leases_queue"
 OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.queue.schema`
 
@@ -61,8 +62,8 @@ class BulkChange(NamedTuple):
     names: Sequence[str]
     statements: Sequence[str]
     parameters: Parameters
-    # A query for the same names, and a function that can raise an exception to roll back. They
-    # examine the rows that the first statement skipped, and may be omitted if it skipped none.
+    # A query for the same names, and a function that takes its rows and can raise an exception to
+    # roll back. They may be omitted if the first statement skipped no name.
     check: tuple[str, Callable[[Iterable[Row]], None]] | None = None
     is_exclusive: bool = True  # whether it must not run at the same time as any other bulk change
 
@@ -71,7 +72,8 @@ class RowUpdate(NamedTuple):
     """A compare-and-swap in two forms, which take the same values for each row."""
 
     one: str  # for one row, with a `?` for each value
-    many: str  # for PostgreSQL, where each statement is costly; `{rows}` stands for a VALUES list
+    # For several rows on PostgreSQL, where each statement is costly. `{rows}` is a VALUES list.
+    many: str = ""
 
 
 class Transaction(Protocol):
@@ -175,6 +177,22 @@ def with_list(template: str, values: Iterable[str]) -> Query:
     parameters = {f"item{index}": value for index, value in enumerate(values)}
     placeholders = ", ".join(f"{{{name}}}" for name in parameters)
     return f"{template} ({placeholders})", parameters
+
+
+def copy_grants(source: str, targets: Iterable[str]) -> str:
+    """Return PostgreSQL's statement that grants the privileges on one table also on others."""
+    return f"""
+DO $$ DECLARE item record; BEGIN
+    FOR item IN
+        SELECT privilege_type, grantee
+        FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
+        WHERE oid = '{source}'::regclass
+    LOOP
+        EXECUTE 'GRANT ' || item.privilege_type || ' ON {", ".join(targets)} TO '
+            || CASE item.grantee WHEN 0 THEN 'PUBLIC' ELSE item.grantee::regrole::text END;
+    END LOOP;
+END $$
+"""
 
 
 def clock() -> int:

@@ -118,8 +118,8 @@ def retry_briefly(operation: Callable[[], _Result], seconds: float | None = None
 def retrying_tables(session: Session) -> tuple[Leases, Sink]:
     """Return the session's tables, with `retry_briefly` applied to each of their calls.
 
-    On a server, `take_over` and `reconcile` commit several times, and should continue after a
-    restart rather than start again. A second `take_over` would be refused by the first one's lease.
+    On a server, `reconcile` commits several times, and should continue after a restart rather than
+    start again.
     """
     if not session.backend.is_server:
         return session.leases, session.sink

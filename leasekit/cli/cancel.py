@@ -26,7 +26,9 @@ exit status (a rejected NAME does not stop the others from being processed):
 
 def cancel(argv: Sequence[str]) -> int:
     """Run `leases cancel` and return its exit status."""
-    parser = create_parser("cancel", "[--db PATH] NAME ...", DESCRIPTION, EPILOG)
+    parser = create_parser(
+        "cancel", "[--db PATH] [-v] NAME ...", DESCRIPTION, EPILOG, has_events=True
+    )
     parser.add_argument(
         "names",
         metavar="NAME",

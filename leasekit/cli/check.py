@@ -10,8 +10,8 @@ from typing import Final
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.integrity import Problem, check_database
-from leasekit.cli.messages import escape_unprintable
 from leasekit.cli.options import Options, create_parser
+from leasekit.text import escape_unprintable
 
 EXIT_DAMAGED: Final = 1
 EPILOG: Final = """\

@@ -59,6 +59,7 @@ class Streams(NamedTuple):
 
     has_empty_stdin: bool = False
     has_stdout_as_output: bool = False  # its standard output goes to `held.output`
+    redirections: Mapping[int, int] | None = None  # from a stream's number to an open descriptor
 
 
 INHERITED_STREAMS: Final = Streams()
@@ -183,6 +184,8 @@ def supervise_child(
             output = os.open(held.output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
             descriptors.callback(os.close, output)
             actions.append((os.POSIX_SPAWN_DUP2, output, 1))
+        for stream, descriptor in (streams.redirections or {}).items():
+            actions.append((os.POSIX_SPAWN_DUP2, descriptor, stream))
         if streams.has_empty_stdin:
             actions.append((os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0))
         pid = spawn_command(

@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import signal
 import time
+from collections.abc import Mapping
 from contextlib import closing
 from typing import Final
 
+from leasekit.cli.attempt_logs import AttemptLogs, log_dir_error
 from leasekit.cli.child import InvalidArguments, Supervision
 from leasekit.cli.execution import CommandOptions, supervise_command
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
@@ -29,13 +31,19 @@ class CommandExecutor:
     """An `Executor` that runs COMMAND for each attempt, and applies signals to the worker."""
 
     def __init__(
-        self, worker: Worker, settings: WorkerSettings, options: CommandOptions, signals: Signals
+        self,
+        worker: Worker,
+        settings: WorkerSettings,
+        options: CommandOptions,
+        signals: Signals,
+        log_dir: str | None,
     ) -> None:
         self.progress = Progress(worker, quiet=options.quiet)
         self._worker = worker
         self._settings = settings
         self._options = options
         self._signals = signals
+        self._log_dir = log_dir
         self._running: dict[Attempt, Supervision[HandlerOutcome]] = {}
         worker.sleep = self._sleep
         worker.is_draining = self._is_draining
@@ -45,7 +53,7 @@ class CommandExecutor:
         if self._is_draining():  # COMMAND would miss a Ctrl-C, or a signal already forwarded
             attempt.set_outcome(Unfinished())
             return
-        self._running[attempt] = self._run_job(attempt.held)
+        self._running[attempt] = self._run_logged(attempt)
         self._resume(attempt, None)
 
     def wait(self, timeout_seconds: float) -> None:
@@ -100,7 +108,23 @@ class CommandExecutor:
         else:
             self._running[attempt] = supervision
 
-    def _run_job(self, held: Held) -> Supervision[HandlerOutcome]:
+    def _run_logged(self, attempt: Attempt) -> Supervision[HandlerOutcome]:
+        """Run the job, with its output in the log directory if there is one."""
+        held = attempt.held
+        if self._log_dir is None:
+            return (yield from self._run_job(held, {}))
+        has_stdout = not self._options.stdout
+        try:
+            logs = AttemptLogs(self._log_dir, held.name, held.epoch, has_stdout=has_stdout)
+        except OSError as error:  # every other job would probably fail in the same way
+            return Unfinished(log_dir_error(error))
+        with closing(logs):
+            outcome = yield from self._run_job(held, logs.descriptors)
+            if line := logs.read_last_error_line():
+                attempt.failure_note = f": {line}"
+        return outcome
+
+    def _run_job(self, held: Held, redirections: Mapping[int, int]) -> Supervision[HandlerOutcome]:
         try:
             files = JobFiles(held.payload, self._settings.backend)
         except OSError as error:  # every other job would fail in the same way
@@ -116,7 +140,12 @@ class CommandExecutor:
         with closing(files):
             try:
                 yield from supervise_command(
-                    self._options, held, self._signals, variables, has_empty_stdin=has_empty_stdin
+                    self._options,
+                    held,
+                    self._signals,
+                    variables,
+                    has_empty_stdin=has_empty_stdin,
+                    redirections=redirections,
                 )
             except (Interrupted, CommandError) as error:
                 return self._outcome_of(error)
@@ -143,4 +172,4 @@ class CommandExecutor:
         )
         if cannot_start and not depends_on_job:
             return Unfinished(error)  # every other job would fail in the same way
-        return Failure(error.message or f"exit status {error.status}")
+        return Failure(error.describe())

@@ -35,7 +35,7 @@ from leasekit.lease.block import Held
 
 USAGE: Final = """\
 FILE [--ttl TIME] [--wait TIME] [--limit TIME] [--db PATH]
-                   [-q] [--] COMMAND [ARGUMENT ...]
+                   [-q] [-v] [--] COMMAND [ARGUMENT ...]
        leases edit FILE --begin COPY
        leases edit FILE --end COPY [--union]"""
 DESCRIPTION: Final = """\
@@ -215,7 +215,7 @@ def _merge(
             print_message(describe_error(error))
     stop_if_requested()
     if outcome is not MergeOutcome.MERGED:
-        raise _NotMerged(ExitStatus.LOST)
+        raise _NotMerged(ExitStatus.LOST, "the changes could not be merged")
 
 
 def _parse(argv: Sequence[str]) -> EditOptions:

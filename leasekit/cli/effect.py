@@ -38,7 +38,7 @@ from leasekit.queue.outcomes import JobResult
 from leases import LeaseLost
 
 USAGE: Final = """\
-STEP [--repeat] [--db PATH] [-q]
+STEP [--repeat] [--db PATH] [-q] [-v]
                      [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
 Run COMMAND at most once across all attempts at a job. Use it inside the command
@@ -114,7 +114,9 @@ def _parse(argv: Sequence[str]) -> EffectOptions:
     if os.name != "posix":
         message = "effect requires a POSIX system; on this platform, use Held.effect from Python"
         raise CommandError(ExitStatus.FAILED, message)
-    parser = create_parser("effect", USAGE, DESCRIPTION, EPILOG, variable=DATABASE_VARIABLE)
+    parser = create_parser(
+        "effect", USAGE, DESCRIPTION, EPILOG, variable=DATABASE_VARIABLE, has_events=True
+    )
     parser.add_argument(
         "--repeat",
         action="store_true",

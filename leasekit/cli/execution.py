@@ -62,7 +62,7 @@ def create_command_parser(
         function = {"run": "hold", "work": "work"}.get(subcommand)
         advice = f"; on this platform, use leasekit.{function} from Python" if function else ""
         raise CommandError(ExitStatus.FAILED, f"{subcommand} requires a POSIX system{advice}")
-    parser = create_parser(subcommand, usage, description, epilog)
+    parser = create_parser(subcommand, usage, description, epilog, has_events=True)
     if output:
         metavar, help_text = output
         parser.add_argument("--output", metavar=metavar, help=help_text)
@@ -124,6 +124,7 @@ def supervise_command(
     variables: Mapping[str, str],
     *,
     has_empty_stdin: bool = False,
+    redirections: Mapping[int, int] | None = None,
 ) -> Supervision[None]:
     """Run COMMAND with additional variables. Return if it succeeded, or if `held.lost` stopped it.
 
@@ -131,7 +132,7 @@ def supervise_command(
     """
     command, environment = _prepare_command(options.command, held)
     environment.update(variables)
-    streams = Streams(has_empty_stdin, has_stdout_as_output=options.stdout)
+    streams = Streams(has_empty_stdin, options.stdout, redirections)
     with provide_context(environment, held, options.db):
         status = yield from supervise_child(
             command, environment, signals, held, options.note, streams

@@ -18,6 +18,7 @@ SIGNAL_STATUS_BASE: Final = 128  # shells report death by signal N as 128 + N
 class ExitStatus(IntEnum):
     """The exit statuses that are not COMMAND's own."""
 
+    CHECK_FAILED = 1
     USAGE = 2
     NO_RESULT = 65  # EX_DATAERR in sysexits.h
     TAKEN = 75  # EX_TEMPFAIL in sysexits.h
@@ -37,6 +38,10 @@ class CommandError(Exception):
         super().__init__(status, message)
         self.status = status
         self.message = message
+
+    def describe(self) -> str:
+        """Return the reason to store for a command that failed."""
+        return self.message or f"exit status {self.status}"
 
 
 class Interrupted(BaseException):

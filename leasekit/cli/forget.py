@@ -11,10 +11,11 @@ from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.options import NameOptions, create_parser
 from leasekit.queue import api
 
+USAGE: Final = "[--db PATH] [-q] [-v] [--before TIME] [NAME ...]"
 DESCRIPTION: Final = """\
 Remove the records of finished work, so that its names can be used again.
-Give NAME, --before or both. Output files are not affected. Each name's epoch
-and fence stay in the database, so that no epoch is granted twice."""
+Give NAME, --before or both. Output files and the history are not affected. Each
+name's epoch and fence stay in the database, so that no epoch is granted twice."""
 EPILOG: Final = """\
 exit status (a rejected NAME does not stop the others from being processed):
     0  the names were forgotten, or none was old enough
@@ -34,9 +35,7 @@ class ForgetOptions(NameOptions):
 
 def forget(argv: Sequence[str]) -> int:
     """Run `leases forget` and return its exit status."""
-    parser = create_parser(
-        "forget", "[--db PATH] [-q] [--before TIME] [NAME ...]", DESCRIPTION, EPILOG
-    )
+    parser = create_parser("forget", USAGE, DESCRIPTION, EPILOG, has_events=True)
     parser.add_argument(
         "names", metavar="NAME", nargs="*", help="name that is done, given up or cancelled"
     )

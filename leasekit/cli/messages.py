@@ -5,11 +5,9 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import suppress
-from typing import Final
 
 from leasekit.backends.lock_holder import explain_error
-
-JOINERS: Final = "\u200c\u200d"  # needed to spell Persian and Hindi, and harmless on a terminal
+from leasekit.text import escape_unprintable
 
 
 def print_message(text: str) -> None:
@@ -26,8 +24,3 @@ def describe_error(error: Exception) -> str:
     if isinstance(error, OSError) and error.strerror:
         return f"{error.strerror}: {error.filename!r}" if error.filename else error.strerror
     return explain_error(error)
-
-
-def escape_unprintable(text: str) -> str:
-    """Escape unprintable characters, so that `text` cannot send commands to a terminal."""
-    return "".join(c if c.isprintable() or c in JOINERS else ascii(c)[1:-1] for c in text)

@@ -11,6 +11,7 @@ from leasekit.backends.passwords import redact
 from leasekit.backends.urls import DB_VARIABLE, check_command_line
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.messages import print_message
+from leasekit.cli.verbose import add_verbose_option
 
 ENVIRONMENT_HELP: Final = """\
 environment:
@@ -50,9 +51,18 @@ def _database_argument(value: str) -> str:
 
 
 def create_parser(
-    subcommand: str, usage: str, description: str, epilog: str = "", *, variable: str = DB_VARIABLE
+    subcommand: str,
+    usage: str,
+    description: str,
+    epilog: str = "",
+    *,
+    variable: str = DB_VARIABLE,
+    has_events: bool = False,
 ) -> argparse.ArgumentParser:
-    """Return a subcommand's parser, with the shared options. `variable` is the default of --db."""
+    """Return a subcommand's parser, with the shared options.
+
+    `variable` is the default of --db. `has_events` adds -v.
+    """
     parser = _RedactingParser(
         prog=f"leases {subcommand}",
         usage=f"leases {subcommand} {usage}",
@@ -71,6 +81,8 @@ def create_parser(
     parser.add_argument(
         "-q", "--quiet", action="store_true", help="suppress informational messages"
     )
+    if has_events:
+        add_verbose_option(parser)
     return parser
 
 

@@ -7,12 +7,17 @@ from contextlib import closing, suppress
 from typing import Final
 
 import leases
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Row
-from leasekit.backends.retry import retry_briefly, retrying_tables
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Row, Session
+from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly, retrying_tables
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
+from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import Options, create_parser
+from leasekit.events.logger import log_event
+from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
+from leasekit.events.recorder import record_separately
+from leasekit.lease.keeper import worker_id
 from leasekit.queue import schema, sql
 
 DESCRIPTION: Final = """\
@@ -29,6 +34,9 @@ exit status:
     2  invalid arguments
   125  the database is missing, corrupt, locked or unreachable"""
 
+LIST_UNRELEASED: Final = """
+SELECT resource, epoch, owner FROM lease WHERE deadline > 0 AND result IS NULL ORDER BY resource
+"""
 REPAIRED_MESSAGES: Final = {
     "lease": "{!r}: lease epoch {} was below the fence; both are now {}",
     "fence": "{!r}: fence {} was below the lease epoch; both are now {}",
@@ -56,7 +64,9 @@ class ReconcileOptions(Options):
 
 def reconcile(argv: Sequence[str]) -> int:
     """Run `leases reconcile` and return its exit status."""
-    parser = create_parser("reconcile", "[--db PATH] [--margin N]", DESCRIPTION, EPILOG)
+    parser = create_parser(
+        "reconcile", "[--db PATH] [-v] [--margin N]", DESCRIPTION, EPILOG, has_events=True
+    )
     parser.add_argument(
         "--margin",
         type=int,
@@ -74,12 +84,14 @@ def reconcile(argv: Sequence[str]) -> int:
     session = retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))
     with closing(session), usage_errors():
         table, sink = retrying_tables(session)
+        (revoked,) = retry_briefly(lambda: session.read((LIST_UNRELEASED, {}))).results
         # The library does not read the queue.
         for name, epoch in retry_briefly(lambda: lost_attempts(backend)):
             table.advance(name, epoch)
         # The tables cannot retry an iteration over their rows. Starting again is safe then, because
         # all rows are read before the first write. A failing write uses up this timeout too.
         findings = retry_briefly(lambda: leases.reconcile(table, sink, margin=options.margin))
+        _record(session, revoked, options.margin)
     messages = UNRESOLVED_MESSAGES if options.quiet else UNRESOLVED_MESSAGES | REPAIRED_MESSAGES
     for name, kind, found, expected in findings:
         if kind in messages:
@@ -88,6 +100,24 @@ def reconcile(argv: Sequence[str]) -> int:
     if not options.quiet:
         print(NEXT_STEPS)
     return 0
+
+
+def _record(session: Session, revoked: list[Row], margin: int) -> None:
+    """Record the events afterwards, because `leases.reconcile` commits on its own."""
+    operator = worker_id()
+    detail = f"raised the epochs by {margin}"
+    events = [NewEvent(WHOLE_DATABASE, NO_EPOCH, operator, "reconciled", detail)]
+    events += (
+        NewEvent(name, epoch, operator, "reconciled", f"revoked the lease of {owner}")
+        for name, epoch, owner in revoked
+        if not name.startswith(FILE_SCHEME)
+    )
+    for event in events:
+        log_event(event)
+    try:
+        retry_briefly(lambda: record_separately(session, events))
+    except DATABASE_ERRORS as error:
+        print_message(f"warning: the history was not updated: {describe_error(error)}")
 
 
 def _warn_of_lost_intents(backend: Backend, *, quiet: bool) -> None:

@@ -11,7 +11,7 @@ from leasekit.queue import api, values
 
 USAGE: Final = """\
 NAME STEP --attempt N (--done [JSON] | --again)
-                      [--db PATH]"""
+                      [--db PATH] [-v]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and its attempt. Look for the key at the receiver first.
@@ -40,7 +40,7 @@ class ResolveOptions(Options):
 
 def resolve(argv: Sequence[str]) -> int:
     """Run `leases resolve` and return its exit status."""
-    parser = create_parser("resolve", USAGE, DESCRIPTION, EPILOG)
+    parser = create_parser("resolve", USAGE, DESCRIPTION, EPILOG, has_events=True)
     parser.add_argument("name", metavar="NAME", help="name of the job, or of a `run --once`")
     parser.add_argument("step", metavar="STEP", help="name of the step")
     parser.add_argument(

@@ -23,7 +23,9 @@ exit status (a rejected NAME does not stop the others from being processed):
 
 def retry(argv: Sequence[str]) -> int:
     """Run `leases retry` and return its exit status."""
-    parser = create_parser("retry", "[--db PATH] [-q] [NAME ...]", DESCRIPTION, EPILOG)
+    parser = create_parser(
+        "retry", "[--db PATH] [-q] [-v] [NAME ...]", DESCRIPTION, EPILOG, has_events=True
+    )
     name_help = "job to requeue (default: all jobs that were given up)"
     parser.add_argument("names", metavar="NAME", nargs="*", help=name_help)
     options = parser.parse_args(argv, NameOptions())

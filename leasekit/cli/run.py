@@ -19,18 +19,19 @@ from leasekit.cli.execution import (
     parse_command,
     run_command,
 )
-from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
 from leasekit.cli.messages import describe_error
 from leasekit.cli.options import parse_leading_name
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, EffectUnknown, Taken
 from leasekit.lease.block import Held
 from leasekit.lease.hold import Holding, hold
+from leasekit.text import describe_exception
 from leases import LeaseLost
 
 USAGE: Final = """\
 NAME [--output FILE [--stdout]] [--once] [--ttl TIME]
-                  [--wait TIME] [--limit TIME] [--db PATH] [-q]
+                  [--wait TIME] [--limit TIME] [--db PATH] [-q] [-v]
                   [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
 Acquire the lease on NAME, run COMMAND, and release the lease.
@@ -98,6 +99,7 @@ def run_under_lease(
         options.note(f"{describe_error(reason)}; waiting")
 
     holding.tell = report_wait
+    holding.describe_error = _describe_failure
     try:
         with Signals() as signals:
             holding.sleep = signals.sleep
@@ -127,6 +129,15 @@ def run_under_lease(
             consequence = f"{holding.output.file!r} was published, but completion was not recorded"
         raise CommandError(ExitStatus.LOST, f"{cause}; {consequence}") from None
     return 0
+
+
+def _describe_failure(error: BaseException) -> str:
+    """Describe an exception for the history, in the terms of the command line."""
+    if isinstance(error, CommandError):
+        return error.describe()
+    if isinstance(error, Interrupted):
+        return f"signal {error.signum}"
+    return describe_exception(error)
 
 
 def _raise_if_lost(holding: Holding) -> None:

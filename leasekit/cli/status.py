@@ -14,18 +14,25 @@ from unicodedata import combining, east_asian_width
 from leasekit.backends.lock_holder import describe_lock_holder
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate
+from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, usage_errors
-from leasekit.cli.messages import escape_unprintable, print_message
+from leasekit.cli.health import format_metrics, list_problems
+from leasekit.cli.messages import print_message
 from leasekit.cli.options import NameOptions, create_parser
 from leasekit.errors import EffectUnknown
+from leasekit.events.reader import HistoryReader
 from leasekit.queue.schema import DEFAULT_QUEUE
-from leasekit.queue.status import Job, UnknownEffect
-from leasekit.queue.status import status as read_status
+from leasekit.queue.status import Job, Status, UnknownEffect, read_report
+from leasekit.text import escape_unprintable
 
+USAGE: Final = """\
+[--db PATH] [--queue Q] [--json | --prometheus] [--done]
+                     [--check [--max-age TIME]] [NAME ...]"""
 DESCRIPTION: Final = """\
 Show the number of jobs in each state, the jobs that are not done, and leases
 that are held outside the queue. Does not modify the database. On a terminal,
-the table is shortened to fit one screen unless NAME is given."""
+the table is shortened to fit one screen unless NAME is given. For earlier
+attempts and finished runs, see `leases log`."""
 EPILOG: Final = """\
 states:
   waiting     queued for its first attempt, or its delay has not passed
@@ -41,7 +48,8 @@ The "time left" column shows when the lease expires unless it is renewed
 (running, held), or when the delay ends (waiting).
 
 exit status:
-    0  the status was printed, even if jobs have failed
+    0  the status was printed; without --check, even if jobs have failed
+    1  --check found a problem
     2  invalid arguments, or a NAME is neither in the queue, held nor done
   125  the database is missing or cannot be read"""
 
@@ -69,15 +77,46 @@ class StatusOptions(NameOptions):
 
     done: bool
     json: bool
+    prometheus: bool
+    check: bool
+    max_age: float | None
     queue: str | None
 
 
 @allow_suspension()  # it takes no write lock, and may block on a pager that Ctrl-Z has stopped
 def status(argv: Sequence[str]) -> int:
     """Run `leases status` and return its exit status."""
-    parser = create_parser(
-        "status", "[--db PATH] [--queue Q] [--json] [--done] [NAME ...]", DESCRIPTION, EPILOG
-    )
+    options = _parse(argv)
+    list_done = options.done or bool(options.names)
+    with usage_errors():
+        report = read_report(options.names, options.queue, options.db, list_done=list_done)
+    if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
+        options.note(f"writes to the database are blocked: {lock_holder}")
+    unknown = {*options.names} - {job.name for job in report.jobs}
+    for name in sorted(unknown):
+        where = "the queue and is not held" if options.queue is None else f"queue {options.queue!r}"
+        print_message(f"{name!r} is not in {where}")
+    snapshot = report.to_status(list_done=list_done)
+    if options.json:
+        jobs = [_to_json(job) for job in snapshot.jobs]
+        print(json.dumps({"counts": snapshot.counts, "jobs": jobs}))
+    elif options.prometheus:
+        if isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(encoding="utf-8", newline="\n")  # as the format requires
+        print(format_metrics(report, options.queue or DEFAULT_QUEUE), end="")
+    else:
+        _print_table(snapshot, options)
+    problems = list(list_problems(report.jobs, options.max_age)) if options.check else []
+    print(end="", flush=True)  # so that the problems come last
+    for problem in problems:
+        print_message(f"check failed: {problem}")
+    if unknown:
+        return ExitStatus.USAGE
+    return ExitStatus.CHECK_FAILED if problems else 0
+
+
+def _parse(argv: Sequence[str]) -> StatusOptions:
+    parser = create_parser("status", USAGE, DESCRIPTION, EPILOG)
     parser.add_argument(
         "names", metavar="NAME", nargs="*", help="show only these names, even if they are done"
     )
@@ -85,38 +124,49 @@ def status(argv: Sequence[str]) -> int:
         "--queue", metavar="Q", help="show only the jobs of this queue (default: all queues)"
     )
     parser.add_argument("--done", action="store_true", help="also list the jobs that are done")
-    parser.add_argument(
+    formats = parser.add_mutually_exclusive_group()
+    formats.add_argument(
         "--json",
         action="store_true",
         help="print an unabridged JSON object with the keys 'counts' and 'jobs'",
     )
+    formats.add_argument(
+        "--prometheus",
+        action="store_true",
+        help="print the counts by queue and state, and the age of the oldest due job, in "
+        "Prometheus's text format",
+    )
+    parser.add_argument(
+        "--check",
+        action="store_true",
+        help="exit with status 1 if a name is given up or unknown, or exceeds --max-age",
+    )
+    parser.add_argument(
+        "--max-age",
+        type=parse_duration,
+        metavar="TIME",
+        help="how long a job may be due without running (default: no limit)",
+    )
     options = parser.parse_args(argv, StatusOptions())
-    with usage_errors():
-        report = read_status(*options.names, done=options.done, queue=options.queue, db=options.db)
-    if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
-        options.note(f"writes to the database are blocked: {lock_holder}")
-    unknown = {*options.names} - {job.name for job in report.jobs}
-    for name in sorted(unknown):
-        where = "the queue and is not held" if options.queue is None else f"queue {options.queue!r}"
-        print_message(f"{name!r} is not in {where}")
-    exit_status = ExitStatus.USAGE if unknown else 0
-    if options.json:
-        jobs = [_to_json(job) for job in report.jobs]
-        print(json.dumps({"counts": report.counts, "jobs": jobs}))
-        return exit_status
+    if options.max_age is not None and not options.check:
+        parser.error("--max-age requires --check")
+    return options
+
+
+def _print_table(snapshot: Status, options: StatusOptions) -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
-    for state, count in report.counts.items():
+    for state, count in snapshot.counts.items():
         if count:
             print(f"{count:9,} {state}")
-    if report.jobs:
+    if snapshot.jobs:
         abbreviate = bool(sys.stdout) and sys.stdout.isatty() and not options.names
-        print("", *_format_table(report.jobs, abbreviate=abbreviate), sep="\n")
-        for line in _format_effects(report.jobs, options.db, abbreviate=abbreviate):
+        print("", *_format_table(snapshot.jobs, abbreviate=abbreviate), sep="\n")
+        for line in _format_effects(snapshot.jobs, options.db, abbreviate=abbreviate):
             print(escape_unprintable(line))
-    elif not any(report.counts.values()) and not unknown:
-        print("the queue is empty")
-    return exit_status
+    elif not any(snapshot.counts.values()) and not options.names:
+        has_events = HistoryReader(locate(options.db), (), None).read_last_number() > 0
+        print("the queue is empty" + ("; `leases log` shows earlier work" if has_events else ""))
 
 
 def _to_json(job: Job) -> dict[str, object]:

@@ -6,6 +6,7 @@ import signal
 from collections.abc import Sequence
 from typing import Final
 
+from leasekit.cli.attempt_logs import log_dir_error, prepare_directory
 from leasekit.cli.command_executor import CommandExecutor
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.execution import (
@@ -19,6 +20,8 @@ from leasekit.cli.execution import (
 from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
 from leasekit.cli.messages import print_message
 from leasekit.cli.signals import Signals
+from leasekit.events.logger import log_event
+from leasekit.events.model import NewEvent
 from leasekit.queue.schema import DEFAULT_QUEUE
 from leasekit.queue.settings import MAX_CONCURRENCY, check_settings
 from leasekit.queue.worker import Worker
@@ -26,7 +29,8 @@ from leasekit.queue.worker import Worker
 USAGE: Final = """\
 [--queue Q] [-j N] [--forever] [--grace TIME]
                    [--output PATTERN [--stdout]] [--attempts N] [--ttl TIME]
-                   [--limit TIME] [--db PATH] [-q] [--] COMMAND [ARGUMENT ...]"""
+                   [--limit TIME] [--log-dir DIR] [--db PATH] [-q] [-v]
+                   [--] COMMAND [ARGUMENT ...]"""
 DESCRIPTION: Final = """\
 Run COMMAND for each job in a queue, highest priority first. Any number of
 workers can share a queue. Without --forever, each exits when no job is waiting
@@ -74,6 +78,7 @@ class WorkOptions(CommandOptions):
     forever: bool
     grace: float | None
     attempts: int
+    log_dir: str | None
 
 
 def work(argv: Sequence[str]) -> int:
@@ -91,10 +96,14 @@ def work(argv: Sequence[str]) -> int:
             limit=options.limit,
             db=options.db,
         )
+    try:
+        log_dir = None if options.log_dir is None else prepare_directory(options.log_dir)
+    except OSError as error:
+        raise log_dir_error(error) from None
     worker = Worker(settings, _StderrReporter(options))
     with Signals(settings.grace_seconds) as signals:
         signals.defer()  # for the whole run, so that no signal interrupts a transaction
-        executor = CommandExecutor(worker, settings, options, signals)
+        executor = CommandExecutor(worker, settings, options, signals, log_dir)
         if not worker.wait_for_database():
             options.note(f"no jobs have been added to {settings.backend.address!r}")
         given_up = worker.run(executor)
@@ -145,8 +154,16 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
         metavar="N",
         help="attempts per job, across all workers, before it is given up (default: %(default)s)",
     )
+    parser.add_argument(
+        "--log-dir",
+        metavar="DIR",
+        help="write the output of each attempt to DIR/NAME.EPOCH.out and .err, and add the last "
+        "line of standard error to the reason of a failure",
+    )
     options = WorkOptions()
     parse_command(parser, argv, options, "a COMMAND")
+    if options.log_dir == "":
+        parser.error("--log-dir must not be empty")
     return options
 
 
@@ -156,8 +173,11 @@ class _StderrReporter:
     def __init__(self, options: WorkOptions) -> None:
         self._options = options
 
-    def notice(self, message: str) -> None:
-        self._options.note(message)
+    def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
+        log_event(event)  # for -v
+        if message:
+            is_notice = event.kind in ("taken_over", "succeeded")
+            (self._options.note if is_notice else print_message)(message)
 
-    def warning(self, message: str, error: BaseException | None = None) -> None:
+    def warning(self, message: str) -> None:
         print_message(message)

@@ -89,7 +89,12 @@ class _FunctionCall:
     async def perform(
         self, function: UserFunction, check: UserFunction | None, *, repeat: bool
     ) -> Any:
-        self._holder.check_is_running()
+        try:
+            self._holder.check_is_running()
+        except LeaseLost as error:
+            detail = protocol.describe_refusal(self._step, error)
+            await self._holder.report_rejection("effect_rejected", detail, is_async=self._is_async)
+            raise
         token = object()  # not `self`, which would keep the holder alive
         if self._steps.used.setdefault(self._step, token) is not token:  # atomic
             raise protocol.reused_step_error(self._step)

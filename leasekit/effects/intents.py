@@ -5,8 +5,10 @@ The queue's own transitions keep a job from completing.
 
 from __future__ import annotations
 
-from leasekit.backends.base import Parameters, Row, Session, clock
+from leasekit.backends.base import Parameters, Query, Row, Session
 from leasekit.errors import EffectUnknown
+from leasekit.events.model import NewEvent
+from leasekit.events.recorder import recorder_for
 from leasekit.lease.keeper import is_same_grant
 from leasekit.queue import sql
 from leases import Lease, LeaseRow
@@ -28,18 +30,19 @@ def raise_if_intent_is_open(session: Session, name: str) -> None:
         raise EffectUnknown(*intents[0])
 
 
-def complete_hold(session: Session, lease: Lease, result: str) -> bool:
-    """Like `Leases.complete`, but raise EffectUnknown if the name has an open intent.
+def complete_hold(session: Session, lease: Lease, result: str, *, event: NewEvent) -> bool:
+    """Like `Leases.complete`, but record `event`, or raise EffectUnknown for an open intent.
 
-    Both happen in one transaction, because a thread or process that outlives the block can still
+    All happens in one transaction, because a thread or process that outlives the block can still
     commit an intent.
     """
-    if not has_effect_table(session):
-        return session.leases.complete(lease, result, now=clock())
+    recorder = recorder_for(session)
     parameters: Parameters = {"name": lease.resource, "result": result}
-    queries = (sql.LOCK_LEASE, parameters), (sql.LIST_OPEN_INTENTS_OF_NAME, parameters)
+    queries: list[Query] = [(sql.LOCK_LEASE, parameters)]
+    if has_effect_table(session):
+        queries.append((sql.LIST_OPEN_INTENTS_OF_NAME, parameters))
     with session.transaction(*queries) as transaction:
-        leases, intents = transaction.results
+        leases, intents = (*transaction.results, [])[:2]
         row = LeaseRow(lease.resource, *leases[0]) if leases else None
         if row is None or not is_same_grant(row, lease):
             return False
@@ -50,4 +53,5 @@ def complete_hold(session: Session, lease: Lease, result: str) -> bool:
         if row.deadline <= transaction.now:
             return False
         transaction.execute(sql.COMPLETE_LEASE, parameters)
+        recorder.add(transaction, [event])
     return True

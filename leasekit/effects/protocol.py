@@ -17,9 +17,11 @@ from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, POLL_SE
 from leasekit.effects import store
 from leasekit.effects.transitions import Call, Caller, Effect
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
+from leasekit.events.recorder import report_rejection
 from leasekit.queue import schema, values
 from leasekit.queue.operations import OperationScope
 from leasekit.queue.outcomes import JobResult
+from leases import LeaseLost
 
 _Result = TypeVar("_Result")
 Function = Callable[[str], Awaitable[JobResult]]  # takes the key
@@ -53,7 +55,7 @@ def reused_step_error(step: str) -> ValueError:
 
 async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Any:
     """Return the step's result. Call `function` only after committing this call's own intent."""
-    effect = await run_with_retries(driver, partial(store.find, call=call))
+    effect = await _run_fenced(driver, call, store.find)
     if effect and effect.state == "done":
         return _result_of(call, effect)
     if effect and effect.state == "open" and check:
@@ -62,9 +64,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
             return await _record(driver, call, effect, confirmed)
 
     withdraw = partial(store.withdraw, call=call)
-    effect = await run_with_retries(
-        driver, partial(store.begin, call=call), if_interrupted=withdraw
-    )
+    effect = await _run_fenced(driver, call, store.begin, if_interrupted=withdraw)
     if effect.state == "done":
         return _result_of(call, effect)
     if not effect.is_open_intent_of(call):
@@ -79,6 +79,29 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
             await run_with_retries(driver, withdraw, if_interrupted=withdraw)
         raise
     return await _record(driver, call, effect, result)
+
+
+async def _run_fenced(
+    driver: Driver,
+    call: Call,
+    operation: Callable[[Session, Call], _Result],
+    *,
+    if_interrupted: Callable[[Session], object] | None = None,
+) -> _Result:
+    """Run an operation that rejects a stale caller, and report the rejection."""
+    try:
+        return await run_with_retries(
+            driver, lambda session: operation(session, call), if_interrupted=if_interrupted
+        )
+    except LeaseLost as error:
+        event = call.caller.new_event("effect_rejected", describe_refusal(call.step, error))
+        await report_rejection(event, driver.run)
+        raise
+
+
+def describe_refusal(step: str, error: LeaseLost) -> str:
+    """Return the detail of the event for a step that a stale caller could not start."""
+    return f"step {step!r} was not called: {error}"
 
 
 async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Any:

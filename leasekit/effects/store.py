@@ -11,7 +11,11 @@ from typing import Final, cast
 
 from leasekit.backends.base import Parameters, Row, Session, Transaction
 from leasekit.effects import transitions
-from leasekit.effects.transitions import Call, Effect, StepRecord
+from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
+from leasekit.events.logger import log_event
+from leasekit.events.model import NewEvent, StepKind
+from leasekit.events.recorder import recorder_for
+from leasekit.lease.keeper import worker_id
 from leasekit.queue import sql
 from leasekit.queue.outcomes import JobResult
 from leasekit.queue.rows import Changes, parse_job, parse_lease_and_sink, transact
@@ -40,13 +44,13 @@ def find(session: Session, call: Call) -> Effect | None:
 def begin(session: Session, call: Call) -> Effect:
     """Try to commit the intent of a call, and return the step's row."""
     transition = partial(transitions.begin, call=call)
-    return cast(Effect, update_step(session, call.caller.name, call.step, transition))
+    return cast(Effect, update_step(session, call.caller.name, call.step, transition, call.caller))
 
 
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Try to record the result of an intent, and return a row with the result that stands."""
     transition = partial(transitions.record, key=intent.key, result=result)
-    effect = update_step(session, call.caller.name, call.step, transition)
+    effect = update_step(session, call.caller.name, call.step, transition, call.caller)
     if effect and (effect.key, effect.state) == (intent.key, "done"):
         return effect
     return intent.with_result(result)  # the job was forgotten during the call
@@ -54,7 +58,8 @@ def record(session: Session, call: Call, intent: Effect, result: JobResult) -> E
 
 def withdraw(session: Session, call: Call) -> None:
     """Try to clear the intent of a call that had no effect."""
-    update_step(session, call.caller.name, call.step, partial(transitions.withdraw, call=call))
+    transition = partial(transitions.withdraw, call=call)
+    update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
 def resolve_step(
@@ -68,7 +73,7 @@ def resolve_step(
         except ValueError as error:
             raise ValueError(f"cannot resolve step {step!r} of {name!r}: {error}") from None
 
-    update_step(session, name, step, resolve)
+    update_step(session, name, step, resolve, None)
 
 
 def read_step(session: Session, name: str, step: str) -> StepRecord:
@@ -78,25 +83,49 @@ def read_step(session: Session, name: str, step: str) -> StepRecord:
 
 
 def update_step(
-    session: Session, name: str, step: str, transition: StepTransition
+    session: Session, name: str, step: str, transition: StepTransition, caller: Caller | None
 ) -> Effect | None:
-    """Apply a transition while the name's job, fence and lease are locked. Return the new row."""
+    """Apply a transition while the name's job, fence and lease are locked. Return the new row.
+
+    `caller` is None for an operator.
+    """
+    recorder = recorder_for(session)
     parameters: Parameters = {"name": name, "step": step}
 
-    def apply(transaction: Transaction) -> Effect | None:
+    def apply(transaction: Transaction) -> tuple[Effect | None, list[NewEvent]]:
         (row,) = transaction.results[-1]
         old = _parse_step(name, row)
         new = transition(old, transaction.now)
+        changes = Changes(transaction, recorder)
+        events = []
         if new.effect and new.effect != old.effect:
             transaction.execute(sql.SAVE_EFFECT, {**parameters, **_to_parameters(new.effect)})
+            events.append(_describe_change(step, old, new.effect, caller))
         if old.job and new.job:
-            changes = Changes(transaction)
             changes.replace_job(old.job._replace(open_intent=new.job.open_intent), new.job)
-            changes.save()
-        return new.effect
+        changes.add_events(events)
+        changes.save()
+        return new.effect, events
 
     queries = [(template, parameters) for template in (*sql.LOCK_NAME, sql.GET_STEP)]
-    return transact(session, queries, apply)
+    effect, events = transact(session, queries, apply)
+    for event in events:
+        log_event(event)
+    return effect
+
+
+def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | None) -> NewEvent:
+    """Return the event for a change of a step's row. It never includes the result."""
+    detail = f"step {step!r}, attempt {new.attempt}"
+    if caller is None:
+        decision = "it took effect" if new.state == "done" else "it may be called again"
+        name, epoch = old.lease.resource, old.lease.epoch
+        return NewEvent(name, epoch, worker_id(), "resolved", f"{detail}: {decision}")
+    kind: StepKind = "effect_done" if new.state == "done" else "effect_cleared"
+    if new.state == "open":
+        is_refused = old.effect is not None and old.effect.call_id == new.call_id
+        kind = "effect_unknown" if is_refused else "effect_started"
+    return caller.new_event(kind, detail)
 
 
 def _parse_step(name: str, row: Row) -> StepRecord:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
+from leasekit.events.model import NewEvent, StepKind
 from leasekit.lease.keeper import loss_error
 from leasekit.queue import transitions as job_transitions
 from leasekit.queue import values
@@ -27,6 +28,10 @@ class Caller(NamedTuple):
     owner: str
     epoch: int  # `held.epoch`
     is_job: bool
+
+    def new_event(self, kind: StepKind, detail: str) -> NewEvent:
+        """Return an event of this attempt."""
+        return NewEvent(self.name, self.epoch, self.owner, kind, detail)
 
 
 class Call(NamedTuple):

@@ -117,11 +117,13 @@ class StagedEdit(StagedFile):
     staging_kind = "edit"
     warn: Callable[[str], object] = logging.getLogger("leasekit").warning
     is_merge = False  # set by --end, where the user's own copy also has the changes
+    _is_replaced = False  # not so after publishing a copy that has no changes
     _lock_file: IO[bytes] | None = None  # protects the staging directory from pruning
     _reported_copy: Path | None = None  # already named in a Changed exception
 
     def stage(self, keeper: LeaseKeeper | None, *, check_work: Callable[[], None]) -> None:
         """Fence off the earlier holders of the file's lease, and copy the file."""
+        self._is_replaced = False
         self._reported_copy = None
         super().stage(keeper, check_work=check_work)
         self._lock_file = copies.lock_directory(self.staging_dir)
@@ -161,11 +163,16 @@ class StagedEdit(StagedFile):
                     changed.identical = True
                     copies.mark_redundant(self.path, self.file)
             raise changed
+        self._is_replaced = True
         if not os.path.exists(new):  # an exchange would have left the old file there
             self.warn(
                 f"published {self.file!r} with a plain rename because atomic exchange is "
                 "unavailable; a simultaneous write by a process without the lease could be lost"
             )
+
+    def published_name(self) -> str:
+        """Return the file's name if this edit has replaced the file, and otherwise nothing."""
+        return super().published_name() if self._is_replaced else ""
 
     def raise_if_fenced(self) -> None:
         """Do nothing: a newer holder never removes an edit's staging directory."""

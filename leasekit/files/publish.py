@@ -85,6 +85,10 @@ class StagedFile:
         """The path that the work writes to. It has the file name that the caller gave."""
         return Path(self.staging_dir, self._name)
 
+    def published_name(self) -> str:
+        """Return the file's name if this holder has replaced the file, and otherwise nothing."""
+        return self._name if self.published else ""
+
     def stage(self, keeper: LeaseKeeper | None, *, check_work: Callable[[], None]) -> None:
         """Create the staging directory, and fence off all earlier holders of the file.
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
 from leasekit.backends.base import Backend
+from leasekit.events.logger import get_logger
+from leasekit.events.model import describe_success
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.holder import Holder
 from leasekit.lease.keeper import LeaseKeeper
@@ -165,6 +168,7 @@ class LeasedBlock:
         self._holder = holder
         self._cancellation = cancellation
         self._limit_seconds = limit_seconds
+        self._created_at = time.monotonic()
 
     def stage_output(
         self, output: StagedFile, file_keeper: LeaseKeeper | None, cleanup: ExitStack
@@ -193,6 +197,14 @@ class LeasedBlock:
         if self._holder:
             self._holder.end()
 
+    def published_name(self) -> str:
+        """Return the name of the output file if it has been replaced, and otherwise nothing."""
+        return self.output.published_name() if self.output else ""
+
+    def describe_success(self) -> str:
+        """Return the detail of the event for a success."""
+        return describe_success(self.published_name(), time.monotonic() - self._created_at)
+
     def warn_if_discarded(self, error: BaseException, *, once: bool = False) -> None:
         """Log the work that is lost to an exception for which Python prints no traceback."""
         if not isinstance(error, (SystemExit, GeneratorExit)):
@@ -203,11 +215,7 @@ class LeasedBlock:
             consequence = "it was not recorded as done"
         else:
             return
-        import logging  # slow to import
-
-        logging.getLogger("leasekit").warning(
-            "%r ended with %r, so %s", self._name, error, consequence
-        )
+        get_logger().warning("%r ended with %r, so %s", self._name, error, consequence)
 
     def _check_may_publish(self) -> None:
         self._cancellation.raise_if_cancelled()

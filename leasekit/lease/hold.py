@@ -17,13 +17,17 @@ from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
 from leasekit.errors import Closed, Taken
+from leasekit.events.logger import log_event
+from leasekit.events.model import NewEvent
 from leasekit.lease.block import Held, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.durations import check_times, wait_seconds
+from leasekit.lease.ending import describe_failure
 from leasekit.lease.holder import Holder
 from leasekit.lease.keeper import LeaseKeeper, acquire, busy_timeout_seconds
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
+from leasekit.text import describe_exception
 from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
@@ -134,6 +138,7 @@ class Holding:
         tell: Optional callback that receives the exception that causes a wait. It is called at most
             once on entering and once on leaving.
         sleep: The function that sleeps between retries. It can raise an exception to end the wait.
+        describe_error: The function that describes an exception for the history.
         alarm: The class that notifies the block of a lost lease.
     """
 
@@ -155,6 +160,7 @@ class Holding:
         self.wait = wait
         self.tell: Callable[[Exception], None] | None = None
         self.sleep: Sleep = time.sleep
+        self.describe_error: Callable[[BaseException], str] = describe_exception
         self._backend = database  # None only for an `edit` without a database
         self._name = name
         self._once = once
@@ -177,6 +183,9 @@ class Holding:
             self._cleanup.callback(self._in_use.release)
             self._pid = os.getpid()
             self._is_finished = False
+            self._has_started = False
+            self._error: BaseException | None = None  # that ended the block, or prevented it
+            self._completion: NewEvent | None = None  # recorded with the completion of `once`
             self._has_reported_wait = False
             self._cancellation = self.alarm()
             holder, file_keeper = self._acquire_leases(wait_seconds)
@@ -184,8 +193,11 @@ class Holding:
             self._block = LeasedBlock(self._name, holder, self._cancellation, self._limit_seconds)
             if self.output:
                 self._block.stage_output(self.output, file_keeper, self._cleanup)
-            return self._block.start(self._cleanup)
+            held = self._block.start(self._cleanup)
+            self._has_started = True
+            return held
         except BaseException as error:
+            self._error = error
             with self._cleanup:
                 if isinstance(error, Exception) and is_transient(error):
                     error.args = (explain_error(error),)
@@ -205,6 +217,7 @@ class Holding:
         self._cleanup.callback(shared_session.close)
 
         keeper = self._wait_for_lease(session, self._name, retry)
+        self._cleanup.push(lambda kind, error, traceback: self._release_name(keeper, error))
         scheduler.add(keeper)
         holder = Holder(keeper, shared_session, "once" if self._once else "recurring")
         if self._once:
@@ -213,6 +226,7 @@ class Holding:
         if not self.output:
             return holder, None
         file_keeper = self._wait_for_lease(session, self.output.resource, retry)
+        self._cleanup.callback(file_keeper.release)
         scheduler.add(file_keeper)
         return holder, file_keeper
 
@@ -221,15 +235,31 @@ class Holding:
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
         while True:
             try:
-                keeper = retry.call(try_acquire)
+                return retry.call(try_acquire)
             except Taken as taken:
                 if retry.has_expired():
                     raise
                 self._report_wait(taken)
-            else:
-                self._cleanup.callback(keeper.release)
-                return keeper
             self.sleep(retry.next_delay())
+
+    def _release_name(self, keeper: LeaseKeeper, error_on_leaving: BaseException | None) -> None:
+        """Release the lease on the name, and record and log how the hold ended."""
+        ending = self._completion or self._describe_ending(keeper, error_on_leaving or self._error)
+        keeper.release(None if self._completion else ending)
+        log_event(ending)
+
+    def _describe_ending(self, keeper: LeaseKeeper, error: BaseException | None) -> NewEvent:
+        if error is None or self._is_finished:
+            return keeper.new_event("succeeded", self._block.describe_success())
+        kind, detail = describe_failure(
+            error,
+            self._cancellation.reason,
+            describe_error=self.describe_error,
+            has_started=self._has_started,
+            has_output=self.output is not None,
+            published=self._block.published_name() if self._has_started else "",
+        )
+        return keeper.new_event(kind, detail)
 
     def __exit__(
         self,
@@ -244,6 +274,7 @@ class Holding:
                     "a forked child cannot complete the block"
                 )
             return
+        self._error = error
         with self._cleanup:
             self._block.end()
             if error is None:
@@ -284,8 +315,11 @@ class Holding:
             if self._once:
                 self._retry_on_leaving(partial(_check_intents, keeper))
             self._retry_on_leaving(self.output.publish)
-        while self._once and not self._retry_on_leaving(partial(_complete, keeper)):
-            self._retry_on_leaving(keeper.confirm)  # the lease expired, for example in a slow sync
+        if self._once:
+            event = self._describe_ending(keeper, None)
+            while not self._retry_on_leaving(partial(_complete, keeper, event)):
+                self._retry_on_leaving(keeper.confirm)  # it expired, for example in a slow sync
+            self._completion = event
         self._is_finished = True
 
     def _retry_on_leaving(self, step: Callable[[], _Result]) -> _Result:
@@ -346,8 +380,8 @@ def _check_intents(keeper: LeaseKeeper) -> None:
             intents.raise_if_intent_is_open(session, keeper.lease.resource)
 
 
-def _complete(keeper: LeaseKeeper) -> bool:
-    """Record completion. Return False if the lease expired."""
+def _complete(keeper: LeaseKeeper, event: NewEvent) -> bool:
+    """Record completion with its event. Return False if the lease expired."""
     from leasekit.effects import intents
 
-    return keeper.complete(intents.complete_hold)
+    return keeper.complete(partial(intents.complete_hold, event=event))

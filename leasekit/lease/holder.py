@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import partial
 from typing import Literal, TypeVar
 
 from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
+from leasekit.events.model import StepKind
+from leasekit.events.recorder import report_rejection
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.lease.shared_session import SharedSession
 from leases import LeaseLost
@@ -63,6 +66,11 @@ class Holder:
         """Stop work whose lease is lost, so that it cannot be completed if it ignores `error`."""
         if not self.has_ended:  # otherwise, the outcome is already being recorded
             self.keeper.abandon(error)
+
+    async def report_rejection(self, kind: StepKind, detail: str, *, is_async: bool) -> None:
+        """Log a write that was rejected because the lease is lost, and try to record it."""
+        call_database = partial(self.call_database, is_async=is_async)
+        await report_rejection(self.keeper.new_event(kind, detail), call_database)
 
     async def call_database(
         self, operation: Callable[[Session], _Result], *, is_async: bool

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
-from datetime import datetime, timezone
+from functools import partial
 from typing import Final
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session, clock
-from leasekit.backends.retry import POLL_SECONDS, retry_briefly, retrying_tables
-from leasekit.errors import Cancelled, Done, Taken
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Session, clock
+from leasekit.backends.retry import retry_briefly
+from leasekit.errors import Cancelled
+from leasekit.events.logger import log_event
+from leasekit.events.model import EventKind, NewEvent
+from leasekit.lease import grants
 from leasekit.lease.cancellation import Cancellation
-from leases import Lease, LeaseLost, LeaseRow, Leases, SinkRow, take_over
+from leases import Lease, LeaseLost, LeaseRow, Leases, SinkRow
 
 CANCEL_OWNER: Final = "leases cancel"  # lets a holder distinguish a cancellation from a takeover
 DEFAULT_RESULT: Final = "done"  # recorded for work that wrote no value to the sink
@@ -66,6 +68,10 @@ class LeaseKeeper:
             if self._is_stopped:
                 raise self.describe_end()
             self._confirm(session.leases)
+
+    def new_event(self, kind: EventKind, detail: str) -> NewEvent:
+        """Return an event of the attempt that holds this lease."""
+        return NewEvent(self.lease.resource, self.initial_epoch, self.lease.owner, kind, detail)
 
     def describe_end(self) -> LeaseLost:
         """Return the exception for a use of the lease after its work has ended."""
@@ -151,18 +157,18 @@ class LeaseKeeper:
         with self._reclaim_lock:
             return self.lease
 
-    def release(self) -> None:
-        """Release the lease. If the database fails, the lease expires instead."""
+    def release(self, ending: NewEvent | None = None) -> None:
+        """Release the lease and record `ending`. If the database fails, the lease expires."""
         self.stop_renewal()
         if self._is_released or self.cancellation.is_database_unavailable:
             return
         self._is_released = True
         with suppress(Exception):
-            retry_briefly(self._release, self.busy_timeout_seconds)
+            retry_briefly(partial(self._release, ending), self.busy_timeout_seconds)
 
-    def _release(self) -> None:
+    def _release(self, ending: NewEvent | None) -> None:
         with self.usable_session() as session:
-            session.leases.release(self.lease, now=clock())
+            grants.release(session, self.lease, ending)
 
     def usable_session(self) -> AbstractContextManager[Session]:
         """Return the keeper's session, or a temporary one if the caller cannot use it."""
@@ -174,14 +180,15 @@ class LeaseKeeper:
 def acquire(
     session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
 ) -> LeaseKeeper:
-    """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed."""
-    table, sink = retrying_tables(session)
-    while not (lease := take_over(table, sink, resource, worker_id(), now=clock(), ttl=ttl_ms)):
-        if row := table.get(resource):  # unless it was deleted just after the refusal
-            if row.result is not None:
-                raise Done(resource, row.result)
-            raise Taken(resource, row.owner, _to_datetime(row.deadline))
-        time.sleep(POLL_SECONDS)
+    """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed.
+
+    The history records the claim, unless it is that of an output file.
+    """
+    is_recorded = not resource.startswith(FILE_SCHEME)
+    claim = partial(grants.claim, session, resource, worker_id(), ttl_ms, is_recorded=is_recorded)
+    lease, event = retry_briefly(claim, session.busy_timeout_seconds)
+    if is_recorded:
+        log_event(event)
     return LeaseKeeper(session, lease, ttl_ms, cancellation)
 
 
@@ -214,10 +221,3 @@ def worker_id() -> str:
     # Importing `socket` for gethostname() would take longer than importing this whole package.
     host = os.uname().nodename if os.name == "posix" else os.environ.get("COMPUTERNAME", "")
     return f"{host}:{os.getpid()}"
-
-
-def _to_datetime(deadline_ms: int) -> datetime:
-    try:
-        return datetime.fromtimestamp(deadline_ms / 1000, timezone.utc).astimezone()
-    except (OverflowError, ValueError, OSError):  # a low-level caller used other ticks
-        return datetime.max.replace(tzinfo=timezone.utc)

@@ -4,23 +4,27 @@ from __future__ import annotations
 
 import math
 import os
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, clock
-from leasekit.backends.retry import retry_briefly
+from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.effects.intents import list_open_intents
 from leasekit.effects.store import check_step_name, resolve_step
 from leasekit.errors import Done
+from leasekit.events.logger import log_event
+from leasekit.events.recorder import prune_expired
 from leasekit.lease.keeper import CANCEL_OWNER
 from leasekit.queue import transitions, values
+from leasekit.queue.events import Describe, describe_cancel, describe_retry
 from leasekit.queue.names import check_job_name, check_queue_name
 from leasekit.queue.outcomes import JobResult
 from leasekit.queue.schema import DEFAULT_QUEUE
 from leasekit.queue.store import JobOptions, JobStore
+from leasekit.queue.transitions import JobRecord, Transition
 from leases import LARGEST, check_int, check_name, to_seconds
 
 MAX_PRIORITY: Final = 2**31 - 1
@@ -114,7 +118,7 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
     check_name("name", name)
     backend = locate_existing(db)
     with _open_store(backend) as store:
-        job = retry_briefly(partial(store.update, name, transitions.cancel))
+        job = _update(store, name, transitions.cancel, describe_cancel)
         if job is None:
             retry_briefly(partial(_revoke_lease, store, name))
             return
@@ -166,7 +170,7 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
         requeued = list(names) or retry_briefly(store.list_given_up)
         for name in requeued:
             check_name("name", name)
-            job = retry_briefly(partial(store.update, name, transitions.retry))
+            job = _update(store, name, transitions.retry, describe_retry)
             if job is None:
                 raise ValueError(f"{name!r} is not in the queue")
             if job.state == "done":
@@ -236,10 +240,11 @@ def forget(
     """Remove the records of finished work, so that its names can be used again.
 
     This removes each job with its payload, result and effects and, if the name is done, clears its
-    completion and its value in the sink. Output files are not affected. The name's epoch and fence
-    stay in the database, so that no epoch is granted twice. It gets new operation IDs, so the next
-    run repeats the steps of `Held.effect` and `leasekit.sql.record_once`. The names are processed
-    in order, so after an exception the earlier ones remain forgotten.
+    completion and its value in the sink. Output files and the history are not affected. The
+    name's epoch and fence stay in the database, so that no epoch is granted twice. It gets new
+    operation IDs, so the next run repeats the steps of `Held.effect` and
+    `leasekit.sql.record_once`. The names are processed in order, so after an exception the earlier
+    ones remain forgotten.
 
     Args:
         *names: Names that are done, given up or cancelled.
@@ -268,9 +273,10 @@ def forget(
                 if retry_briefly(partial(list_open_intents, store.session, name)):
                     raise _unresolved_error("forget", name)
                 raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
-        if before is None:
-            return len(names)
-        return len(names) + _forget_completed(store, before)
+        count = len(names) if before is None else len(names) + _forget_completed(store, before)
+        with suppress(*DATABASE_ERRORS):  # the names are forgotten, and workers prune too
+            prune_expired(store.session)
+    return count
 
 
 def _forget_completed(store: JobStore, age_seconds: float) -> int:
@@ -286,6 +292,15 @@ def _forget_completed(store: JobStore, age_seconds: float) -> int:
         count += len(page)
         last_name = page[-1]
     return count
+
+
+def _update(
+    store: JobStore, name: str, transition: Transition, describe: Describe
+) -> JobRecord | None:
+    job, events = retry_briefly(partial(store.update, name, transition, describe))
+    for event in events:
+        log_event(event)
+    return job
 
 
 def _open_store(backend: Backend) -> closing[JobStore]:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from enum import Enum, auto
 from functools import partial
 from typing import Final
 
 from leasekit.backends.base import clock
-from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient, retry_briefly
+from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.effects.intents import raise_if_intent_is_open
 from leasekit.errors import Taken
+from leasekit.events.model import EndingKind, NewEvent
 from leasekit.lease.block import Held, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.holder import Holder
@@ -20,6 +22,7 @@ from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.queue import transitions, values
+from leasekit.queue.events import Ending
 from leasekit.queue.names import quoted
 from leasekit.queue.outcomes import (
     NO_RESULT,
@@ -57,6 +60,8 @@ class Attempt:
     Attributes:
         held: What the handler receives.
         outcome: How the handler ended, or None until then.
+        failure_note: Text to append to the reason if the attempt fails.
+        events: What the history has recorded about its end, unless it succeeded.
     """
 
     held: Held
@@ -73,6 +78,8 @@ class Attempt:
         self.name = claim.job.name
         self.state = AttemptState.RUNNING
         self.outcome: HandlerOutcome | None = None
+        self.failure_note = ""
+        self.events: Sequence[NewEvent] = ()
         self._is_interrupted = False
         self._claim = claim
         self._settings = settings
@@ -164,10 +171,9 @@ class Attempt:
                 self._cancellation.lost.set()  # for any thread that the handler has left running
                 if cause:
                     self._block.warn_if_discarded(cause)
-                lease = self._keeper.stop_renewal()
-                requeue = partial(self._store.update_attempt, lease, transitions.requeue)
+                briefly = RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
                 with suppress(*DATABASE_ERRORS):  # the lease expires instead
-                    retry_briefly(requeue, self._settings.busy_timeout_seconds)
+                    self._end(transitions.requeue, "requeued", "the worker stopped", briefly)
 
     def abandon(self) -> None:
         """Clean up without releasing the job, whose handler may be running. Its lease expires."""
@@ -179,7 +185,9 @@ class Attempt:
         """Stop renewal, and return what the store needs to record the completion."""
         result = self.outcome if isinstance(self.outcome, JobResult) else NO_RESULT
         lease = self._keeper.stop_renewal()
-        return Success(self._claim.job, lease, result, self._settings.max_attempts)
+        detail, published = self._block.describe_success(), self._block.published_name()
+        max_attempts = self._settings.max_attempts
+        return Success(self._claim.job, lease, result, max_attempts, detail, published)
 
     def describe_refusal(self, job: JobRecord | None) -> AttemptOutcome:
         """Return the outcome of a success that did not complete the job, as it is stored now."""
@@ -223,7 +231,11 @@ class Attempt:
         # `cancel` removes the stored directory, which is the wrong one if the file is a symlink.
         if output.staging_dir != os.path.realpath(stored_dir):
             lease = self._keeper.lease
-            job = self._update(lambda job, now: job._replace(staging_dir=output.staging_dir))
+
+            def set_staging_dir(job: JobRecord, now: int) -> JobRecord:
+                return job._replace(staging_dir=output.staging_dir)
+
+            job, _ = self._retry.call(partial(self._store.update_attempt, lease, set_staging_dir))
             if job is None or not job.is_held_by(lease):
                 raise loss_error(lease, job.lease if job else None)
 
@@ -242,7 +254,8 @@ class Attempt:
     def _record_skip(self) -> AttemptOutcome:
         reason = "it is a directory that contains other jobs"
         outcome = AttemptOutcome(OutcomeKind.SKIPPED, f"{quoted(self.name)} was skipped: {reason}")
-        return self._record_unless_lost(partial(transitions.skip, reason=reason), outcome)
+        job = self._end(partial(transitions.skip, reason=reason), "skipped", reason)
+        return self._unless_lost(job, outcome)
 
     def _record_setup_error(self, error: Exception) -> AttemptOutcome:
         """Record an attempt whose handler never ran. Raise `error` if it is unexpected."""
@@ -250,15 +263,16 @@ class Attempt:
         # In an outage, recording this waits for its end. If only the file's row is locked, the
         # delay lets the jobs behind this one run.
         if isinstance(error, (Taken, LeaseLost)) or is_transient(error):
-            return self._record_unless_lost(requeue_later, AttemptOutcome(OutcomeKind.REQUEUED))
+            job = self._end(requeue_later, "requeued", f"cannot start yet: {error}")
+            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED))
         if isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
-            self._stop_and_update(requeue_later)
             reason = Failure.from_exception(error).storable_reason()
+            self._end(requeue_later, "requeued", f"cannot set up the output: {reason}")
             message = f"cannot set up the output of {quoted(self.name)}: {reason}"
             return AttemptOutcome(OutcomeKind.SETUP_FAILED, message, error)
         if isinstance(error, (OSError, ValueError)):
             reason = Failure(str(error)).storable_reason()
-            job = self._stop_and_update(partial(transitions.reject, reason=reason))
+            job = self._end(partial(transitions.reject, reason=reason), "failed", reason)
             return self._describe_failure(job, reason, error)
         self._keeper.stop_renewal()
         raise error
@@ -270,20 +284,18 @@ class Attempt:
         if cause is None and failure.error is self._holder.outage:
             cause = self._holder.outage
         if cause and is_transient(cause):
-            self._stop_and_update(transitions.requeue)
+            self._end(transitions.requeue, "requeued", f"stopped by a database outage: {cause}")
             message = f"{name} was stopped by a database outage and will be retried: {cause}"
             return AttemptOutcome(OutcomeKind.REQUEUED, message)
         if self._has_lost_output():
             message = f"lost the lease on the output file of {name}; job requeued"
-            return self._record_unless_lost(
-                transitions.requeue, AttemptOutcome(OutcomeKind.REQUEUED, message)
-            )
+            job = self._end(transitions.requeue, "requeued", "lost the lease on the output file")
+            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
 
-        reason = failure.storable_reason()
-        max_attempts = self._settings.max_attempts
-        job = self._stop_and_update(
-            partial(transitions.fail, reason=reason, max_attempts=max_attempts)
-        )
+        reason = Failure(failure.reason + self.failure_note).storable_reason()
+        fail = partial(transitions.fail, reason=reason, max_attempts=self._settings.max_attempts)
+        has_timed_out = isinstance(self._cancellation.reason, TimeoutError)
+        job = self._end(fail, "timed_out" if has_timed_out else "failed", reason)
         return self._describe_failure(job, reason, failure.error)
 
     def _describe_failure(
@@ -307,22 +319,26 @@ class Attempt:
         except OSError:  # the output's directory was removed, which fails only this attempt
             return False
 
-    def _record_unless_lost(
-        self, transition: Transition, outcome: AttemptOutcome
-    ) -> AttemptOutcome:
-        """Apply a final transition. Return `outcome`, or LOST if the attempt was superseded."""
-        job = self._stop_and_update(transition)
+    def _unless_lost(self, job: JobRecord | None, outcome: AttemptOutcome) -> AttemptOutcome:
+        """Return `outcome`, or LOST if the stored job shows that the attempt was superseded."""
         if job is None or not job.is_held_by(self._keeper.lease):
             return lost_outcome(self.name, job)
         return outcome
 
-    def _stop_and_update(self, transition: Transition) -> JobRecord | None:
-        """Stop renewal, which could claim a released lease again, and apply a final transition."""
-        self._keeper.stop_renewal()
-        return self._update(transition)
-
-    def _update(self, transition: Transition) -> JobRecord | None:
-        return self._retry.call(partial(self._store.update_attempt, self._keeper.lease, transition))
+    def _end(
+        self,
+        transition: Transition,
+        kind: EndingKind,
+        detail: str,
+        retry: RetryPolicy | None = None,
+    ) -> JobRecord | None:
+        """Apply a final transition with its event, and return the job as it is stored now."""
+        lease = self._keeper.stop_renewal()  # which could claim a released lease again
+        has_output = self._settings.output_pattern is not None
+        ending = Ending(self._claim.job, lease, kind, detail, has_output)
+        update = partial(self._store.update_attempt, lease, transition, ending.describe)
+        job, self.events = (retry or self._retry).call(update)
+        return job
 
 
 def lost_outcome(name: str, job: JobRecord | None) -> AttemptOutcome:

@@ -5,9 +5,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from leasekit.backends.passwords import redact
-
-MAX_REASON_LENGTH: Final = 4000  # characters
+from leasekit.text import describe_exception, storable_text
 
 
 class Failure(NamedTuple):
@@ -23,9 +21,7 @@ class Failure(NamedTuple):
         # A timeout with a message is usually `limit`, for which a traceback says nothing.
         if isinstance(error, TimeoutError) and error.args:
             return cls(str(error))
-        from traceback import format_exception_only  # slow to import; survives a broken __str__
-
-        return cls(" ".join("".join(format_exception_only(error)).split()), error)
+        return cls(describe_exception(error), error)
 
     def storable_reason(self) -> str:
         """Return the reason in the form in which it is stored."""
@@ -49,14 +45,6 @@ class Unfinished(NamedTuple):
 
 
 HandlerOutcome = JobResult | Failure | Unfinished
-
-
-def storable_text(reason: str) -> str:
-    """Return a message without passwords, of bounded length, and valid in any database."""
-    text = redact(reason[: 2 * MAX_REASON_LENGTH])  # first, or the cut could split a URL
-    if len(text) > MAX_REASON_LENGTH:
-        text = f"{text[:MAX_REASON_LENGTH]}... (truncated)"
-    return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()
 
 
 class OutcomeKind(Enum):

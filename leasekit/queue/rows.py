@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from leasekit.backends.base import Query, Row, Session, Transaction, Values
+from leasekit.backends.base import MAX_CONFLICTS, Query, Row, Session, Transaction, Values
 from leasekit.errors import TransactionConflict
+from leasekit.events.model import ENDING_KINDS, NewEvent
+from leasekit.events.recorder import Recorder
 from leasekit.queue import schema, sql
 from leasekit.queue.outcomes import NO_RESULT, JobResult
 from leasekit.queue.transitions import JobRecord
 from leases import LeaseRow, SinkRow
 
-MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 _JOB_QUERIES: Final = sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK, sql.GET_OPEN_INTENT
 
 _Result = TypeVar("_Result")
@@ -77,9 +78,12 @@ def parse_lease_and_sink(name: str, row: Row) -> tuple[LeaseRow, SinkRow]:
 class Changes:
     """Collects compare-and-swap updates, so that each statement runs once for a batch of jobs."""
 
-    def __init__(self, transaction: Transaction) -> None:
+    def __init__(self, transaction: Transaction, recorder: Recorder) -> None:
         self.now = transaction.now
         self._transaction = transaction
+        self._recorder = recorder
+        self._endings: list[NewEvent] = []  # that an earlier commit may have recorded
+        self._events: list[NewEvent] = []
         self._jobs: list[Values] = []
         self._attempts: list[Values] = []
         self._intents: list[Values] = []
@@ -116,6 +120,12 @@ class Changes:
         """Update or insert a row of the lease table."""
         self._leases.append((*new, old.epoch, old.deadline))
 
+    def add_events(self, events: Iterable[NewEvent], *, may_repeat: bool = False) -> None:
+        """Record events. With `may_repeat`, skip the end of an attempt that already has one."""
+        for event in events:
+            is_checked = may_repeat and event.kind in ENDING_KINDS
+            (self._endings if is_checked else self._events).append(event)
+
     def save(self) -> None:
         """Add the updates to the transaction, which fails if any row has changed."""
         for update, rows in (
@@ -127,3 +137,6 @@ class Changes:
         ):
             if rows:
                 self._transaction.update_rows(update, rows)
+        for event in self._endings:
+            self._recorder.add_ending(self._transaction, event)
+        self._recorder.add(self._transaction, self._events)

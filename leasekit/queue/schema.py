@@ -32,6 +32,7 @@ from leasekit.backends.base import (
     Row,
     Session,
     Snapshot,
+    copy_grants,
 )
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.errors import SchemaTooNew
@@ -145,18 +146,6 @@ INSERT INTO leases_installation VALUES (1, {id}) ON CONFLICT (only_row) DO NOTHI
 _REQUIRE_OWNER: Final = "COMMENT ON TABLE leases_schema IS 'The version of the job queue'"
 # A role that could use or dump the queue before a migration needs no further GRANT.
 _GRANT_VERSION_2: Final = "GRANT SELECT ON leases_schema, leases_job TO PUBLIC"
-_COPY_GRANTS: Final = """
-DO $$ DECLARE item record; BEGIN
-    FOR item IN
-        SELECT privilege_type, grantee
-        FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
-        WHERE oid = 'leases_queue'::regclass
-    LOOP
-        EXECUTE 'GRANT ' || item.privilege_type || ' ON {} TO '
-            || CASE item.grantee WHEN 0 THEN 'PUBLIC' ELSE item.grantee::regrole::text END;
-    END LOOP;
-END $$
-"""
 
 _OLD_QUEUE_AS_NEW: Final = f"""(
 SELECT {_OLD_COLUMNS}, '{DEFAULT_QUEUE}' AS queue, 0 AS priority, 0 AS ready_at,
@@ -207,7 +196,7 @@ def _list_statements(tables: Collection[str], *, is_server: bool) -> list[str]:
         new_tables += "leases_installation", GENERATION_TABLE
     statements += _ADD_VERSION_4
     if is_server:
-        statements.append(_COPY_GRANTS.format(", ".join(new_tables)))
+        statements.append(copy_grants(QUEUE_TABLE, new_tables))
     return statements
 
 

@@ -10,6 +10,8 @@ rewrites for a database that has not been migrated.
 from typing import Final
 
 from leasekit.backends.base import RowUpdate
+from leasekit.events.model import NO_EPOCH
+from leasekit.events.sql import INSERT_EVENT
 from leasekit.queue.schema import EFFECT_TABLE, VERSION
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
@@ -193,9 +195,10 @@ AND deadline BETWEEN {earliest} AND {latest} ORDER BY resource LIMIT 10000
 # The first statement alone decides which names are finished, and gives them the new `generation`.
 # On PostgreSQL each statement has its own snapshot, so the others could decide differently. The
 # epoch and the fence remain, so that no epoch is granted twice.
-_IS_FORGOTTEN: Final = """
-IN (SELECT name FROM leases_generation WHERE name {in_names} AND generation = {generation})
-"""
+_FROM_FORGOTTEN: Final = (
+    "FROM leases_generation WHERE name {in_names} AND generation = {generation}"
+)
+_IS_FORGOTTEN: Final = f"IN (SELECT name {_FROM_FORGOTTEN})"
 FORGET: Final = (
     f"""
 INSERT INTO leases_generation SELECT {{each_name}}, {{generation}} {{from_names}}
@@ -224,6 +227,10 @@ UPDATE leases_effect SET state = 'forgotten', result_error = NULL, result = NULL
 WHERE name {_IS_FORGOTTEN}
 """,
 )
+LIST_FORGOTTEN: Final = f"SELECT name {_FROM_FORGOTTEN}"
+RECORD_FORGOTTEN: Final = f"""
+{INSERT_EVENT} SELECT {{now}}, name, {NO_EPOCH}, {{worker}}, 'forgotten', '' {_FROM_FORGOTTEN}
+"""
 
 # ---- Operation IDs. A name that was never forgotten has the empty generation.
 
@@ -274,10 +281,12 @@ COMPLETE_LEASE: Final = "UPDATE lease SET result = {result} WHERE resource = {na
 # ---- `status`. The parameter `queue` is NULL to select all queues.
 
 _IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"
-COUNT_DONE: Final = f"SELECT count(*) FROM leases_queue AS job WHERE state = 'done' AND {_IN_QUEUE}"
+COUNT_DONE: Final = f"""
+SELECT queue, count(*) FROM leases_queue AS job WHERE state = 'done' AND {_IN_QUEUE} GROUP BY queue
+"""
 _JOB_STATUS: Final = f"""
 SELECT name, state, attempts, due, job.owner, reason, queue, priority,
-    lease.owner, deadline, lease.result IS NOT NULL
+    lease.owner, deadline, lease.result IS NOT NULL, ready_at
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {_IN_QUEUE}
 """
 _IN_ORDER: Final = """
@@ -290,7 +299,8 @@ STATUS_OF_JOBS_NOT_DONE: Final = (
 )
 # The same columns for any lease, whether or not its name is a job.
 _LEASE_STATUS: Final = """
-SELECT resource, 'held', 0, 0, NULL, NULL, NULL, 0, owner, deadline, result IS NOT NULL FROM lease
+SELECT resource, 'held', 0, 0, NULL, NULL, NULL, 0, owner, deadline, result IS NOT NULL, 0
+FROM lease
 """
 STATUS_OF_LEASE: Final = (
     _LEASE_STATUS + "WHERE resource = {name} AND (deadline > {now} OR result IS NOT NULL)"
@@ -300,7 +310,7 @@ STATUS_OF_HELD_LEASES: Final = (
 )
 # A name with an open intent. The row applies only if the name is neither a job nor held.
 _UNKNOWN_HOLD_STATUS: Final = f"""
-SELECT resource, 'unknown', 0, 0, NULL, NULL, NULL, 0, NULL, 0, result IS NOT NULL FROM lease
+SELECT resource, 'unknown', 0, 0, NULL, NULL, NULL, 0, NULL, 0, result IS NOT NULL, 0 FROM lease
 WHERE resource IN (SELECT intent.name {_FROM_OPEN_INTENTS})
 """
 STATUS_OF_UNKNOWN_HOLD: Final = _UNKNOWN_HOLD_STATUS + "AND resource = {name}"

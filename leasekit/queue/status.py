@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import os
+from collections.abc import Sequence
 from functools import partial
 from itertools import chain
 from typing import Final, NamedTuple
@@ -69,12 +71,16 @@ class Job(_JobFields):
             `None` if there is neither.
         queue: Name of the job's queue, or `None` if the name is not a job.
         priority: The job's priority. 0 if the name is not a job.
+        due_seconds: For how long a worker could have taken the job: the seconds since it was added,
+            its delay ended or its lease expired. 0 if it is not due, or is running. `math.inf` if
+            a release before 0.12.0 added it, and did not store that time.
         effects: An `UnknownEffect` for each step that keeps the name from finishing. It is empty
             while the name is running or held, because a call may still be in progress.
     """
 
     queue: str | None = None
     priority: int = 0
+    due_seconds: float = 0.0
     effects: tuple[UnknownEffect, ...] = ()
 
 
@@ -91,6 +97,21 @@ class Status(NamedTuple):
 
     counts: dict[str, int]
     jobs: list[Job]
+
+
+class Report(NamedTuple):
+    """What `Status` and the metrics are derived from."""
+
+    jobs: list[Job]  # can include some that are done, even if they were not requested
+    unlisted_done: dict[str, int]  # the number of other jobs that are done, by queue
+
+    def to_status(self, *, list_done: bool) -> Status:
+        """Count the jobs."""
+        counts = dict.fromkeys(STATES, 0)
+        counts["done"] = sum(self.unlisted_done.values())
+        for job in self.jobs:
+            counts[job.state] = counts.get(job.state, 0) + 1
+        return Status(counts, [job for job in self.jobs if list_done or job.state != "done"])
 
 
 def status(
@@ -116,18 +137,26 @@ def status(
     Raises:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
+    list_done = done or bool(names)
+    return read_report(names, queue, db, list_done=list_done).to_status(list_done=list_done)
+
+
+def read_report(
+    names: Sequence[str], queue: str | None, db: str | os.PathLike[str] | None, *, list_done: bool
+) -> Report:
+    """Read one snapshot. `status` describes the arguments."""
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
     distinct_names = tuple(dict.fromkeys(names))
-    read = partial(_read_status, backend, distinct_names, queue, list_done=done or bool(names))
+    read = partial(_read_snapshot, backend, distinct_names, queue, list_done=list_done)
     with backend.keep_connected():
         return retry_briefly(partial(schema.read_any_version, backend, read))
 
 
-def _read_status(
+def _read_snapshot(
     backend: Backend, names: tuple[str, ...], queue: str | None, version: int, *, list_done: bool
-) -> Status:
+) -> Report:
     def select(one: str, every: str) -> list[Query]:
         return [(one, {"name": name, "queue": queue}) for name in names] or [
             (every, {"queue": queue})
@@ -153,9 +182,7 @@ def _read_status(
         *((schema.for_version(template, version), values) for template, values in queries)
     )
 
-    counts = dict.fromkeys(STATES, 0)
-    if must_count_done:
-        counts["done"] = results.pop()[0][0]
+    unlisted_done: dict[str, int] = dict(results.pop()) if must_count_done else {}
     effects: dict[str, list[UnknownEffect]] = {}
     for _ in intent_queries:
         for name, *fields in results.pop():
@@ -166,16 +193,17 @@ def _read_status(
         # A running job is also among the leases, and so is its output file.
         if job.name not in jobs and not job.name.startswith(FILE_SCHEME):
             jobs[job.name] = job
-            counts[job.state] = counts.get(job.state, 0) + 1
             if job.name in effects and job.state not in ("running", "held"):
                 job.effects = tuple(effects[job.name])
-    return Status(counts, [job for job in jobs.values() if list_done or job.state != "done"])
+    return Report(list(jobs.values()), unlisted_done)
 
 
 def _describe_job(row: Row, now: int) -> Job:
     """Derive the state that users see from the stored state and the lease."""
-    name, state, attempts, due, worker, reason, queue, priority, owner, deadline, is_done = row
+    name, state, attempts, due, worker, reason, queue, priority, owner, deadline = row[:10]
+    is_done, ready_at = row[10:]
     until = None
+    due_seconds = 0.0
     if is_done:
         state = "done"
     elif state == "open":
@@ -185,9 +213,11 @@ def _describe_job(row: Row, now: int) -> Job:
             state, until = "waiting", due
         else:
             state = "free again" if attempts else "waiting"
+            due_since = max(due or ready_at, deadline or 0)
+            due_seconds = max(0, now - due_since) / 1000 if due_since else math.inf
     elif state == "held":
         worker, until = owner, deadline
     seconds = None if until is None else (until - now) / 1000
     job = Job(name, state, worker, attempts, seconds, reason)
-    job.queue, job.priority = queue, priority
+    job.queue, job.priority, job.due_seconds = queue, priority, due_seconds
     return job

@@ -8,7 +8,12 @@ from typing import NamedTuple
 
 from leasekit.backends.base import BulkChange, Parameters, Query, Row, Session, Transaction, clock
 from leasekit.errors import JobConflict, TransactionConflict
+from leasekit.events.logger import log_event
+from leasekit.events.model import NO_EPOCH, NewEvent
+from leasekit.events.recorder import recorder_for
+from leasekit.lease.keeper import worker_id
 from leasekit.queue import schema, sql, transitions, values
+from leasekit.queue.events import Describe, Ending, cancel_event, claim_event, final_event
 from leasekit.queue.outcomes import NO_RESULT, JobResult
 from leasekit.queue.rows import Changes, job_queries, join_jobs, parse_job, transact
 from leasekit.queue.transitions import JobRecord, Transition
@@ -30,7 +35,7 @@ class Claim(NamedTuple):
     job: JobRecord  # as the claim stored it
     lease: Lease  # with a deadline by this machine's clock
     payload: str | None
-    previous_worker: str | None  # set if the job was taken over from an unfinished attempt
+    event: NewEvent  # "started" or "taken_over"
 
 
 class ClaimRequest(NamedTuple):
@@ -51,6 +56,8 @@ class Success(NamedTuple):
     lease: Lease  # its last lease, whose epoch may have risen since
     result: JobResult
     max_attempts: int  # applies if an open intent turns the success into a failure
+    detail: str = ""  # of its event
+    published: str = ""  # the name of its output file, if it has one
 
 
 class Completion(NamedTuple):
@@ -59,6 +66,14 @@ class Completion(NamedTuple):
     job: JobRecord | None  # as it is stored now
     is_recorded: bool  # False if the attempt was superseded, or the job has an open intent
     was_given_up: bool  # while the attempt was stalled
+    events: Sequence[NewEvent]  # the end of the attempt, followed by any that ends the job
+
+
+class JobUpdate(NamedTuple):
+    """The result of `JobStore.update`."""
+
+    job: JobRecord | None  # as it is stored now; None if the name is not a job
+    events: Sequence[NewEvent]
 
 
 class QueueStep(NamedTuple):
@@ -88,6 +103,7 @@ class JobStore:
         self._excluded_count = 0  # of the jobs that the previous step found
         try:
             schema.migrate(session)
+            self._recorder = recorder_for(session)
         except BaseException:
             session.close()
             raise
@@ -141,7 +157,7 @@ class JobStore:
         """Complete `jobs`, and claim from those that the transaction's first query has locked."""
         self.pending = None  # from a transaction that ended in a conflict
         candidates = [(parse_job(row[4:]), row[3]) for row in sorted(transaction.results[0])]
-        changes = Changes(transaction)
+        changes = Changes(transaction, self._recorder)
         completions = _complete(changes, successes, jobs)
 
         if any(job.due for job, _ in candidates):
@@ -178,7 +194,8 @@ class JobStore:
         """Undo the pending step's claims if it was committed, and return the jobs it gave up."""
         step = self._recover_pending() or QueueStep(())
         for claim in step.claims:
-            self.update_attempt(claim.lease, transitions.requeue)
+            ending = Ending(claim.job, claim.lease, "requeued", "the worker did not start it")
+            self.update_attempt(claim.lease, transitions.requeue, ending.describe)
         self.pending = None
         return step.given_up
 
@@ -186,7 +203,7 @@ class JobStore:
         """Record successful attempts without claiming other jobs. The call is idempotent."""
 
         def apply(transaction: Transaction) -> list[Completion]:
-            changes = Changes(transaction)
+            changes = Changes(transaction, self._recorder)
             jobs = join_jobs(transaction.results)
             completions = _complete(changes, successes, jobs)
             changes.save()
@@ -194,22 +211,27 @@ class JobStore:
 
         return transact(self.session, _queries_for(successes), apply) if successes else []
 
-    def update(self, name: str, transition: Transition) -> JobRecord | None:
-        """Apply a transition. Return the stored job, or None if `name` is not a job."""
+    def update(
+        self, name: str, transition: Transition, describe: Describe | None = None
+    ) -> JobUpdate:
+        """Apply a transition, and record the events that `describe` returns for it."""
 
-        def apply(transaction: Transaction) -> JobRecord | None:
+        def apply(transaction: Transaction) -> JobUpdate:
             (old,) = join_jobs(transaction.results)
-            if old is None:
-                return None
-            new = transition(old, transaction.now)
-            changes = Changes(transaction)
-            changes.replace_job(old, new)
+            new = old and transition(old, transaction.now)
+            events = describe(old, new) if describe else []
+            changes = Changes(transaction, self._recorder)
+            if old and new:
+                changes.replace_job(old, new)
+            changes.add_events(events, may_repeat=True)
             changes.save()
-            return new
+            return JobUpdate(new, events)
 
         return transact(self.session, job_queries(name), apply)
 
-    def update_attempt(self, lease: Lease, transition: Transition) -> JobRecord | None:
+    def update_attempt(
+        self, lease: Lease, transition: Transition, describe: Describe | None = None
+    ) -> JobUpdate:
         """Like `update`, but apply the transition only if the attempt with `lease` is running."""
 
         def if_running(job: JobRecord, now: int) -> JobRecord:
@@ -217,32 +239,37 @@ class JobStore:
                 return transitions.requeue(job, now)
             return transition(job, now) if job.is_running_under(lease) else job
 
-        return self.update(lease.resource, if_running)
+        return self.update(lease.resource, if_running, describe)
 
     def find(self, name: str) -> JobRecord | None:
         """Return a job, after waiting for any transaction that is changing it."""
-        return self.update(name, lambda job, now: job)
+        return self.update(name, lambda job, now: job).job
 
     def revoke_lease(self, name: str) -> LeaseRow | None:
         """Fence off the holder of a name that is not a job. Return the stored lease row, if any."""
 
-        def apply(transaction: Transaction) -> LeaseRow | None:
+        def apply(transaction: Transaction) -> tuple[LeaseRow | None, NewEvent | None]:
             _, lease_rows, sink_rows, _ = transaction.results
             if not lease_rows:
-                return None
+                return None, None
             lease = LeaseRow(name, *lease_rows[0])
             # An expired lease is revoked too, because its holder may only be paused.
             if lease.result is not None or lease.deadline == 0:
-                return lease
+                return lease, None
             sink = SinkRow(name, *sink_rows[0]) if sink_rows else SinkRow(name, 0, 0, 0, None)
             new_lease, new_sink = transitions.revoke(lease, sink)
-            changes = Changes(transaction)
+            changes = Changes(transaction, self._recorder)
             changes.replace_sink(sink, new_sink)
             changes.replace_lease(lease, new_lease)
+            event = cancel_event(lease)
+            changes.add_events([event])
             changes.save()
-            return new_lease
+            return new_lease, event
 
-        return transact(self.session, job_queries(name), apply)
+        stored, event = transact(self.session, job_queries(name), apply)
+        if event:
+            log_event(event)
+        return stored
 
     def add(self, names: Sequence[str], options: JobOptions) -> int:
         """Add jobs, and return how many are new. Raise JobConflict if an existing one differs."""
@@ -254,8 +281,21 @@ class JobStore:
 
     def forget(self, names: Sequence[str]) -> bool:
         """Remove the records of the finished names, and return whether there were any."""
-        change = BulkChange(names, sql.FORGET, {"generation": schema.random_id()})
-        return any(self.session.execute_for_names(change))
+        forgotten = list(names)
+
+        def select_forgotten(rows: Iterable[Row]) -> None:
+            forgotten[:] = (name for (name,) in rows)
+
+        worker = worker_id()
+        statements = (
+            [*sql.FORGET, sql.RECORD_FORGOTTEN] if self._recorder.is_enabled else sql.FORGET
+        )
+        parameters = {"generation": schema.random_id(), "worker": worker}
+        check = sql.LIST_FORGOTTEN, select_forgotten
+        self.session.execute_for_names(BulkChange(names, statements, parameters, check))
+        for name in forgotten:
+            log_event(NewEvent(name, NO_EPOCH, worker, "forgotten"))
+        return bool(forgotten)
 
     def has_claimable_job(self, queue: str, *, grace_ms: int = 0) -> bool:
         """Return whether a job is due and not held. This takes no write lock."""
@@ -299,24 +339,33 @@ def _complete(
     changes: Changes, successes: Sequence[Success], jobs: Sequence[JobRecord | None]
 ) -> list[Completion]:
     """Complete each job whose attempt is still current. A job is None if it was forgotten."""
-    completions = []
-    for success, job in zip(successes, jobs, strict=True):
-        if job is None:
-            completions.append(Completion(None, is_recorded=False, was_given_up=False))
-            continue
-        new = job
-        if job.can_be_completed_by(success.lease):
-            new = transitions.succeed(job, changes.now, max_attempts=success.max_attempts)
-            changes.replace_job(job, new, success.result if new.state == "done" else NO_RESULT)
-        elif job.has_orphaned_lease(success.lease):
-            new = transitions.requeue(job, changes.now)
-            changes.replace_job(job, new)
-        # Judge by the stored job, because an earlier call may have committed and lost its reply.
-        is_same_attempt = new.epoch == success.job.epoch and new.lease.owner == success.lease.owner
-        completions.append(
-            Completion(new, new.state == "done" and is_same_attempt, job.state == "given up")
-        )
-    return completions
+    return [
+        _complete_one(changes, success, job) for success, job in zip(successes, jobs, strict=True)
+    ]
+
+
+def _complete_one(changes: Changes, success: Success, old: JobRecord | None) -> Completion:
+    new = old
+    if old and old.can_be_completed_by(success.lease):
+        new = transitions.succeed(old, changes.now, max_attempts=success.max_attempts)
+        changes.replace_job(old, new, success.result if new.state == "done" else NO_RESULT)
+    elif old and old.has_orphaned_lease(success.lease):
+        new = transitions.requeue(old, changes.now)
+        changes.replace_job(old, new)
+    was_given_up = old is not None and old.state == "given up"
+
+    # Judge by the stored job, because an earlier call may have committed and lost its reply.
+    claimed, owner = success.job, success.lease.owner
+    if new and new.state == "done" and new.epoch == claimed.epoch and new.lease.owner == owner:
+        events = [NewEvent(claimed.name, claimed.epoch, owner, "succeeded", success.detail)]
+        changes.add_events(events, may_repeat=new is old)
+        return Completion(new, is_recorded=True, was_given_up=was_given_up, events=events)
+
+    reason, published = transitions.OPEN_INTENT_REASON, success.published
+    ending = Ending(claimed, success.lease, "failed", reason, bool(published), published)
+    events = ending.describe(old, new) if new and new.open_intent else [ending.rejection(new)]
+    changes.add_events(events, may_repeat=True)
+    return Completion(new, is_recorded=False, was_given_up=was_given_up, events=events)
 
 
 def _claim(
@@ -342,8 +391,11 @@ def _claim(
             # Count from before the call, so that a slow one makes the lease seem to end sooner.
             deadline = started_ms + new.lease.deadline - now
             lease = Lease(new.name, new.lease.owner, new.epoch, deadline)
-            claims.append(Claim(new, lease, payload, old.worker))
+            event = claim_event(old, new, now)
+            changes.add_events([event])
+            claims.append(Claim(new, lease, payload, event))
         elif new.state != "done":
+            changes.add_events([final_event(new)])
             given_up.append(new)
     return claims, given_up, excluded_count
 

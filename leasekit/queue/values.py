@@ -8,7 +8,8 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from leasekit.queue.outcomes import JobResult, storable_text
+from leasekit.queue.outcomes import JobResult
+from leasekit.text import storable_text
 
 MAX_JSON_BYTES: Final = 1024 * 1024  # as compact JSON in UTF-8
 MAX_SOURCE_BYTES: Final = 8 * MAX_JSON_BYTES  # of a file, which may have indentation and escapes

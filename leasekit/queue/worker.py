@@ -15,11 +15,14 @@ from functools import partial
 from typing import Final, Protocol
 
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep
+from leasekit.events.logger import get_logger, log_event
+from leasekit.events.model import NewEvent
 from leasekit.lease.keeper import worker_id
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.queue import transitions
 from leasekit.queue.attempt import Attempt, AttemptState, final_outcome
+from leasekit.queue.events import final_event
 from leasekit.queue.names import quoted
 from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
@@ -52,25 +55,25 @@ class Executor(Protocol):
 
 
 class Reporter(Protocol):
-    """Receives a worker's messages."""
+    """Receives a worker's events and messages."""
 
-    def notice(self, message: str) -> None:
-        """Report an event that is not a failure of this worker, such as a takeover."""
+    def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
+        """Report an event. It has a message unless it is routine."""
 
-    def warning(self, message: str, error: BaseException | None = None) -> None:
-        """Report a failed attempt or an outage."""
+    def warning(self, message: str) -> None:
+        """Report an outage."""
 
 
 class LogReporter:
     """Logs every message as a warning, which Python prints even if logging is not configured."""
 
-    def warning(self, message: str, error: BaseException | None = None) -> None:
-        """Log a message, with the traceback of `error`."""
-        import logging  # slow to import
+    def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
+        """Log an event, with the traceback of `error`."""
+        log_event(event, message, error)
 
-        logging.getLogger("leasekit").warning("%s", message, exc_info=error)
-
-    notice = warning
+    def warning(self, message: str) -> None:
+        """Log a message."""
+        get_logger().warning("%s", message)
 
 
 class _Stopped(BaseException):
@@ -181,14 +184,16 @@ class Worker:
         attempts = [self._new_attempt(store, claim) for claim in step.claims]
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
         self._handle_completions(step.completions)
+        for claim in step.claims:
+            self._report_start(claim.event)
         for job in step.given_up:
-            self._handle_outcome(job.name, final_outcome(job, job.reason))
+            self._handle_outcome([final_event(job)], final_outcome(job, job.reason))
         for attempt in attempts:
             if self._is_interrupted:
                 raise _Stopped
             if outcome := attempt.start():
                 self._running.remove(attempt)
-                self._handle_outcome(attempt.name, outcome)
+                self._handle_outcome(attempt.events, outcome)
             else:
                 executor.submit(attempt)
         return step.has_more or bool(self._succeeded)
@@ -199,12 +204,13 @@ class Worker:
             outcome = attempt.finish()
         except BaseException as error:
             attempt.abort(error)
+            self._report(attempt.events)
             raise
         finally:
             if attempt.state is AttemptState.SUCCEEDED:
                 self._succeeded.append(attempt)
             self._running.remove(attempt)
-        self._handle_outcome(attempt.name, outcome)
+        self._handle_outcome(attempt.events, outcome)
         ending = attempt.outcome
         if ending is None or isinstance(ending, JobResult):
             return None
@@ -246,6 +252,7 @@ class Worker:
             self._flush()
             for attempt in self._running:
                 attempt.abort()
+                self._report(attempt.events)
             with suppress(*DATABASE_ERRORS):
                 self._retry_briefly().call(self._store.requeue_pending_claims)
 
@@ -340,12 +347,21 @@ class Worker:
         )
         self._running.append(attempt)
         attempt.start_renewal()  # now, because setting up the batch's other jobs can take long
-        if claim.previous_worker:
-            self._reporter.notice(
-                f"{quoted(attempt.name)} was taken over from {claim.previous_worker}, "
-                "whose lease has ended"
-            )
         return attempt
+
+    def _report_start(self, event: NewEvent) -> None:
+        is_takeover = event.kind == "taken_over"
+        message = f"{quoted(event.name)} was taken over {event.detail}" if is_takeover else ""
+        self._reporter.event(event, message)
+
+    def _report(
+        self, events: Sequence[NewEvent], message: str = "", error: BaseException | None = None
+    ) -> None:
+        """Report the events of one outcome. Its message belongs to the last of them."""
+        for event in events[:-1]:
+            self._reporter.event(event)
+        if events:
+            self._reporter.event(events[-1], message, error)
 
     def _handle_completions(self, completions: Sequence[Completion]) -> None:
         """Report what became of the first successes."""
@@ -353,26 +369,26 @@ class Worker:
         del self._succeeded[: len(batch)]
         for attempt, completion in zip(batch, completions, strict=True):
             if not completion.is_recorded:
-                self._handle_outcome(attempt.name, attempt.describe_refusal(completion.job))
+                self._handle_outcome(completion.events, attempt.describe_refusal(completion.job))
                 continue
             self.done_count += 1
+            message = ""
             if completion.was_given_up:
-                self._reporter.notice(
-                    f"{quoted(attempt.name)} completed after it was given up, and is now done"
-                )
+                message = f"{quoted(attempt.name)} completed after it was given up, and is now done"
+            self._reporter.event(completion.events[0], message)
 
-    def _handle_outcome(self, name: str, outcome: AttemptOutcome) -> None:
+    def _handle_outcome(self, events: Sequence[NewEvent], outcome: AttemptOutcome) -> None:
         """Report an outcome, and stop the worker if it repeatedly cannot set up an output."""
         if outcome.kind is OutcomeKind.SETUP_FAILED:
             self._setup_failures += 1
             if self._setup_failures == MAX_SETUP_FAILURES and outcome.error:
+                self._report(events)
                 raise outcome.error
-            self._reporter.warning(outcome.message)
+            self._report(events, outcome.message)
             return
         self._setup_failures = 0
-        if outcome.message:
-            self._reporter.warning(outcome.message, outcome.error)
+        self._report(events, outcome.message, outcome.error)
         if outcome.kind in (OutcomeKind.GIVEN_UP, OutcomeKind.UNKNOWN):
-            self.given_up.append(name)
+            self.given_up.append(events[0].name)
         if outcome.kind is OutcomeKind.UNKNOWN:
             self.unknown_count += 1

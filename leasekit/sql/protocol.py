@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import os
 import sqlite3
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from typing import TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.sqlite import connect
@@ -26,6 +28,8 @@ from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.state import FencedTransaction, state_of
 from leases import LeaseLost, check_name
+
+_Result = TypeVar("_Result")
 
 
 async def create_tables(adapter: Adapter) -> None:
@@ -47,7 +51,20 @@ async def seal(adapter: Adapter, held: Held) -> None:
 
 async def fence(adapter: Adapter, held: Held) -> None:
     """Implement `leasekit.sql.fence`."""
-    await adapter.abort_on_error(partial(_fence, adapter, held))
+    await _abort_and_report(adapter, held, partial(_fence, adapter, held))
+
+
+async def _abort_and_report(
+    adapter: Adapter, held: Held, operation: Callable[[], Awaitable[_Result]]
+) -> _Result:
+    """Run `operation`. After an error, first abort the transaction, which frees the fence row."""
+    try:
+        return await adapter.abort_on_error(operation)
+    except LeaseLost as error:
+        await holder_of(held).report_rejection(
+            "transaction_rejected", str(error), is_async=adapter.is_async
+        )
+        raise
 
 
 async def _fence(adapter: Adapter, held: Held) -> None:
@@ -86,7 +103,7 @@ async def _fence(adapter: Adapter, held: Held) -> None:
 
 async def record_once(adapter: Adapter, held: Held, step: str) -> bool:
     """Implement `leasekit.sql.record_once`."""
-    return await adapter.abort_on_error(partial(_record_once, adapter, held, step))
+    return await _abort_and_report(adapter, held, partial(_record_once, adapter, held, step))
 
 
 async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:

@@ -12,9 +12,10 @@ from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 LAYERS = (
     ("errors",),
     ("postgres", "etcd"),
-    ("backends", "mixed", "queue.sql", "queue.schema"),
+    ("backends", "mixed", "text"),
+    ("events", "queue.sql", "queue.schema"),
     ("lease",),
-    ("files",),
+    ("files", "events.retention"),
     ("queue.names", "queue.outcomes", "queue.values"),
     ("queue.operations", "queue.rows", "queue.transitions"),
     ("effects",),

@@ -1,0 +1,144 @@
+"""`leases log`: show what happened to jobs, runs and edits."""
+
+from __future__ import annotations
+
+import io
+import json
+import sys
+import time
+from argparse import ArgumentTypeError
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import date, datetime
+from typing import Final, NoReturn
+
+from leasekit.backends.retry import MAX_OUTAGE_SECONDS, POLL_SECONDS, RetryPolicy
+from leasekit.backends.suspension import allow_suspension
+from leasekit.backends.urls import locate_existing
+from leasekit.cli.durations import parse_duration
+from leasekit.cli.exits import usage_errors
+from leasekit.cli.messages import describe_error
+from leasekit.cli.options import NameOptions, create_parser
+from leasekit.cli.verbose import format_event
+from leasekit.events.reader import Event, HistoryReader
+from leasekit.text import escape_unprintable
+
+USAGE: Final = "[--db PATH] [-q] [--since TIME] [--follow] [--json] [NAME ...]"
+DESCRIPTION: Final = """\
+Show the history, oldest event first: attempts and how they ended, takeovers,
+rejected writes, effects and the actions of operators. Does not modify the
+database. `leases retention` shows how long events are kept.
+
+Each line has the local time, the name, the epoch, the worker, the event and its
+detail. The date is omitted for today's events."""
+EPILOG: Final = """\
+exit status:
+    0  the history was printed, even if it is empty or has failures
+    2  invalid arguments
+  125  the database is missing or cannot be read; --follow first retries an
+       outage for an hour
+
+examples:
+  leases log report --since 12h
+  leases log --since 0 --follow --json"""
+
+
+class LogOptions(NameOptions):
+    """The arguments of `leases log`."""
+
+    since: float | datetime | None
+    follow: bool
+    json: bool
+
+
+@allow_suspension()  # it takes no write lock, and may block on a pager that Ctrl-Z has stopped
+def log(argv: Sequence[str]) -> int:
+    """Run `leases log` and return its exit status."""
+    options = _parse(argv)
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")
+    to_line = _to_json if options.json else _to_text
+    with usage_errors():
+        backend = locate_existing(options.db)
+    with backend.keep_connected():
+        with usage_errors():
+            reader = HistoryReader(backend, options.names, options.since)
+        if options.follow:
+            _follow(reader, to_line, options)
+        is_empty = True
+        for event in reader.read_all():
+            is_empty = False
+            print(to_line(event))
+    if is_empty:
+        options.note("no matching events" if options.names or options.since else "no events")
+    return 0
+
+
+def _follow(
+    reader: HistoryReader, to_line: Callable[[Event], str], options: LogOptions
+) -> NoReturn:
+    """Print events until a signal or an error ends the process."""
+    is_in_outage = False
+
+    def print_new_events() -> None:
+        for event in reader.read_new():
+            print(to_line(event))
+        print(end="", flush=True)
+
+    def report_outage(error: Exception) -> None:
+        nonlocal is_in_outage
+        if not is_in_outage:
+            options.note(f"{describe_error(error)}; waiting")
+        is_in_outage = True
+
+    while True:
+        RetryPolicy(MAX_OUTAGE_SECONDS, on_retry=report_outage).call(print_new_events)
+        is_in_outage = False
+        time.sleep(POLL_SECONDS)
+
+
+def _to_text(event: Event) -> str:
+    local = event.time.astimezone()
+    when = f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M:%S}"
+    line = format_event(event.name, event.epoch, event.worker, event.event, event.detail)
+    return f"{when}  {escape_unprintable(line)}"
+
+
+def _to_json(event: Event) -> str:
+    utc = event.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    # ASCII output escapes every control character except DEL.
+    return json.dumps({**event._asdict(), "time": utc}).replace("\x7f", "\\u007f")
+
+
+def _parse_since(text: str) -> float | datetime:
+    with suppress(ArgumentTypeError):
+        return parse_duration(text)
+    try:
+        return datetime.fromisoformat(text.replace("Z", "+00:00"))  # Python 3.10 rejects the Z
+    except ValueError:
+        examples = "90, 12h, 2d, 2026-12-02, '2026-12-02 14:30', 2026-12-02T14:30:00Z"
+        raise ArgumentTypeError(f"invalid time {text!r} (examples: {examples})") from None
+
+
+def _parse(argv: Sequence[str]) -> LogOptions:
+    parser = create_parser("log", USAGE, DESCRIPTION, EPILOG)
+    parser.add_argument(
+        "names",
+        metavar="NAME",
+        nargs="*",
+        help="show only these names; for an edit, give the path of its file",
+    )
+    parser.add_argument(
+        "--since",
+        type=_parse_since,
+        metavar="TIME",
+        help="skip events older than a duration such as 12h, or before a date such as "
+        "2026-12-02 or 2026-12-02T14:30, which is in local time unless it has Z or an offset",
+    )
+    parser.add_argument(
+        "-f", "--follow", action="store_true", help="keep printing new events until interrupted"
+    )
+    parser.add_argument(
+        "--json", action="store_true", help="print one JSON object per line, with times in UTC"
+    )
+    return parser.parse_args(argv, LogOptions())

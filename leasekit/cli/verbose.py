@@ -1,0 +1,50 @@
+"""The -v option, which prints the events of this process to standard error."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from leasekit.cli.messages import print_message
+from leasekit.events.logger import redirect_events
+from leasekit.events.model import NewEvent
+
+KIND_WIDTH: Final = len("taken_over")
+
+
+class _VerboseAction(argparse.Action):
+    is_enabled = False
+
+    def __call__(self, *arguments: object, **options: object) -> None:
+        _VerboseAction.is_enabled = True
+
+
+def add_verbose_option(parser: argparse.ArgumentParser) -> None:
+    """Add -v to a subcommand that can record events."""
+    parser.add_argument(
+        "-v",
+        "--verbose",
+        action=_VerboseAction,
+        nargs=0,
+        help="print each event, as `leases log` would show it",
+    )
+
+
+@contextmanager
+def printing_events() -> Iterator[None]:
+    """Keep events from the logger while a subcommand runs, and print them if it is given -v."""
+    _VerboseAction.is_enabled = False
+    with redirect_events(_print_event):
+        yield
+
+
+def format_event(name: str, epoch: int, worker: str, kind: str, detail: str) -> str:
+    """Return an event in one line, without its time. The caller must escape control characters."""
+    return f"{name or '-'}  epoch {epoch or '-'}  {worker}  {kind:{KIND_WIDTH}}  {detail}".rstrip()
+
+
+def _print_event(event: NewEvent) -> None:
+    if _VerboseAction.is_enabled:
+        print_message(format_event(*event._replace(detail=event.clean_detail())))

@@ -1,0 +1,83 @@
+"""Pass events to the `leasekit` logger or, in the `leases` command, to its own listener."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+from leasekit.events.model import NewEvent
+from leasekit.text import escape_unprintable
+
+if TYPE_CHECKING:  # slow to import
+    from logging import Logger
+
+INFO: Final = 20  # as in `logging`
+WARNING: Final = 30
+WARNING_KINDS: Final = frozenset(
+    (
+        "taken_over",
+        "rejected",
+        "transaction_rejected",
+        "effect_rejected",
+        "effect_unknown",
+        "given_up",
+        "unknown",
+    )
+)
+
+Listener = Callable[[NewEvent], None]
+_listeners: Final[list[Listener]] = []  # the last one replaces the logger
+
+
+def log_event(event: NewEvent, warning: str = "", error: BaseException | None = None) -> None:
+    """Log an event. A `warning` replaces its message, and raises its level to WARNING."""
+    if _listeners:
+        _listeners[-1](event)
+        return
+    level = WARNING if warning or event.kind in WARNING_KINDS else INFO
+    if level == INFO and "logging" not in sys.modules:  # nothing can have enabled that level
+        return
+    logger = get_logger()
+    if not logger.isEnabledFor(level):
+        return
+    detail = event.clean_detail()
+    fields = {  # `LogRecord.name` is the name of the logger
+        "lease_name": event.name,
+        "lease_epoch": event.epoch,
+        "lease_worker": event.worker,
+        "lease_event": event.kind,
+        "lease_detail": detail,
+    }
+    message = warning or f"{event.name!r} epoch {event.epoch} {event.kind} {detail}".rstrip()
+    logger.log(level, "%s", escape_unprintable(message), exc_info=error, extra=fields)
+
+
+@contextmanager
+def redirect_events(listener: Listener) -> Iterator[None]:
+    """Pass the events of all threads to `listener` instead of the logger."""
+    _listeners.append(listener)
+    try:
+        yield
+    finally:
+        _listeners.pop()
+
+
+@cache  # once for each database
+def warn_of_missing_history(address: str) -> None:
+    """Report that this role works without recording events."""
+    get_logger().warning(
+        "history is not recorded in %s: this role cannot create or write the table leases_event; "
+        "see docs/operations/monitoring.md",
+        address,
+    )
+
+
+@cache
+def get_logger() -> Logger:
+    """Return the `leasekit` logger."""
+    import logging
+
+    return logging.getLogger("leasekit")

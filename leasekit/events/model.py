@@ -1,0 +1,98 @@
+"""The kinds of events, and the wording that holds and jobs share.
+
+An *attempt* is one run of a job, or one hold. Its name, initial epoch and worker identify it. It
+has one event of STARTING_KINDS and, unless its worker died or lost the database, one of
+ENDING_KINDS.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal, NamedTuple, get_args
+
+from leasekit.text import MAX_REASON_LENGTH, storable_text
+from leases import LeaseRow
+
+StartingKind = Literal["started", "taken_over"]
+EndingKind = Literal[
+    "succeeded", "failed", "timed_out", "interrupted", "requeued", "skipped", "rejected"
+]
+StepKind = Literal[
+    "transaction_rejected",
+    "effect_started",
+    "effect_done",
+    "effect_cleared",
+    "effect_unknown",
+    "effect_rejected",
+]
+JobKind = Literal["given_up", "unknown"]
+OperatorKind = Literal[
+    "cancelled", "retried", "resolved", "forgotten", "reconciled", "retention_changed"
+]
+EventKind = StartingKind | EndingKind | StepKind | JobKind | OperatorKind
+
+STARTING_KINDS: Final = get_args(StartingKind)
+ENDING_KINDS: Final = get_args(EndingKind)
+NO_EPOCH: Final = 0
+WHOLE_DATABASE: Final = ""  # in place of a name
+MAX_DETAIL_LENGTH: Final = 1000  # characters
+# A password outside a URL, as in a libpq connection string or an assignment to PGPASSWORD.
+PASSWORD_ASSIGNMENT: Final = r"""(?i)(password["']?\s*=\s*)(?:'(?:\\.|[^'\\])*'|"[^"]*"|\S+)"""
+
+
+class NewEvent(NamedTuple):
+    """An event that is about to be recorded or logged. Recording gives it a number and a time."""
+
+    name: str
+    epoch: int
+    worker: str
+    kind: EventKind
+    detail: str = ""
+
+    def with_kind(self, kind: EventKind, detail: str = "") -> NewEvent:
+        """Return another event of the same attempt."""
+        return NewEvent(self.name, self.epoch, self.worker, kind, detail)
+
+    def clean_detail(self) -> str:
+        """Return the detail without passwords, and of bounded length."""
+        detail = self.detail
+        if "=" in detail:
+            detail = re.sub(PASSWORD_ASSIGNMENT, r"\1***", detail[: 2 * MAX_REASON_LENGTH])
+        return detail and storable_text(detail, MAX_DETAIL_LENGTH)
+
+
+def start_event(old: LeaseRow, new: LeaseRow, now: int) -> NewEvent:
+    """Return the event for a claim that replaced the lease `old`."""
+    if old.deadline == 0:  # released, or never claimed
+        return NewEvent(new.resource, new.epoch, new.owner, "started")
+    age = format_seconds((now - old.deadline) / 1000)
+    detail = f"from {old.owner}, whose lease expired {age} earlier"
+    return NewEvent(new.resource, new.epoch, new.owner, "taken_over", detail)
+
+
+def describe_success(published: str, seconds: float) -> str:
+    """Return the detail of a success. `published` is the name of its output file, or empty."""
+    duration = f"in {format_seconds(seconds)}"
+    return f"published {published} {duration}" if published else duration
+
+
+def describe_rejection(*, is_cancelled: bool, has_output: bool, published: str) -> str:
+    """Return the detail of an attempt that ended after it had lost its lease."""
+    cause = "cancelled" if is_cancelled else "stale epoch"
+    if published:
+        return f"{cause}; {published} was published, but completion was not recorded"
+    return f"{cause}; {'output' if has_output else 'outcome'} discarded"
+
+
+def format_seconds(seconds: float) -> str:
+    """Format a duration as the command line accepts it, such as `250ms`, `14s` or `1h30m`."""
+    milliseconds = round(seconds * 1000)
+    if milliseconds < 1000:
+        return f"{milliseconds}ms"
+    remaining = round(seconds)
+    parts = []
+    for unit, unit_seconds in ("d", 86400), ("h", 3600), ("m", 60), ("s", 1):
+        count, remaining = divmod(remaining, unit_seconds)
+        if count:
+            parts.append(f"{count}{unit}")
+    return "".join(parts)

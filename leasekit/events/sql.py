@@ -1,0 +1,117 @@
+"""The SQL of the history. `leasekit.backends.base.Dialect` describes the placeholders.
+
+The tables are independent of the queue's version. Earlier releases ignore them, and can therefore
+keep running, although their work is not recorded.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from leasekit.backends.base import RowUpdate, copy_grants
+from leasekit.events.model import ENDING_KINDS
+
+EVENT_TABLE: Final = "leases_event"
+RETENTION_TABLE: Final = "leases_retention"
+TABLES: Final = EVENT_TABLE, RETENTION_TABLE
+DEFAULT_MAX_AGE_MS: Final = 30 * 86_400_000
+DEFAULT_MAX_EVENTS: Final = 1_000_000
+PAGE_SIZE: Final = 1000  # events that one statement reads or prunes
+RECENT_EVENTS: Final = 100  # of one name; how far to look back for the end of an attempt
+
+# ---- Creating the tables
+
+_FROM_TABLES: Final = f"FROM {{tables}} WHERE name IN {TABLES}"
+LIST_TABLES: Final = f"SELECT name {_FROM_TABLES}"
+COUNT_TABLES: Final = f"SELECT count(*), TRUE {_FROM_TABLES}"
+# The second column is whether this role can use the tables or, if they are missing, create them.
+COUNT_TABLES_ON_SERVER: Final = f"""
+SELECT count(*), coalesce(
+    bool_and(
+        has_table_privilege(name::text, 'SELECT') AND (name = '{RETENTION_TABLE}'
+        OR has_table_privilege(name::text, 'INSERT') AND has_table_privilege(name::text, 'DELETE'))
+    ),
+    has_schema_privilege(current_schema(), 'CREATE')
+) {_FROM_TABLES}
+"""
+# On PostgreSQL, the longest names leave no room for the number in an index entry.
+_NAME_KEY: Final = "substr(name, 1, 500)"
+CREATE_TABLES: Final = (
+    """
+CREATE TABLE IF NOT EXISTS leases_event (
+    number {serial} PRIMARY KEY,
+    recorded_at {integer} NOT NULL,
+    name {text} NOT NULL,
+    epoch {integer} NOT NULL,
+    worker {text} NOT NULL,
+    kind {text} NOT NULL,
+    detail {text} NOT NULL
+)
+""",
+    f"CREATE INDEX IF NOT EXISTS leases_event_name ON leases_event ({_NAME_KEY}, number)",
+    """
+CREATE TABLE IF NOT EXISTS leases_retention (
+    only_row {integer} PRIMARY KEY CHECK (only_row = 1),
+    max_age_ms {integer} CHECK (max_age_ms >= 1),
+    max_events {integer} CHECK (max_events >= 1)
+)
+""",
+)
+# A role that could use or dump the leases needs no further GRANT.
+GRANT_ON_SERVER: Final = (
+    copy_grants("lease", TABLES),
+    "GRANT SELECT ON leases_retention, leases_event_number_seq TO PUBLIC",
+)
+
+# ---- Recording
+
+_HAS_NAME: Final = f"{_NAME_KEY} = substr({{name}}, 1, 500) AND name = {{name}}"
+INSERT_EVENT: Final = "INSERT INTO leases_event (recorded_at, name, epoch, worker, kind, detail)"
+INSERT: Final = RowUpdate(
+    one=f"{INSERT_EVENT} VALUES (?, ?, ?, ?, ?, ?)", many=f"{INSERT_EVENT} VALUES {{rows}}"
+)
+INSERT_UNLESS_ENDED: Final = f"""
+{INSERT_EVENT} SELECT {{recorded_at}}, {{name}}, {{epoch}}, {{worker}}, {{kind}}, {{detail}}
+WHERE NOT EXISTS (
+    SELECT 1 FROM (
+        SELECT epoch, worker, kind FROM leases_event WHERE {_HAS_NAME}
+        ORDER BY number DESC LIMIT {RECENT_EVENTS}
+    ) AS recent
+    WHERE epoch = {{epoch}} AND worker = {{worker}} AND kind IN {ENDING_KINDS}
+)
+"""
+
+# ---- Retention
+
+_MAX_AGE_MS: Final = f"coalesce((SELECT max_age_ms FROM leases_retention), {DEFAULT_MAX_AGE_MS})"
+_MAX_EVENTS: Final = f"coalesce((SELECT max_events FROM leases_retention), {DEFAULT_MAX_EVENTS})"
+GET_RETENTION: Final = f"SELECT {_MAX_AGE_MS}, {_MAX_EVENTS}"
+SET_RETENTION: Final = """
+INSERT INTO leases_retention VALUES (1, {max_age_ms}, {max_events})
+ON CONFLICT (only_row) DO UPDATE SET
+max_age_ms = coalesce(excluded.max_age_ms, leases_retention.max_age_ms),
+max_events = coalesce(excluded.max_events, leases_retention.max_events)
+"""
+GET_LAST_NUMBER: Final = "SELECT coalesce(max(number), 0) FROM leases_event"
+# Only the oldest page is examined. The latest event stays, or SQLite would reuse its number.
+_FROM_EXPIRED: Final = f"""
+FROM leases_event
+WHERE number BETWEEN (SELECT min(number) FROM leases_event) AND (
+    SELECT max(number) FROM (
+        SELECT number FROM leases_event ORDER BY number LIMIT {PAGE_SIZE}
+    ) AS oldest
+)
+AND number <> ({GET_LAST_NUMBER})
+AND (number <= ({GET_LAST_NUMBER}) - {_MAX_EVENTS} OR recorded_at < {{now}} - {_MAX_AGE_MS})
+"""
+HAS_EXPIRED: Final = f"SELECT 1 {_FROM_EXPIRED} LIMIT 1"
+PRUNE: Final = f"DELETE {_FROM_EXPIRED}"
+
+# ---- Reading
+
+_LIST_RANGE: Final = """
+SELECT number, recorded_at, name, epoch, worker, kind, detail FROM leases_event
+WHERE number BETWEEN {first} AND {last} AND recorded_at >= {since}
+"""
+LIST_PAGE: Final = f"{_LIST_RANGE} ORDER BY number LIMIT {PAGE_SIZE}"
+LIST_PAGE_OF_NAME: Final = f"{_LIST_RANGE} AND {_HAS_NAME} ORDER BY number LIMIT {PAGE_SIZE}"

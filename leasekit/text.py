@@ -1,0 +1,32 @@
+"""Make text that comes from users safe to store and to display."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from leasekit.backends.passwords import redact
+
+JOINERS: Final = "\u200c\u200d"  # needed to spell Persian and Hindi, and harmless on a terminal
+MAX_REASON_LENGTH: Final = 4000  # characters
+
+
+def storable_text(message: str, max_length: int = MAX_REASON_LENGTH) -> str:
+    """Return a message without passwords, of bounded length, and valid in any database."""
+    text = redact(message[: 2 * MAX_REASON_LENGTH])  # first, or the cut could split a URL
+    if len(text) > max_length:
+        text = f"{text[:max_length]}... (truncated)"
+    return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()
+
+
+def escape_unprintable(text: str) -> str:
+    """Escape unprintable characters, so that `text` cannot send commands to a terminal."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() or c in JOINERS else ascii(c)[1:-1] for c in text)
+
+
+def describe_exception(error: BaseException) -> str:
+    """Return an exception's type and message in one line."""
+    from traceback import format_exception_only  # slow to import; survives a broken __str__
+
+    return " ".join("".join(format_exception_only(error)).split())
