@@ -32,6 +32,8 @@ class Dialect(dict[str, str]):
         {integer}, {text}, {serial}   column types
         {now}                         the database's time, in milliseconds
         {tables}                      a relation with the `name` of each existing table
+        {can_write}                   whether this role may read, insert into and delete from `name`
+        {can_create}                  whether this role may create tables
         {for_update}                  locks the selected rows until the transaction ends
         {skip_locked}                 the same, but skips rows that are already locked
         {lock_schema}                 a query that excludes other schema changes

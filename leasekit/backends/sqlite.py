@@ -39,6 +39,8 @@ DIALECT: Final = Dialect(
     integer="INTEGER",
     text="TEXT",
     tables="sqlite_master",
+    can_write="TRUE",
+    can_create="TRUE",
     # A write transaction locks the whole database.
     for_update="",
     skip_locked="",

@@ -14,9 +14,9 @@ from contextlib import ExitStack, suppress
 from typing import Final
 from urllib.parse import quote
 
-from leasekit.backends.passwords import redact
 from leasekit.cli.exits import CommandError, ExitStatus
 from leasekit.cli.messages import describe_error
+from leasekit.text import storable_text
 
 MAX_STEM_LENGTH: Final = 200  # leaves room for the epoch and the suffix in 255 bytes
 HASH_LENGTH: Final = 16  # hexadecimal digits
@@ -64,9 +64,8 @@ class AttemptLogs:
             start = max(self._initial_size, size - TAIL_BYTES)
             tail = os.pread(self.descriptors[2], TAIL_BYTES, start).strip()
             if tail:
-                # Redact first, or the cut could split a URL.
-                line = redact(tail.splitlines()[-1].decode(errors="backslashreplace").strip())
-                return line if len(line) <= MAX_LINE_LENGTH else f"{line[:MAX_LINE_LENGTH]}..."
+                line = tail.splitlines()[-1].decode(errors="backslashreplace").strip()
+                return storable_text(line, MAX_LINE_LENGTH)
         return ""
 
     def close(self) -> None:

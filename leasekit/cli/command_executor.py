@@ -172,4 +172,4 @@ class CommandExecutor:
         )
         if cannot_start and not depends_on_job:
             return Unfinished(error)  # every other job would fail in the same way
-        return Failure(error.describe())
+        return Failure(str(error))

@@ -39,8 +39,7 @@ class CommandError(Exception):
         self.status = status
         self.message = message
 
-    def describe(self) -> str:
-        """Return the reason to store for a command that failed."""
+    def __str__(self) -> str:
         return self.message or f"exit status {self.status}"
 
 

@@ -134,7 +134,7 @@ def run_under_lease(
 def _describe_failure(error: BaseException) -> str:
     """Describe an exception for the history, in the terms of the command line."""
     if isinstance(error, CommandError):
-        return error.describe()
+        return str(error)
     if isinstance(error, Interrupted):
         return f"signal {error.signum}"
     return describe_exception(error)

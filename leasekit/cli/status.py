@@ -7,11 +7,13 @@ import json
 import shlex
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from shutil import get_terminal_size
 from typing import Final
 from unicodedata import combining, east_asian_width
 
 from leasekit.backends.lock_holder import describe_lock_holder
+from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate
 from leasekit.cli.durations import parse_duration
@@ -165,7 +167,9 @@ def _print_table(snapshot: Status, options: StatusOptions) -> None:
         for line in _format_effects(snapshot.jobs, options.db, abbreviate=abbreviate):
             print(escape_unprintable(line))
     elif not any(snapshot.counts.values()) and not options.names:
-        has_events = HistoryReader(locate(options.db), (), None).read_last_number() > 0
+        has_events = False
+        with suppress(*DATABASE_ERRORS):  # this role may not be allowed to read them
+            has_events = HistoryReader(locate(options.db), (), None).read_last_number() > 0
         print("the queue is empty" + ("; `leases log` shows earlier work" if has_events else ""))
 
 

@@ -55,7 +55,7 @@ def reused_step_error(step: str) -> ValueError:
 
 async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Any:
     """Return the step's result. Call `function` only after committing this call's own intent."""
-    effect = await _run_fenced(driver, call, store.find)
+    effect = await _run_fenced(driver, call, partial(store.find, call=call))
     if effect and effect.state == "done":
         return _result_of(call, effect)
     if effect and effect.state == "open" and check:
@@ -64,7 +64,9 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
             return await _record(driver, call, effect, confirmed)
 
     withdraw = partial(store.withdraw, call=call)
-    effect = await _run_fenced(driver, call, store.begin, if_interrupted=withdraw)
+    effect = await _run_fenced(
+        driver, call, partial(store.begin, call=call), if_interrupted=withdraw
+    )
     if effect.state == "done":
         return _result_of(call, effect)
     if not effect.is_open_intent_of(call):
@@ -84,15 +86,13 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
 async def _run_fenced(
     driver: Driver,
     call: Call,
-    operation: Callable[[Session, Call], _Result],
+    operation: Callable[[Session], _Result],
     *,
     if_interrupted: Callable[[Session], object] | None = None,
 ) -> _Result:
     """Run an operation that rejects a stale caller, and report the rejection."""
     try:
-        return await run_with_retries(
-            driver, lambda session: operation(session, call), if_interrupted=if_interrupted
-        )
+        return await run_with_retries(driver, operation, if_interrupted=if_interrupted)
     except LeaseLost as error:
         event = call.caller.new_event("effect_rejected", describe_refusal(call.step, error))
         await report_rejection(event, driver.run)

@@ -7,10 +7,9 @@ ENDING_KINDS.
 
 from __future__ import annotations
 
-import re
 from typing import Final, Literal, NamedTuple, get_args
 
-from leasekit.text import MAX_REASON_LENGTH, storable_text
+from leasekit.text import storable_text
 from leases import LeaseRow
 
 StartingKind = Literal["started", "taken_over"]
@@ -36,8 +35,6 @@ ENDING_KINDS: Final = get_args(EndingKind)
 NO_EPOCH: Final = 0
 WHOLE_DATABASE: Final = ""  # in place of a name
 MAX_DETAIL_LENGTH: Final = 1000  # characters
-# A password outside a URL, as in a libpq connection string or an assignment to PGPASSWORD.
-PASSWORD_ASSIGNMENT: Final = r"""(?i)(password["']?\s*=\s*)(?:'(?:\\.|[^'\\])*'|"[^"]*"|\S+)"""
 
 
 class NewEvent(NamedTuple):
@@ -55,10 +52,7 @@ class NewEvent(NamedTuple):
 
     def clean_detail(self) -> str:
         """Return the detail without passwords, and of bounded length."""
-        detail = self.detail
-        if "=" in detail:
-            detail = re.sub(PASSWORD_ASSIGNMENT, r"\1***", detail[: 2 * MAX_REASON_LENGTH])
-        return detail and storable_text(detail, MAX_DETAIL_LENGTH)
+        return storable_text(self.detail, MAX_DETAIL_LENGTH)
 
 
 def start_event(old: LeaseRow, new: LeaseRow, now: int) -> NewEvent:

@@ -7,13 +7,13 @@ from contextlib import suppress
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from leasekit.backends.base import Session, Transaction, Values
+from leasekit.backends.base import Row, Session, Transaction, Values
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.events import sql
 from leasekit.events.logger import log_event, warn_of_missing_history
 from leasekit.events.model import NewEvent
 
-PRUNING_INTERVAL: Final = 100  # events; well below the page that one statement can prune
+PRUNING_INTERVAL: Final = sql.PAGE_SIZE // 2  # events, so that pruning outpaces recording
 _COLUMNS: Final = "recorded_at", "name", "epoch", "worker", "kind", "detail"
 
 
@@ -82,17 +82,19 @@ def prune_expired(session: Session) -> None:
 
 def _prepare_tables(session: Session) -> bool:
     """Create the tables if they are missing, and return whether this role can record events."""
-    is_server = session.backend.is_server
-    query = sql.COUNT_TABLES_ON_SERVER if is_server else sql.COUNT_TABLES
-    ((count, is_allowed),) = session.read((query, {})).results[0]
-    if count < len(sql.TABLES) and is_allowed:
+
+    def select(template: str) -> list[Row]:
+        return session.read((template, {})).results[0]
+
+    tables = select(sql.LIST_TABLES)
+    if len(tables) < len(sql.TABLES) and select(sql.CAN_CREATE)[0][0]:
         # Another process may have created them in the meantime, so look again under the lock.
         with session.transaction(("{lock_schema}", {}), (sql.LIST_TABLES, {})) as transaction:
             if len(transaction.results[-1]) < len(sql.TABLES):
-                grants = sql.GRANT_ON_SERVER if is_server else ()
+                grants = sql.GRANT_ON_SERVER if session.backend.is_server else ()
                 transaction.change_schema([*sql.CREATE_TABLES, *grants])
-        ((count, is_allowed),) = session.read((query, {})).results[0]
-    return bool(is_allowed)
+        tables = select(sql.LIST_TABLES)
+    return (sql.EVENT_TABLE, True) in tables
 
 
 def _to_row(transaction: Transaction, event: NewEvent) -> Values:

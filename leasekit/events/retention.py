@@ -36,7 +36,7 @@ class Retention(NamedTuple):
 
     def __str__(self) -> str:
         age = "forever" if self.max_age == math.inf else f"for {format_seconds(self.max_age)}"
-        return f"the latest {self.max_events:,} events are kept {age}"
+        return f"events are kept {age}, up to a total of {self.max_events:,}"
 
 
 def retention(

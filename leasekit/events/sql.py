@@ -21,19 +21,8 @@ RECENT_EVENTS: Final = 100  # of one name; how far to look back for the end of a
 
 # ---- Creating the tables
 
-_FROM_TABLES: Final = f"FROM {{tables}} WHERE name IN {TABLES}"
-LIST_TABLES: Final = f"SELECT name {_FROM_TABLES}"
-COUNT_TABLES: Final = f"SELECT count(*), TRUE {_FROM_TABLES}"
-# The second column is whether this role can use the tables or, if they are missing, create them.
-COUNT_TABLES_ON_SERVER: Final = f"""
-SELECT count(*), coalesce(
-    bool_and(
-        has_table_privilege(name::text, 'SELECT') AND (name = '{RETENTION_TABLE}'
-        OR has_table_privilege(name::text, 'INSERT') AND has_table_privilege(name::text, 'DELETE'))
-    ),
-    has_schema_privilege(current_schema(), 'CREATE')
-) {_FROM_TABLES}
-"""
+LIST_TABLES: Final = f"SELECT name, {{can_write}} FROM {{tables}} WHERE name IN {TABLES}"
+CAN_CREATE: Final = "SELECT {can_create}"
 # On PostgreSQL, the longest names leave no room for the number in an index entry.
 _NAME_KEY: Final = "substr(name, 1, 500)"
 CREATE_TABLES: Final = (

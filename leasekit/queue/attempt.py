@@ -172,8 +172,11 @@ class Attempt:
                 if cause:
                     self._block.warn_if_discarded(cause)
                 briefly = RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
+                detail = "the worker stopped" + (
+                    f": {cause}" if isinstance(cause, Exception) else ""
+                )
                 with suppress(*DATABASE_ERRORS):  # the lease expires instead
-                    self._end(transitions.requeue, "requeued", "the worker stopped", briefly)
+                    self._end(transitions.requeue, "requeued", detail, briefly)
 
     def abandon(self) -> None:
         """Clean up without releasing the job, whose handler may be running. Its lease expires."""

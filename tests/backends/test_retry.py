@@ -2,7 +2,6 @@
 
 import os
 import sqlite3
-from contextlib import nullcontext
 from unittest import mock
 
 from leasekit import (
@@ -22,7 +21,9 @@ from leasekit import (
 from leasekit.__main__ import main
 from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.retry import RetryPolicy, retry_briefly
-from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
+from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession, SQLiteTransaction
+from leasekit.effects import intents
+from leasekit.lease import grants
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
@@ -104,13 +105,17 @@ class RetryTest(HoldTestCase):
                 holding.finish()
         self.assertEqual(self.file.read_text(), "finished")
 
-    def test_short_outage_between_claim_and_seal_does_not_orphan_the_lease(self):
+    def test_short_outage_during_a_claim_does_not_orphan_the_lease(self):
+        update_rows = SQLiteTransaction.update_rows
+        errors = [UNAVAILABLE, UNAVAILABLE]
+
+        def fail_after_the_grant(transaction, update, rows):
+            update_rows(transaction, update, rows)
+            if update is grants.GRANT and errors:
+                raise errors.pop()
+
         with (
-            # Behave as a server does, where the claim and the seal commit separately.
-            mock.patch.object(SQLiteBackend, "is_server", True),
-            mock.patch.object(LeaseTable, "together", nullcontext),
-            fail_twice(FencedSink, "seal"),
-            mock.patch.object(LeaseTable, "release", side_effect=UNAVAILABLE),
+            mock.patch.object(SQLiteTransaction, "update_rows", fail_after_the_grant),
             hold("job") as held,
         ):
             self.assertEqual((held.epoch, self.time.now), (1, 0.5))
@@ -153,27 +158,27 @@ class RetryTest(HoldTestCase):
             self.assertEqual(
                 self.seconds_until(UNAVAILABLE, run_empty_block, hold("job", wait=60)), 60
             )
-            with self.assertLogs("leasekit"):
+            with self.assertLogs("leasekit", "WARNING"):
                 self.assertEqual(self.seconds_until(UNAVAILABLE, work, self.fail), 3600)
 
     def test_stopping_worker_waits_one_second_to_release_its_output_file(self):
-        release = LeaseTable.release
+        release = grants.release
 
-        def release_unless_file(table, lease, now):
+        def release_unless_file(session, lease, ending):
             if lease.resource.startswith(FILE_SCHEME):
                 raise UNAVAILABLE
-            return release(table, lease, now=now)
+            return release(session, lease, ending)
 
         def interrupt(held):
             raise KeyboardInterrupt
 
         add("job")
-        with mock.patch.object(LeaseTable, "release", release_unless_file):
+        with mock.patch.object(grants, "release", release_unless_file):
             self.assertRaises(KeyboardInterrupt, work, interrupt, output=self.folder / "{name}")
         self.assertEqual(self.time.now, 1)
 
     def test_worker_requeues_its_job_after_waiting_one_second_for_the_output_file(self):
-        for owner, name in (LeaseTable, "claim"), (FencedSink, "seal"), (LeaseTable, "get"):
+        for owner, name in (grants, "claim"), (LeaseTable, "get"):
             method = getattr(owner, name)
             outage_end = self.time.now + 1.5
 
@@ -214,7 +219,7 @@ class RetryTest(HoldTestCase):
         self.assertEqual(policy.lease_grace_ms(), 0)
 
     def test_hold_waits_for_its_ttl_on_leaving(self):
-        with mock.patch.object(LeaseTable, "complete", side_effect=UNAVAILABLE):
+        with mock.patch.object(intents, "complete_hold", side_effect=UNAVAILABLE):
             holding = hold("job", once=True, ttl=90)
             self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, holding), 90)
 
@@ -224,12 +229,12 @@ class RetryTest(HoldTestCase):
             holding.patience = patience
             held = holding.__enter__()
 
-            def fail_once_lost(table, lease, result, now, held=held):
-                table.advance(lease.resource, 9)
+            def fail_once_lost(session, lease, result, event, held=held):
+                session.leases.advance(lease.resource, 9)
                 self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
                 raise LOCKED
 
-            with mock.patch.object(LeaseTable, "complete", fail_once_lost):
+            with mock.patch.object(intents, "complete_hold", fail_once_lost):
                 waited = self.seconds_until(LOCKED, holding.__exit__, None, None, None)
             self.assertEqual(waited, patience)
 

@@ -164,7 +164,7 @@ class ResultTest(JobTestCase):
         self.assert_fails(125, "result", "a")
         add("unstorable", "failed", "cancelled", db=self.address)
         self.assert_succeeds("cancel", "cancelled")
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             work(lambda held: {"unstorable": object()}[held.name], attempts=1, db=self.address)
         add("waiting", db=self.address)
         self.assert_fails(2, "result", "")

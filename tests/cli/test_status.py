@@ -204,7 +204,7 @@ class TableTest(CommandTest):
     def test_nothing_is_truncated_when_piped_or_requested_by_name(self):
         names = [f"{number}/{'long' * 50}" for number in range(20)]
         add(*names, db=self.db)
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             work(mock.Mock(side_effect=ValueError("why" * 500)), attempts=1, db=self.db)
         for _, output, _ in self.run_in_process("status"), self.on_terminal("status", *names):
             rows = [line.split() for line in output.splitlines()[3:]]
@@ -243,7 +243,7 @@ class TableTest(CommandTest):
 
     def test_only_the_first_unknown_effects_are_explained(self):
         add(*"abcde", db=self.db)
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             work(lambda held: held.effect("mail", lambda key: 1 / 0), attempts=1, db=self.db)
         output = self.on_terminal("status")[1]
         self.assertEqual(output.count("--again"), 2)
@@ -303,9 +303,11 @@ class TableTest(CommandTest):
         self.assertIn("1 done", self.run_in_process("status", "a", "e")[1])
 
     def test_empty_queue_is_distinguished_from_a_missing_database(self) -> None:
+        add(db=self.db)
+        self.assertEqual(self.run_in_process("status"), (0, "the queue is empty\n", ""))
         with hold("a", db=self.db):
             pass
-        self.assertEqual(self.run_in_process("status"), (0, "the queue is empty\n", ""))
+        self.assertIn("the queue is empty; `leases log`", self.run_in_process("status")[1])
         self.assertEqual(
             self.run_in_process("status", "--db", "no.db"),
             (125, "", f"leases: no such database: {str(Path(self.folder, 'no.db'))!r}\n"),

@@ -14,6 +14,7 @@ import leases
 from leasekit import hold
 from leasekit.backends.sqlite import SQLiteSession
 from leasekit.lease.renewal import RenewalScheduler
+from leasekit.queue import schema
 from leases import LeaseTable
 from tests.core.helpers import (
     JOURNAL_MODES,
@@ -303,10 +304,11 @@ os._exit(0)""")
         time = clock_that_rolls_back(writer, after_seconds=0.5)
         read = SQLiteSession.read
 
-        def lock_then_read(*arguments):
-            patch.stop()
-            writer.execute("BEGIN EXCLUSIVE")
-            return read(*arguments)
+        def lock_then_read(session, query):
+            if query[0] == schema.LIST_TABLES:
+                patch.stop()
+                writer.execute("BEGIN EXCLUSIVE")
+            return read(session, query)
 
         patch = mock.patch.object(SQLiteSession, "read", lock_then_read)
         patch.start()

@@ -14,11 +14,12 @@ from typing import Final, NamedTuple
 from unittest import mock
 
 from leasekit.backends.base import Parameters, Query, Snapshot
-from leasekit.effects import intents
+from leasekit.effects import intents, protocol
 from leasekit.effects import store as effect_store
 from leasekit.effects.store import StepTransition
 from leasekit.effects.transitions import Effect, StepRecord
 from leasekit.errors import EffectUnknown
+from leasekit.events.recorder import Recorder
 from leasekit.lease.keeper import DEFAULT_RESULT, is_same_grant
 from leasekit.queue import sql, transitions
 from leasekit.queue.outcomes import NO_RESULT, JobResult
@@ -109,7 +110,9 @@ class ModelSession(JobStore):
     def read_step(self, name: str, step: str) -> StepRecord:
         return self.database.read_step(step)
 
-    def update_step(self, name: str, step: str, transition: StepTransition) -> Effect | None:
+    def update_step(
+        self, name: str, step: str, transition: StepTransition, caller: object
+    ) -> Effect | None:
         new = transition(self.read_step(name, step), NOW)
         self.database = self.database.with_effect(step, new.effect)
         if new.job:
@@ -118,13 +121,18 @@ class ModelSession(JobStore):
 
     # ---- For `leasekit.queue.store`
 
-    def update(self, name: str, transition: Transition) -> JobRecord | None:
+    def update(
+        self, name: str, transition: Transition, describe: object = None
+    ) -> JobRecord | None:
         if job := self.database.read_job():
             self.replace_job(job, transition(job, NOW))
         return self.database.read_job()
 
     def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
         self.database = self.database.with_job(new)
+
+    def add_events(self, events: object, *, may_repeat: bool = False) -> None:
+        """Do nothing, because no decision depends on the history."""
 
     # ---- For `intents.complete_hold`
 
@@ -153,9 +161,17 @@ class ModelSession(JobStore):
 
 @contextmanager
 def modelled_storage() -> Iterator[None]:
-    """Replace the two functions of `leasekit.effects.store` that run SQL."""
-    with mock.patch.multiple(
-        effect_store, read_step=ModelSession.read_step, update_step=ModelSession.update_step
+    """Replace the two functions of `leasekit.effects.store` that run SQL, and omit the history."""
+
+    async def ignore_rejection(event, call_database):
+        pass
+
+    with (
+        mock.patch.multiple(
+            effect_store, read_step=ModelSession.read_step, update_step=ModelSession.update_step
+        ),
+        mock.patch.object(intents, "recorder_for", lambda session: Recorder(is_enabled=False)),
+        mock.patch.object(protocol, "report_rejection", ignore_rejection),
     ):
         yield
 
@@ -222,7 +238,7 @@ def complete_hold(database: Database, lease: Lease) -> Database:
     sink = SinkRow(NAME, lease.epoch, lease.epoch, 0, DEFAULT_RESULT)
     session = ModelSession(database._replace(sink=sink))
     with suppress(EffectUnknown):
-        intents.complete_hold(session, lease, DEFAULT_RESULT)
+        intents.complete_hold(session, lease, DEFAULT_RESULT, event=None)
     return release_hold(session.database, lease)
 
 

@@ -154,10 +154,10 @@ class AdmissionTest(EffectTestCase):
         def before_completion(change):
             changes = [change]
 
-            def complete(*arguments, complete=intents.complete_hold):
+            def complete(*arguments, complete=intents.complete_hold, **options):
                 while changes:
                     changes.pop()()
-                return complete(*arguments)
+                return complete(*arguments, **options)
 
             with mock.patch.object(intents, "complete_hold", complete):
                 yield

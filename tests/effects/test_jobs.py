@@ -88,7 +88,7 @@ class UnknownStateTest(JobTestCase):
         self.leave_intent()
         store = JobStore(self.session())
         claim = partial(transitions.claim, worker="A", max_attempts=1, ttl_ms=10**6)
-        self.assertEqual(store.update("job", claim), store.find("job"))
+        self.assertEqual(store.update("job", claim).job, store.find("job"))
 
     def test_job_that_cannot_start(self):
         self.leave_intent()
@@ -97,7 +97,7 @@ class UnknownStateTest(JobTestCase):
         self.assert_job("unknown", 0)
 
     def test_handler_that_ignores_the_error_does_not_complete_the_job(self):
-        with self.assertLogs("leasekit") as logs:
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertEqual(self.work(self.ignore_time_out), ["job"])
         self.assert_job("unknown", 2)
         self.assertRegex("\n".join(logs.output), r"failed \(attempt 1 of 5\).*\n.*is now unknown")
@@ -356,7 +356,7 @@ class LateReplyTest(JobTestCase):
                 held.effect("mail", self.send, check=lambda key: "late")
                 raise
 
-        with self.assertLogs("leasekit") as logs:
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertEqual(self.work(handler, attempts=1), [])
         self.assertEqual(result("job"), "late")
         self.assertRegex(logs.output[0], r"attempt 1 of 1\).*retrying in 1 s")

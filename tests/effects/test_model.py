@@ -8,6 +8,7 @@ from typing import Final
 
 from leasekit.backends.urls import locate
 from leasekit.effects.store import read_step, update_step
+from leasekit.events.recorder import Recorder
 from leasekit.queue import schema
 from leasekit.queue.rows import Changes
 from leasekit.queue.store import JobOptions, JobStore
@@ -228,13 +229,15 @@ def load(store, database):
         for table in "lease", "sink", schema.QUEUE_TABLE, schema.EFFECT_TABLE:
             transaction.execute(f"DELETE FROM {table}", {})
     for step, effect in zip(STEPS, database.effects, strict=True):
-        update_step(session, NAME, step, lambda old, now, row=effect: old._replace(effect=row))
+        update_step(
+            session, NAME, step, lambda old, now, row=effect: old._replace(effect=row), None
+        )
     if job := database.read_job():
         store.add([NAME], JobOptions(schema.DEFAULT_QUEUE, 0, 0, None))
         store.update(NAME, lambda old, now: job)
     elif database.lease.epoch:
         with session.transaction() as transaction:
-            changes = Changes(transaction)
+            changes = Changes(transaction, Recorder(is_enabled=False))
             changes.replace_lease(LeaseRow(NAME, "", 0, 0, None), database.lease)
             changes.replace_sink(SinkRow(NAME, 0, 0, 0, None), database.sink)
             changes.save()

@@ -100,7 +100,10 @@ class KeptOutputTest(PublishTestCase):
 
     @posix_only
     def test_edit_keeps_and_logs_its_copy(self) -> None:
-        with self.assertLogs("leasekit") as logs, failing("leasekit.files.edit.copy_permissions"):
+        with (
+            self.assertLogs("leasekit", "WARNING") as logs,
+            failing("leasekit.files.edit.copy_permissions"),
+        ):
             with self.assertRaises(OSError), edit(self.file) as held:
                 write_output(held, "new")
         self.assert_kept(logs.output[0])

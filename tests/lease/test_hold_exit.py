@@ -14,6 +14,8 @@ from functools import partial
 from unittest import mock
 
 from leasekit import Done, Taken, coroutines, hold
+from leasekit.effects import intents
+from leasekit.lease import grants
 from leases import FencedSink, LeaseTable, reconcile
 from tests.support.holds import (
     SHORT_TTL_SECONDS,
@@ -126,7 +128,7 @@ class CompletionTest(HoldTestCase):
         self.assert_released("run")
 
     def test_transient_database_error_on_exit_is_retried(self):
-        for cls, method in ((LeaseTable, "get"), (FencedSink, "write"), (LeaseTable, "complete")):
+        for cls, method in ((LeaseTable, "get"), (FencedSink, "write"), (intents, "complete_hold")):
             with self.subTest(method), ExitStack() as stack:
                 with hold(method, output=self.file, once=True, ttl=SHORT_TTL_SECONDS) as held:
                     write_output(held, method)
@@ -194,7 +196,7 @@ class CompletionTest(HoldTestCase):
 
 class CleanupTest(HoldTestCase):
     def test_lease_expires_if_its_release_fails(self):
-        with mock.patch.object(LeaseTable, "release", side_effect=sqlite3.OperationalError):
+        with mock.patch.object(grants, "release", side_effect=sqlite3.OperationalError):
             run_empty_block(hold("job", ttl=1800))
         self.assertRaises(Taken, run_empty_block, hold("job"))
         with clock_ahead(hours=1):
@@ -254,11 +256,11 @@ class EarlyExitTest(QueueTestCase):
 
         running = steps()
         next(running)
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             running.close()
 
     def test_sys_exit_logs_the_discarded_output(self):
-        with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
+        with self.assertLogs("leasekit", "WARNING") as logs, self.assertRaises(SystemExit):
             with hold("a", output=self.file) as held:
                 write_output(held, "finished")
                 sys.exit(0)
@@ -270,10 +272,10 @@ class EarlyExitTest(QueueTestCase):
             async with coroutines.hold("a", once=True):
                 sys.exit(0)
 
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             self.assertRaises(SystemExit, asyncio.run, main())
         self.assert_released("a")
 
     def test_sys_exit_is_quiet_if_nothing_is_lost(self):
-        with self.assertNoLogs("leasekit"), self.assertRaises(SystemExit), hold("a"):
+        with self.assertNoLogs("leasekit", "WARNING"), self.assertRaises(SystemExit), hold("a"):
             sys.exit(0)

@@ -11,6 +11,8 @@ from unittest import mock
 
 from leasekit import Taken, coroutines, hold
 from leasekit.backends.sqlite import SQLiteBackend
+from leasekit.effects import intents
+from leasekit.lease import grants
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.queue.api import add, cancel
 from leases import LeaseTable
@@ -59,18 +61,18 @@ class LockedDatabaseTest(HoldTestCase):
     def test_release_is_skipped_after_completion_timed_out(self):
         self.blocker.execute("ROLLBACK")
         with self.assertRaisesRegex(sqlite3.OperationalError, "is locked"):
-            with mock.patch.object(LeaseTable, "release") as release:
+            with mock.patch.object(grants, "release") as release:
                 with hold("job", ttl=SHORT_TTL_SECONDS, once=True):
                     self.blocker.execute("BEGIN IMMEDIATE")
         release.assert_not_called()
 
     def test_interrupt_stops_the_wait_on_exit(self):
         self.blocker.execute("ROLLBACK")
-        for method in "get", "complete":
+        for owner, method in (LeaseTable, "get"), (intents, "complete_hold"):
             holding = hold(method, once=True)
             holding.sleep = mock.Mock(side_effect=KeyboardInterrupt)
             with self.assertRaises(KeyboardInterrupt), holding:
-                with mock.patch.object(LeaseTable, method, side_effect=LOCKED):
+                with mock.patch.object(owner, method, side_effect=LOCKED):
                     holding.finish()
 
     def test_async_wait_also_covers_a_locked_database(self):

@@ -88,7 +88,7 @@ class RenewalThreadTest(RenewalTestCase):
                 raise ValueError("wait out a backoff without any lease")
             self.wait_for_renewal()
 
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             self.assertEqual(work(handler, ttl=SHORT_TTL_SECONDS, attempts=2), [])
 
     def test_worker_keeps_no_reference_to_finished_jobs(self):
@@ -230,7 +230,7 @@ class RenewalFailureTest(RenewalTestCase):
             else:
                 self.wait_for_renewal("second")
 
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             self.assertEqual(work(handler, ttl=SHORT_TTL_SECONDS, attempts=1), ["first"])
 
     def test_outage_cancels_the_work_one_ttl_after_the_expiry(self):

@@ -31,7 +31,7 @@ class EffectsGuideTest(ExampleTest):
     def fail_once(self, handler, reason):
         """Run a new job whose only attempt fails for `reason`, and return the job's state."""
         add(JOB, payload="text", db=self.db)
-        with self.assertLogs("leasekit"):
+        with self.assertLogs("leasekit", "WARNING"):
             self.assertEqual(work(handler, attempts=1, db=self.db), [JOB])
         (job,) = status(JOB, db=self.db).jobs
         self.assertIn(reason, job.reason)

@@ -110,7 +110,7 @@ class ThreadTest(QueueTestCase):
                 result("next", wait=TIMEOUT_SECONDS)
 
         add("paused")
-        with self.assertNoLogs("leasekit"):
+        with self.assertNoLogs("leasekit", "WARNING"):
             self.assertEqual(self.work(handler, concurrency=2, ttl=600, attempts=1), [])
         self.assertEqual(self.jobs(), [("paused", "done", 1), ("next", "done", 1)])
 
@@ -145,7 +145,7 @@ class ThreadTest(QueueTestCase):
         add(*map(str, range(slots)))
         with (
             mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait),
-            self.assertNoLogs("leasekit"),
+            self.assertNoLogs("leasekit", "WARNING"),
         ):
             self.assertEqual(self.work(handler, concurrency=slots, ttl=600, attempts=1), [])
         self.assertEqual(self.jobs("state, attempts"), [("done", 1)] * slots)

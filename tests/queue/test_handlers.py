@@ -101,7 +101,7 @@ class HandlerTest(QueueTestCase):
             raise errors[int(held.name)]
 
         for error in errors:
-            with self.assertLogs("leasekit"), self.assertRaises(type(error)):
+            with self.assertLogs("leasekit", "WARNING"), self.assertRaises(type(error)):
                 self.work(handler, attempts=1, output=self.folder / "{name}.md")
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1)] * 5 + [("open", 0)])
         self.assertEqual(list(self.folder.glob("*.md")), [])
@@ -125,7 +125,7 @@ class HandlerTest(QueueTestCase):
             signal.default_int_handler,
         ):
             signal.signal(signal.SIGTERM, signal_handler)
-            with self.assertLogs("leasekit") as logs, self.assertRaises(SystemExit):
+            with self.assertLogs("leasekit", "WARNING") as logs, self.assertRaises(SystemExit):
                 self.work(handler, attempts=1, output=self.folder / "{name}.md")
             self.assertEqual(self.jobs(), [("a", "open", 0)], signal_handler)
             self.assertIn("not published", logs.output[0])

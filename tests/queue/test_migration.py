@@ -15,6 +15,7 @@ from unittest import mock
 import leasekit
 from leasekit import SchemaTooNew
 from leasekit.backends.urls import locate
+from leasekit.events.sql import TABLES as HISTORY_TABLES
 from leasekit.queue import schema
 from leasekit.queue.operations import read_installation
 from tests.project.test_released import extract_release
@@ -195,7 +196,7 @@ class ReleaseTest(SchemaTestCase):
             runs.append((held.name, held.attempt, held.payload))
             held.output.touch()
 
-        with self.assertLogs("leasekit"):  # the takeover
+        with self.assertLogs("leasekit", "WARNING"):  # the takeover
             leasekit.work(handle, output=self.folder / "{name}.txt", db=self.address)
         expected = [(name, 1 if "waiting" in name else 2, None) for (name,) in order]
         self.assertEqual(runs, [*expected, ("new", 1, [1])])
@@ -353,7 +354,9 @@ class ReadOnlyTest(SchemaTestCase):
         self.assertEqual(self.assert_succeeds("run", "--once", "other", "echo", "ran"), "ran\n")
         self.assert_succeeds("check")
         self.assert_succeeds("reconcile")
-        self.assertEqual((self.tables(), self.dump()[table]), (tables, jobs))
+        # `run` records its history, which is independent of the queue's version.
+        self.assertEqual(set(self.tables()), {*tables, *HISTORY_TABLES})
+        self.assertEqual(self.dump()[table], jobs)
 
     def test_commands_do_not_migrate_an_old_queue(self) -> None:
         self.write_old_queue()
@@ -378,9 +381,12 @@ class ReadOnlyTest(SchemaTestCase):
         for path in original, self.folder / "salvage.db", self.folder / "backup.db":
             with mock.patch.object(self, "db", path):
                 copy = self.dump()
-            self.assertEqual(copy.keys(), before.keys())
-            for table in before.keys() - {"lease", "sink"}:  # `backup` takes leases
+            # `backup` takes leases, and records them in the history.
+            self.assertEqual({*copy, *HISTORY_TABLES}, {*before, *HISTORY_TABLES})
+            for table in before.keys() - {"lease", "sink", "leases_event"}:
                 self.assertEqual(copy[table], before[table], path.name)
+            events = before.get("leases_event", [])
+            self.assertEqual(copy.get("leases_event", [])[: len(events)], events)
 
     def test_backup_and_salvage_keep_an_old_queue_unmigrated(self) -> None:
         self.write_old_queue()

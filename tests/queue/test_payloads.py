@@ -193,7 +193,7 @@ class ResultTest(QueueTestCase):
 
         values = object(), b"", math.nan, {(1, 2): 3}, nested(1_000_000), Broken(a=1), Ключ()
         add(*map(str, range(len(values))))
-        with self.assertNoLogs("leasekit"):
+        with self.assertNoLogs("leasekit", "WARNING"):
             self.assertEqual(self.work(lambda held: values[int(held.name)]), [])
         self.assertEqual(self.jobs("state, attempts"), [("done", 1)] * len(values))
         for number in range(len(values)):

@@ -112,7 +112,7 @@ class LongOutageTest(QueueTestCase):
                 blocker.execute("BEGIN IMMEDIATE")
                 lost.append(held.lost.wait(TIMEOUT_SECONDS))
 
-        with self.assertLogs("leasekit") as logs:
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertEqual(self.work(handler, attempts=1, ttl=0.2), [])
         self.assertEqual((lost, self.jobs()), ([True], [("a", "done", 1)]))
         self.assertIn(

@@ -56,7 +56,10 @@ class SetupFailureTest(QueueTestCase):
             if held.name != "bad":
                 write_output(held, "")
 
-        with mock.patch("os.makedirs", restricted_makedirs), self.assertLogs("leasekit") as logs:
+        with (
+            mock.patch("os.makedirs", restricted_makedirs),
+            self.assertLogs("leasekit", "WARNING") as logs,
+        ):
             with self.assertRaisesRegex(PermissionError, "closed"):
                 self.work(handler, output=self.folder / "{name}.md", attempts=1)
         self.assertIn("cannot set up the output of 'closed/a': PermissionError", logs.output[0])

@@ -41,7 +41,7 @@ class PausedAndKilledWorkerTest(HoldTestCase):
         self.assertTrue(os.WIFSTOPPED(os.waitpid(worker.pid, os.WUNTRACED)[1]))
         with closing(sqlite3.connect(self.db)) as connection, connection:
             connection.execute("UPDATE lease SET deadline = 1")  # the leases expire
-        with self.assertLogs("leasekit"):  # the takeover
+        with self.assertLogs("leasekit", "WARNING"):  # the takeover
             work(lambda held: write_output(held, "current"), output=self.folder / "{name}.md")
         worker.send_signal(signal.SIGCONT)
         self.assertEqual(worker.wait(TIMEOUT_SECONDS), -signal.SIGKILL)

@@ -30,7 +30,7 @@ class StalledWorkerTest(QueueTestCase):
             during()
 
         add(name)
-        with self.assertLogs("leasekit") as logs:
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.work(handler, attempts=1, ttl=600, output=self.folder / "{name}.md")
         return logs.output[-1]
 
@@ -103,7 +103,7 @@ class StalledWorkerTest(QueueTestCase):
             self.work(mock.Mock())
 
         add("a")
-        with self.assertLogs("leasekit") as logs:
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.work(handler, ttl=600)
         takeover, loss = logs.output
         self.assertRegex(takeover, f"'a' was taken over from .*:{os.getpid()}")
@@ -119,7 +119,7 @@ class StalledWorkerTest(QueueTestCase):
             interrupt.start()
 
         add("a")
-        with self.assertLogs("leasekit") as logs:
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertRaises(KeyboardInterrupt, self.work, handler, ttl=600)
         self.assertIn("lost the lease on 'a'", logs.output[-1])
 
@@ -146,7 +146,7 @@ class StalledWorkerTest(QueueTestCase):
         add("a", "b")
         with (
             mock.patch.object(JobStore, "complete_and_claim", lose_reply),
-            self.assertNoLogs("leasekit"),
+            self.assertNoLogs("leasekit", "WARNING"),
         ):
             self.work(mock.Mock())
         self.assertEqual((errors, self.jobs("state")), ([], [("done",)] * 2))
@@ -157,13 +157,13 @@ class StalledWorkerTest(QueueTestCase):
             run_empty_block(hold("a", once=True))
 
         add("a")
-        with self.assertLogs("leasekit") as logs:
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.work(handler, ttl=600)
         self.assertIn("lost the lease on 'a'", logs.output[0])
 
     def test_stall_without_a_rival_logs_nothing(self):
         add("a", "b")
-        with self.assertNoLogs("leasekit"):
+        with self.assertNoLogs("leasekit", "WARNING"):
             self.work(lambda held: self.clock.sleep(3600), ttl=600)
         self.assertEqual(self.jobs("state"), [("done",)] * 2)
 

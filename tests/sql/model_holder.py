@@ -117,6 +117,11 @@ class _ModelSerializationFailure(Exception):
     pass
 
 
+class _HolderWithoutHistory(Holder):
+    async def report_rejection(self, kind: str, detail: str, *, is_async: bool) -> None:
+        """Do nothing, because no decision depends on the history."""
+
+
 class _HolderRun:
     """One execution of a holder's program.
 
@@ -136,7 +141,7 @@ class _HolderRun:
         self._session: Any = _ModelLeaseSession(self._call)
         self._keeper = LeaseKeeper(self._session, lease, TTL_MS, Cancellation())
         shared_session = SharedSession(self._session.backend, 0, self._session)
-        holder = Holder(self._keeper, shared_session, "once")
+        holder = _HolderWithoutHistory(self._keeper, shared_session, "once")
         self._held = Held(NAME, lease.epoch, self._keeper.cancellation.lost, None)
         self._held._holder = holder
         self._state = state_of(holder)

@@ -21,6 +21,10 @@ DIALECT: Final = Dialect(
     now=_MILLISECONDS.format("statement_timestamp"),
     clock=_MILLISECONDS.format("clock_timestamp"),
     tables=f'({_TABLES}) AS "all"',
+    can_write=" AND ".join(
+        f"has_table_privilege(name::text, '{action}')" for action in ("SELECT", "INSERT", "DELETE")
+    ),
+    can_create="has_schema_privilege(current_schema(), 'CREATE')",
     for_update="FOR UPDATE",
     skip_locked="FOR UPDATE SKIP LOCKED",
     lock_schema=LOCK_FOR_CREATE,
