@@ -2,9 +2,13 @@
 
 import ast
 import re
+from typing import get_args
 
 import leasekit
 from leasekit.cli.exits import ExitStatus
+from leasekit.events.logger import WARNING_KINDS
+from leasekit.events.model import EventKind
+from leasekit.events.reader import Event
 from leasekit.sql import DDL
 from tests.project.documentation import code_blocks
 from tests.support.commands import ROOT, CommandTest
@@ -59,6 +63,18 @@ class ReferenceTest(CommandTest):
         counts, (job,) = leasekit.status(db=self.db)
         defined = first_column(read_page("reference/job-states.md"))
         self.assertLessEqual({*counts, *job._fields}, {*defined})
+
+    def test_every_event_kind_is_listed_with_its_log_level(self):
+        page = read_page("operations/monitoring.md")
+        kinds = [kind for group in get_args(EventKind) for kind in get_args(group)]
+        self.assertCountEqual(
+            re.findall(r"(?m)^\| `(\w+)` \| (INFO|WARNING) \|", page),
+            [(kind, "WARNING" if kind in WARNING_KINDS else "INFO") for kind in kinds],
+        )
+
+    def test_every_key_of_an_event_is_defined(self):
+        section = read_page("operations/monitoring.md").partition("### JSON format")[2]
+        self.assertEqual(first_column(section.partition("###")[0]), [*Event._fields])
 
     def test_every_exit_status_and_variable_is_listed(self):
         page = read_page("reference/cli.md")
