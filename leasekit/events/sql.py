@@ -24,7 +24,10 @@ RECENT_EVENTS: Final = 100  # of one name; how far to look back for the end of a
 LIST_TABLES: Final = f"SELECT name, {{can_write}} FROM {{tables}} WHERE name IN {TABLES}"
 CAN_CREATE: Final = "SELECT {can_create}"
 # On PostgreSQL, the longest names leave no room for the number in an index entry.
-_NAME_KEY: Final = "substr(name, 1, 500)"
+_PREFIX_LENGTH: Final = 500  # characters
+_NAME_KEY: Final = f"substr(name, 1, {_PREFIX_LENGTH})"
+# This does not match the primary key, which the planner would scan for a frequent name.
+_ORDER_KEY: Final = "(number + 0)"
 CREATE_TABLES: Final = (
     """
 CREATE TABLE IF NOT EXISTS leases_event (
@@ -37,7 +40,7 @@ CREATE TABLE IF NOT EXISTS leases_event (
     detail {text} NOT NULL
 )
 """,
-    f"CREATE INDEX IF NOT EXISTS leases_event_name ON leases_event ({_NAME_KEY}, number)",
+    f"CREATE INDEX IF NOT EXISTS leases_event_name ON leases_event ({_NAME_KEY}, {_ORDER_KEY})",
     """
 CREATE TABLE IF NOT EXISTS leases_retention (
     only_row {integer} PRIMARY KEY CHECK (only_row = 1),
@@ -54,7 +57,11 @@ GRANT_ON_SERVER: Final = (
 
 # ---- Recording
 
-_HAS_NAME: Final = f"{_NAME_KEY} = substr({{name}}, 1, 500) AND name = {{name}}"
+# Given `name = ?` on its own, SQLite would substitute the value in the key, and not use the index.
+_HAS_NAME: Final = f"""
+{_NAME_KEY} = substr({{name}}, 1, {_PREFIX_LENGTH})
+AND (length({{name}}) < {_PREFIX_LENGTH} OR name = {{name}})
+"""
 INSERT_EVENT: Final = "INSERT INTO leases_event (recorded_at, name, epoch, worker, kind, detail)"
 INSERT: Final = RowUpdate(
     one=f"{INSERT_EVENT} VALUES (?, ?, ?, ?, ?, ?)", many=f"{INSERT_EVENT} VALUES {{rows}}"
@@ -64,7 +71,7 @@ INSERT_UNLESS_ENDED: Final = f"""
 WHERE NOT EXISTS (
     SELECT 1 FROM (
         SELECT epoch, worker, kind FROM leases_event WHERE {_HAS_NAME}
-        ORDER BY number DESC LIMIT {RECENT_EVENTS}
+        ORDER BY {_ORDER_KEY} DESC LIMIT {RECENT_EVENTS}
     ) AS recent
     WHERE epoch = {{epoch}} AND worker = {{worker}} AND kind IN {ENDING_KINDS}
 )
@@ -98,9 +105,14 @@ PRUNE: Final = f"DELETE {_FROM_EXPIRED}"
 
 # ---- Reading
 
-_LIST_RANGE: Final = """
+_LIST_SINCE: Final = """
 SELECT number, recorded_at, name, epoch, worker, kind, detail FROM leases_event
-WHERE number BETWEEN {first} AND {last} AND recorded_at >= {since}
+WHERE recorded_at >= {since}
 """
-LIST_PAGE: Final = f"{_LIST_RANGE} ORDER BY number LIMIT {PAGE_SIZE}"
-LIST_PAGE_OF_NAME: Final = f"{_LIST_RANGE} AND {_HAS_NAME} ORDER BY number LIMIT {PAGE_SIZE}"
+LIST_PAGE: Final = f"""
+{_LIST_SINCE} AND number BETWEEN {{first}} AND {{last}} ORDER BY number LIMIT {PAGE_SIZE}
+"""
+LIST_PAGE_OF_NAME: Final = f"""
+{_LIST_SINCE} AND {_HAS_NAME} AND {_ORDER_KEY} BETWEEN {{first}} AND {{last}}
+ORDER BY {_ORDER_KEY} LIMIT {PAGE_SIZE}
+"""

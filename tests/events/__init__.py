@@ -1,0 +1,1 @@
+"""Tests of the history: recording, reading, retention and logging."""
