@@ -13,13 +13,15 @@ parts (default: all):
   latency        time from `add` to the start of the handler, and CPU usage of an idle worker
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
+  history        throughput with history relative to throughput without it
+  log            time to look up one name, in a large history relative to a small one
 
 The jobs are empty, so only the cost of the queue is measured. Every queue syncs its commits to
 disk. The candidates run in alternating rounds, and each result is the median of the rounds,
 followed by their range. Measurements whose requirements are missing are reported and skipped.
 
-Timings do not affect the exit status. It is 1 if a worker fails, or if a job does not run exactly
-once or is not stored as done.
+Timings do not affect the exit status. It is 1 if a worker fails, if a job does not run exactly
+once or is not stored as done, or if the history does not have the expected events.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
 from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
 from benchmarks.queue_scaling import measure_backlog, measure_folder
@@ -46,6 +49,8 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "latency": measure_latency,
     "folder": measure_folder,
     "backlog": measure_backlog,
+    "history": measure_history,
+    "log": measure_log,
 }
 FULL: Final = QueueSettings(
     rounds=5,
@@ -55,6 +60,8 @@ FULL: Final = QueueSettings(
     idle_round_seconds=2.0,
     folder_files=50_000,
     backlog_sizes=(1_000, 1_000_000),
+    history_rounds=15,
+    history_sizes=(1_000, 1_000_000),
 )
 QUICK: Final = QueueSettings(
     rounds=1,
@@ -64,6 +71,8 @@ QUICK: Final = QueueSettings(
     idle_round_seconds=0.5,
     folder_files=500,
     backlog_sizes=(100, 2_000),
+    history_rounds=1,
+    history_sizes=(100, 2_000),
 )
 
 
@@ -94,7 +103,7 @@ def parse_arguments() -> argparse.Namespace:
         type=int,
         metavar="N",
         help=f"jobs per run (default: {FULL.throughput_jobs}; "
-        f"{FULL.scaling_jobs} for folder and backlog)",
+        f"{FULL.scaling_jobs} for folder and backlog; the slower cases of history run a fraction)",
     )
     parser.add_argument("--folder", help="data directory (default: the temporary directory)")
     options = parser.parse_intermixed_args()

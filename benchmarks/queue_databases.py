@@ -34,6 +34,12 @@ class Database(Protocol):
     def analyze_new_tables(self) -> None:
         """Collect the planner statistics that the database would eventually collect by itself."""
 
+    def execute(self, statement: str) -> list[tuple[Any, ...]]:
+        """Run one statement on a new connection, and return its rows."""
+
+    def size_in_bytes(self) -> int:
+        """Return the size of all tables and indexes, without the WAL."""
+
 
 DatabaseFactory = Callable[[], Database]  # returns a new, empty database
 
@@ -53,6 +59,16 @@ class SQLiteDatabase(NamedTuple):
 
     def analyze_new_tables(self) -> None:
         """Do nothing, because SQLite does not collect statistics by itself."""
+
+    def execute(self, statement: str) -> list[tuple[Any, ...]]:
+        """Run one statement on a new connection, and return its rows."""
+        with closing(sqlite3.connect(self.address, isolation_level=None)) as connection:
+            return connection.execute(statement).fetchall()
+
+    def size_in_bytes(self) -> int:
+        """Return the size of the database's pages."""
+        query = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
+        return int(self.execute(query)[0][0])
 
 
 class PostgresDatabase(NamedTuple):
@@ -80,6 +96,10 @@ class PostgresDatabase(NamedTuple):
         with psycopg.connect(self.address, autocommit=True) as connection:
             cursor = connection.execute(statement)
             return cursor.fetchall() if cursor.description else []
+
+    def size_in_bytes(self) -> int:
+        """Return the size of the database's files."""
+        return int(self.execute("SELECT pg_database_size(current_database())")[0][0])
 
 
 @contextmanager

@@ -67,6 +67,12 @@ def drain():
     wait_for_start()
     work(handler, db=db, **options)
 """
+# leasekit has no option that turns the history off, so the baseline disables the recorder.
+LEASEKIT_WITHOUT_HISTORY: Final = f"""{LEASEKIT}
+from leasekit.events.recorder import Recorder
+
+Recorder.add = Recorder.add_ending = lambda *arguments, **keywords: None
+"""
 LEASEKIT_ASYNCIO: Final = """
 import asyncio
 from leasekit import status

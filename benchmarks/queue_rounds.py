@@ -21,6 +21,8 @@ class QueueSettings(NamedTuple):
     idle_round_seconds: float
     folder_files: int
     backlog_sizes: tuple[int, int]  # the baseline first
+    history_rounds: int
+    history_sizes: tuple[int, int]  # events; the baseline first
 
 
 class MissingRequirement(Exception):

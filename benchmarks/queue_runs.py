@@ -13,7 +13,13 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from benchmarks.queue_databases import Database
-from benchmarks.queue_programs import EPILOGUE, LEASEKIT, LEASEKIT_ASYNCIO, PROLOGUE
+from benchmarks.queue_programs import (
+    EPILOGUE,
+    LEASEKIT,
+    LEASEKIT_ASYNCIO,
+    LEASEKIT_WITHOUT_HISTORY,
+    PROLOGUE,
+)
 from leasekit import add, cancel, status
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
@@ -24,6 +30,7 @@ class Run(NamedTuple):
     """The measurements of one run."""
 
     seconds_per_job: float  # from the start signal until the last handler runs
+    first_to_last_seconds: float  # from the first handler to the last, so without startup
     cpu_seconds_per_job: float  # of all workers, excluding a database server
     peak_kib: int  # resident memory of the largest worker; 0 if the platform is not Linux
 
@@ -58,7 +65,7 @@ def run_jobs(
     request = json.dumps(
         {"db": database.address, "names": names, "options": options or {}, "stop_name": stop_name}
     )
-    is_leasekit = program in (LEASEKIT, LEASEKIT_ASYNCIO)
+    is_leasekit = program in (LEASEKIT, LEASEKIT_ASYNCIO, LEASEKIT_WITHOUT_HISTORY)
     if is_leasekit:
         add(*names, db=database.address)
     else:
@@ -80,9 +87,10 @@ def run_jobs(
     if done != len(names):
         raise SystemExit(f"expected {len(names)} jobs to be stored as done, found {done}")
     # The workers' exit is not timed, because an idle worker polls until the others have finished.
-    seconds = max(handled_at for _, handled_at in handled) - started
+    times = [handled_at for _, handled_at in handled]
     return Run(
-        seconds_per_job=seconds / len(names),
+        seconds_per_job=(max(times) - started) / len(names),
+        first_to_last_seconds=max(times) - min(times),
         cpu_seconds_per_job=sum(report["cpu_seconds"] for report in reports) / len(names),
         peak_kib=max(report["peak_kib"] or 0 for report in reports),
     )
@@ -109,7 +117,7 @@ def _call(program: str, function: str, request: str) -> str:
     """Call one of a program's functions in a new process, and return its output."""
     with python_process("-c", PROLOGUE + program + EPILOGUE, function) as process:
         _send_line(process, request)
-        return _read_output(process)
+        return read_output(process)
 
 
 def _drain(program: str, request: str, processes: int) -> tuple[float, list[dict[str, Any]]]:
@@ -127,14 +135,15 @@ def _drain(program: str, request: str, processes: int) -> tuple[float, list[dict
         started = time.monotonic()
         for worker in workers:
             _send_line(worker, "start")
-        return started, [json.loads(_read_output(worker)) for worker in workers]
+        return started, [json.loads(read_output(worker)) for worker in workers]
 
 
 def _send_line(process: subprocess.Popen[str], line: str) -> None:
     print(line, file=process.stdin, flush=True)
 
 
-def _read_output(process: subprocess.Popen[str]) -> str:
+def read_output(process: subprocess.Popen[str]) -> str:
+    """Wait for a process, and return its output. Exit if it fails or does not finish."""
     try:
         output, _ = process.communicate(timeout=TIMEOUT_SECONDS)
     except subprocess.TimeoutExpired:

@@ -1,0 +1,254 @@
+"""Measure what the history costs a worker, and whether a large history slows down a lookup."""
+
+from __future__ import annotations
+
+import statistics
+import time
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from benchmarks.queue_databases import BACKENDS, Database, DatabaseFactory
+from benchmarks.queue_programs import LEASEKIT, LEASEKIT_WITHOUT_HISTORY
+from benchmarks.queue_rounds import (
+    QueueSettings,
+    alternate,
+    print_result,
+    ratios,
+    skip_if_unavailable,
+)
+from benchmarks.queue_runs import job_names, python_process, read_output, run_jobs
+from benchmarks.queue_throughput import CONCURRENCY
+from leasekit import history, retention
+from leasekit.events.reader import Event
+from leasekit.events.sql import INSERT_EVENT, PAGE_SIZE
+
+HISTORY_TARGET: Final = "at least 0.85"
+LOG_TARGET: Final = "at most 1.5"
+
+WORKERS: Final = {1: "One job at a time", CONCURRENCY: f"{CONCURRENCY} threads"}
+# The slower cases run a fraction of the jobs, so that all runs take a similar time.
+JOB_DIVISORS: Final = {("SQLite", 1): 2, ("PostgreSQL", 1): 8, ("PostgreSQL", CONCURRENCY): 2}
+MIN_JOBS: Final = 2  # the first and the last handler must differ
+JOB_EVENTS: Final = "started", "succeeded"
+BASELINE: Final = "without history"
+GROWING: Final = "growing history"
+FULL: Final = "history at its limit"
+
+LOOKUP_NAME: Final = "invoice-5000000000-summary"  # sorts among the other names
+LOOKUP_ATTEMPTS: Final = 5
+LOOKUP_WORKER: Final = "web1:411"
+MIN_ROUND_SECONDS: Final = 0.2  # `history` is too fast to time once, so a round repeats it
+EVENT_INTERVAL_MS: Final = 100  # so that no event reaches the default `max_age`
+
+# Each attempt has two events. The multiplication scatters the names across the index.
+FILL_HISTORY: Final = f"""
+WITH RECURSIVE numbers (n) AS (
+    SELECT CAST(0 AS BIGINT) UNION ALL SELECT n + 1 FROM numbers WHERE n + 1 < {{size}}
+), events AS (
+    SELECT n, n / 2 AS attempt, n / 2 % {{stride}} = {{stride}} / 2 AS is_lookup,
+        CASE n / 2 % 3 WHEN 0 THEN 'invoice-' WHEN 1 THEN 'thumbnail-' ELSE 'crawl-page-' END
+        || (n / 2 * 2654435761 % 9999999967) AS name
+    FROM numbers
+)
+{INSERT_EVENT}
+SELECT
+    {{first_ms}} + n * {EVENT_INTERVAL_MS},
+    CASE WHEN is_lookup THEN '{LOOKUP_NAME}' ELSE name END,
+    CASE WHEN is_lookup THEN attempt / {{stride}} + 1 ELSE 1 END,
+    CASE WHEN is_lookup THEN '{LOOKUP_WORKER}'
+        ELSE 'worker-' || (attempt % 8) || '.internal:' || (20000 + attempt % 32) END,
+    CASE WHEN n % 2 = 0 THEN 'started'
+        WHEN attempt % 20 = 0 AND NOT is_lookup THEN 'failed' ELSE 'succeeded' END,
+    CASE WHEN n % 2 = 0 THEN ''
+        WHEN is_lookup THEN 'in 14s'
+        WHEN attempt % 20 = 0 THEN 'exit status 1: ConnectionError: connection reset by peer'
+        ELSE 'published ' || name || '.json in ' || (attempt % 900 + 20) || 'ms' END
+FROM events
+"""
+# The epoch, worker, kind and detail of the events that `FILL_HISTORY` gives to `LOOKUP_NAME`.
+LOOKUP_EVENTS: Final = [
+    (epoch, LOOKUP_WORKER, kind, detail)
+    for epoch in range(1, LOOKUP_ATTEMPTS + 1)
+    for kind, detail in (("started", ""), ("succeeded", "in 14s"))
+]
+# Unlike count(*), this does not scan the table between two measurements.
+GET_NUMBER_RANGE: Final = """
+SELECT coalesce((SELECT min(number) FROM leases_event), 1),
+    coalesce((SELECT max(number) FROM leases_event), 0)
+"""
+
+
+class HistoryCase(NamedTuple):
+    """One candidate of the throughput comparison. All rounds reuse its database."""
+
+    program: str
+    database: Database
+    job_events: Sequence[str]  # the kinds of the events that each job must store
+    max_events: int | None = None  # set if the history is at this limit
+
+
+def measure_history(settings: QueueSettings) -> None:
+    """Compare the throughput with and without history, on each backend."""
+    rows = []
+    for backend, open_databases in BACKENDS.items():
+        with skip_if_unavailable(f"history on {backend}"), open_databases() as new_database:
+            cases = _create_cases(new_database, settings)
+            for concurrency, workers in WORKERS.items():
+                divisor = JOB_DIVISORS.get((backend, concurrency), 1)
+                jobs = max(settings.throughput_jobs // divisor, MIN_JOBS)
+                print(f"history: throughput on {backend}, {workers.lower()}, {jobs:,} jobs per run")
+                cells = _compare_cases(cases, jobs, concurrency, settings.history_rounds)
+                rows.append([backend, workers, *cells])
+    _print_table(
+        ["Database", "Workers", "Jobs per second without history", "Growing", "At the limit"], rows
+    )
+
+
+def _create_cases(new_database: DatabaseFactory, settings: QueueSettings) -> dict[str, HistoryCase]:
+    """Return the candidates, with the baseline in the middle so that it runs next to both."""
+    # The events of a run must not be pruned before they are verified.
+    max_events = max(settings.history_sizes[1], len(JOB_EVENTS) * settings.throughput_jobs)
+    full = new_database()
+    retention(max_events=max_events, db=full.address)
+    _fill(full, max_events)
+    return {
+        GROWING: HistoryCase(LEASEKIT, new_database(), JOB_EVENTS),
+        BASELINE: HistoryCase(LEASEKIT_WITHOUT_HISTORY, new_database(), ()),
+        FULL: HistoryCase(LEASEKIT, full, JOB_EVENTS, max_events),
+    }
+
+
+def _compare_cases(
+    cases: Mapping[str, HistoryCase], jobs: int, concurrency: int, rounds: int
+) -> list[str]:
+    """Print the throughput of each case and the ratios, and return the cells of a table row."""
+    candidates = {
+        label: partial(_measure_rate, case, jobs, concurrency) for label, case in cases.items()
+    }
+    rates = alternate(candidates, rounds)
+    for label in (BASELINE, GROWING, FULL):
+        print_result(label, rates[label], "jobs/s", digits=0)
+    cells = [f"{statistics.median(rates[BASELINE]):,.0f}"]
+    for label in (GROWING, FULL):
+        values = ratios(rates[label], rates[BASELINE])
+        print_result(f"{label} / {BASELINE}", values, target=HISTORY_TARGET)
+        cells.append(_format_ratio(values))
+    return cells
+
+
+def _measure_rate(case: HistoryCase, jobs: int, concurrency: int) -> float:
+    """Return the jobs per second of one run, after verifying its events and the pruning."""
+    names = job_names(jobs)
+    run = run_jobs(case.program, case.database, names, options={"concurrency": concurrency})
+    ((first, last),) = case.database.execute(GET_NUMBER_RANGE)
+    expected = sorted((name, kind) for name in names for kind in case.job_events)
+    # Only this run has written since the previous one, so its events are the latest.
+    latest = case.database.execute(
+        f"SELECT name, kind FROM leases_event ORDER BY number DESC LIMIT {len(expected) + 1}"
+    )
+    own_names = set(names)
+    stored = sorted(row for row in latest if row[0] in own_names)
+    if stored != expected:
+        raise SystemExit(
+            f"expected the events {list(case.job_events)} for each of {jobs} jobs, "
+            f"found {len(stored)} events"
+        )
+    kept = last - first + 1
+    # Workers prune in batches, so the history can exceed its limit by less than one page.
+    if case.max_events and not case.max_events <= kept < case.max_events + PAGE_SIZE:
+        raise SystemExit(f"expected pruning to keep about {case.max_events} events, found {kept}")
+    # The worker's startup is the same on both sides, and would move the ratio towards 1.
+    return (jobs - 1) / run.first_to_last_seconds
+
+
+def measure_log(settings: QueueSettings) -> None:
+    """Compare looking up one name in a large history and in a small one, on each backend."""
+    lookups = {"leases log NAME": _time_command, "leasekit.history(NAME)": _time_function}
+    rows, size_rows = [], []
+    for backend, open_databases in BACKENDS.items():
+        with skip_if_unavailable(f"log on {backend}"), open_databases() as new_database:
+            databases = {}
+            for size in settings.history_sizes:
+                database = databases[size] = new_database()
+                retention(max_events=size, db=database.address)
+                bytes_per_event = _fill(database, size) / size  # the large history comes last
+            for lookup, time_lookup in lookups.items():
+                print(f"log: {lookup} for {len(LOOKUP_EVENTS)} events, on {backend}")
+                cells = _compare_sizes(time_lookup, databases, settings.history_rounds)
+                rows.append([backend, f"`{lookup}`", *cells])
+            print(f"log: {bytes_per_event:.0f} bytes per event with indexes, on {backend}")
+            size_rows.append([backend, f"{bytes_per_event:.0f}"])
+    sizes = [f"{size:,} events" for size in settings.history_sizes]
+    _print_table(["Database", "Lookup", *sizes, "Ratio"], rows)
+    _print_table(["Database", "Bytes per event"], size_rows)
+
+
+def _compare_sizes(
+    time_lookup: Callable[[Database], float], databases: Mapping[int, Database], rounds: int
+) -> list[str]:
+    """Print a lookup's time for each size and their ratio, and return the cells of a table row."""
+    candidates = {
+        f"time with {size:,} events": partial(time_lookup, database)
+        for size, database in databases.items()
+    }
+    alternate(candidates, 1)  # warm up
+    times = alternate(candidates, rounds)
+    for label, values in times.items():
+        print_result(label, values, "ms")
+    small, large = times.values()
+    slowdowns = ratios(large, small)
+    print_result("time, ratio", slowdowns, target=LOG_TARGET)
+    medians = [f"{statistics.median(values):.2f} ms" for values in (small, large)]
+    return [*medians, _format_ratio(slowdowns)]
+
+
+def _time_command(database: Database) -> float:
+    """Return the milliseconds that `leases log NAME` takes, after verifying its output."""
+    started = time.perf_counter()
+    with python_process("-m", "leasekit", "log", "--db", database.address, LOOKUP_NAME) as process:
+        output = read_output(process)
+    seconds = time.perf_counter() - started
+    printed = [line.partition(f"  {LOOKUP_NAME}  ")[2].split() for line in output.splitlines()]
+    expected = ["epoch {} {} {} {}".format(*event).split() for event in LOOKUP_EVENTS]
+    if printed != expected:
+        raise SystemExit(f"leases log did not print the events of {LOOKUP_NAME}:\n{output}")
+    return seconds * 1000
+
+
+def _time_function(database: Database) -> float:
+    """Return the mean milliseconds that `history(NAME)` takes, after verifying its results."""
+    started = time.perf_counter()
+    results: list[list[Event]] = []
+    while (seconds := time.perf_counter() - started) < MIN_ROUND_SECONDS or not results:
+        results.append(history(LOOKUP_NAME, db=database.address))
+    for events in results:
+        if [(each.epoch, each.worker, each.event, each.detail) for each in events] != LOOKUP_EVENTS:
+            raise SystemExit(f"history() did not return the events of {LOOKUP_NAME}: {events}")
+    return seconds * 1000 / len(results)
+
+
+def _fill(database: Database, size: int) -> int:
+    """Replace the history with `size` events, and return by how many bytes the database grew."""
+    statement = FILL_HISTORY.format(
+        size=size,
+        stride=size // len(LOOKUP_EVENTS),
+        first_ms=int(time.time() * 1000) - size * EVENT_INTERVAL_MS,
+    )
+    bytes_before = database.size_in_bytes()
+    database.bulk_load("DELETE FROM leases_event", statement)
+    ((count,),) = database.execute("SELECT count(*) FROM leases_event")
+    if count != size:
+        raise SystemExit(f"expected {size} events to be stored, found {count}")
+    return database.size_in_bytes() - bytes_before
+
+
+def _format_ratio(values: Sequence[float]) -> str:
+    median = statistics.median(values)
+    return f"{median:.2f}\N{MULTIPLICATION SIGN} ({min(values):.2f} to {max(values):.2f})"
+
+
+def _print_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    """Print a Markdown table for benchmarks/README.md."""
+    lines = [f"| {' | '.join(cells)} |" for cells in (header, ["---"] * len(header), *rows)]
+    print("", *lines, "", sep="\n", flush=True)
