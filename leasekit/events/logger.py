@@ -51,7 +51,8 @@ def log_event(event: NewEvent, warning: str = "", error: BaseException | None = 
         "lease_event": event.kind,
         "lease_detail": detail,
     }
-    message = warning or f"{event.name!r} epoch {event.epoch} {event.kind} {detail}".rstrip()
+    summary = f"{event.name!r}, epoch {event.epoch}: {event.kind}"
+    message = warning or (f"{summary} ({detail})" if detail else summary)
     logger.log(level, "%s", escape_unprintable(message), exc_info=error, extra=fields)
 
 

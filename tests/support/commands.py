@@ -19,6 +19,7 @@ from typing import Any, Final
 from unittest import mock
 
 from leasekit.__main__ import main
+from tests.support.logs import silence_logger
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 LEASES: Final = (sys.executable, "-m", "leasekit")
@@ -48,6 +49,7 @@ class CommandTest(unittest.TestCase):
     """Base class for tests that run `leases` with a temporary directory and database."""
 
     def setUp(self) -> None:
+        silence_logger(self)
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name).resolve()

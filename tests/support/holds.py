@@ -19,6 +19,7 @@ from unittest import mock
 
 from leasekit import Held
 from leasekit.lease.hold import Holding
+from tests.support.logs import silence_logger
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 TIMEOUT_SECONDS: Final = 30.0  # seconds; a timeout that no passing test comes close to
@@ -59,6 +60,7 @@ class HoldTestCase(unittest.TestCase):
     """Give each test a temporary directory, and point LEASES_DB at a database in it."""
 
     def setUp(self) -> None:
+        silence_logger(self)
         folder = tempfile.TemporaryDirectory(prefix="leases-test-")
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name).resolve()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -30,7 +29,7 @@ class FastForwardClock:
 
 
 class QueueTestCase(HoldTestCase):
-    """Give each test its own queue, skip the worker's sleeps, and silence its log."""
+    """Give each test its own queue, and skip the worker's sleeps."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -39,12 +38,6 @@ class QueueTestCase(HoldTestCase):
             patch = mock.patch(f"leasekit.{module}.time", self.clock)
             patch.start()
             self.addCleanup(patch.stop)
-        logger = logging.getLogger("leasekit")
-        null_handler = logging.NullHandler()
-        logger.addHandler(null_handler)
-        self.addCleanup(logger.removeHandler, null_handler)
-        logger.propagate = False
-        self.addCleanup(setattr, logger, "propagate", True)
 
     def jobs(self, columns: str = "name, state, attempts") -> list[tuple[str | int | None, ...]]:
         """Return `columns` of each job, in the order in which the jobs were added."""
