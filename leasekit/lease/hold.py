@@ -244,7 +244,8 @@ class Holding:
 
     def _release_name(self, keeper: LeaseKeeper, error_on_leaving: BaseException | None) -> None:
         """Release the lease on the name, and record and log how the hold ended."""
-        ending = self._completion or self._describe_ending(keeper, error_on_leaving or self._error)
+        error, self._error = error_on_leaving or self._error, None  # its traceback refers to `self`
+        ending = self._completion or self._describe_ending(keeper, error)
         keeper.release(None if self._completion else ending)
         log_event(ending)
 

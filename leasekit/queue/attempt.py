@@ -172,9 +172,9 @@ class Attempt:
                 if cause:
                     self._block.warn_if_discarded(cause)
                 briefly = RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
-                detail = "the worker stopped" + (
-                    f": {cause}" if isinstance(cause, Exception) else ""
-                )
+                detail = "the worker stopped"
+                if isinstance(cause, Exception):
+                    detail += f": {cause}"
                 with suppress(*DATABASE_ERRORS):  # the lease expires instead
                     self._end(transitions.requeue, "requeued", detail, briefly)
 
