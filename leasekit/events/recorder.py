@@ -98,5 +98,5 @@ def _prepare_tables(session: Session) -> bool:
 
 
 def _to_row(transaction: Transaction, event: NewEvent) -> Values:
-    detail = transaction.make_storable(event.clean_detail())
+    detail = event.detail and transaction.make_storable(event.clean_detail())
     return transaction.now, event.name, event.epoch, event.worker, event.kind, detail

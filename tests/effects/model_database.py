@@ -206,7 +206,8 @@ def claim_job(database: Database, owner: str, max_attempts: int) -> Database:
 
 def succeed_job(database: Database, lease: Lease, max_attempts: int) -> Database:
     session, job = ModelSession(database), database.read_job()
-    _complete(session, [Success(job, lease, NO_RESULT, max_attempts)], [job])
+    if job:  # for a job that was forgotten, only an event would be recorded
+        _complete(session, [Success(job, lease, NO_RESULT, max_attempts)], [job])
     return session.database
 
 

@@ -100,7 +100,9 @@ class UnknownStateTest(JobTestCase):
         with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertEqual(self.work(self.ignore_time_out), ["job"])
         self.assert_job("unknown", 2)
-        self.assertRegex("\n".join(logs.output), r"failed \(attempt 1 of 5\).*\n.*is now unknown")
+        failure, _refusal, final = logs.output
+        self.assertIn("failed (attempt 1 of 5)", failure)
+        self.assertIn("is now unknown", final)
         with self.assertRaisesRegex(JobUnfinished, "unknown"):
             result("job")
         self.assertEqual(
@@ -359,7 +361,8 @@ class LateReplyTest(JobTestCase):
         with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertEqual(self.work(handler, attempts=1), [])
         self.assertEqual(result("job"), "late")
-        self.assertRegex(logs.output[0], r"attempt 1 of 1\).*retrying in 1 s")
+        _refusal, failure = logs.output
+        self.assertRegex(failure, r"attempt 1 of 1\).*retrying in 1 s")
 
     def test_stalled_worker_that_ignores_the_error_leaves_the_job_unknown(self):
         def handler(held):

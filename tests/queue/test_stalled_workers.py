@@ -159,7 +159,8 @@ class StalledWorkerTest(QueueTestCase):
         add("a")
         with self.assertLogs("leasekit", "WARNING") as logs:
             self.work(handler, ttl=600)
-        self.assertIn("lost the lease on 'a'", logs.output[0])
+        _takeover, loss = logs.output
+        self.assertIn("lost the lease on 'a'", loss)
 
     def test_stall_without_a_rival_logs_nothing(self):
         add("a", "b")
