@@ -106,8 +106,7 @@ def _to_text(event: Event) -> str:
 
 def _to_json(event: Event) -> str:
     utc = event.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    # ASCII output escapes every control character except DEL.
-    return json.dumps({**event._asdict(), "time": utc}).replace("\x7f", "\\u007f")
+    return json.dumps({**event._asdict(), "time": utc})
 
 
 def _parse_since(text: str) -> float | datetime:

@@ -18,10 +18,12 @@ from leasekit import (
     cancel,
     coroutines,
     edit,
+    forget,
     history,
     hold,
 )
 from leasekit.lease.keeper import worker_id
+from leasekit.lease.renewal import RenewalScheduler
 from tests.effects.support import LONG_TTL_SECONDS
 from tests.events.support import HistoryTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
@@ -89,7 +91,10 @@ class HoldHistoryTest(HistoryTestCase):
         with hold("b", output=self.file) as held:
             self.assertRaises(Taken, run_empty_block, holding)
             write_output(held, "other")
-        self.assertEqual(self.kinds("a")[2:], ["started", "skipped"])
+        with mock.patch.object(RenewalScheduler, "add", side_effect=RuntimeError):
+            self.assertRaises(RuntimeError, run_empty_block, holding)
+        self.assertEqual(self.kinds("a")[2:], ["started", "skipped", "started", "failed"])
+        self.assertNotIn("published", self.last_detail())
 
     def test_timeout_takes_precedence_over_the_exception_that_it_causes(self):
         with self.assertRaises(OSError), hold("a", limit=0.01) as held:
@@ -111,6 +116,30 @@ class HoldHistoryTest(HistoryTestCase):
             successor.__enter__()
         self.assertRaises(Taken, run_empty_block, hold("a"))
         successor.__exit__(None, None, None)
+
+    def test_another_worker_with_the_same_epoch_is_not_mistaken_for_this_one(self):
+        with self.assertRaises(LeaseLost), hold("a", ttl=LONG_TTL_SECONDS):
+            # After a restore, the database can grant an epoch again.
+            self.execute("UPDATE lease SET owner = 'rival'")
+            self.execute("UPDATE leases_event SET worker = 'rival', kind = 'succeeded'")
+        self.assertEqual(self.kinds(), ["succeeded", "rejected"])
+        self.assertRaises(Taken, run_empty_block, hold("a"))
+
+    def test_release_keeps_the_time_of_a_completion(self):
+        run_empty_block(hold("a", once=True))
+        self.clock.sleep(7200)
+        self.assertEqual(forget(before=3600), 1)
+
+    def test_refused_claim_takes_no_write_lock(self):
+        with hold("a", ttl=LONG_TTL_SECONDS), self.session().transaction():
+            self.assertRaises(Taken, run_empty_block, hold("a", ttl=0.2, db=self.db))
+
+    def test_known_loss_takes_precedence_over_the_exception_that_it_causes(self):
+        with self.assertRaises(OSError), hold("a", ttl=0.3) as held:
+            cancel("a")
+            self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
+            raise OSError("stopped early")
+        self.assertEqual(self.kinds()[-1], "rejected")
 
     def test_events_keep_the_initial_epoch_after_a_pause(self):
         for name, once in ("recurring", False), ("once", True):

@@ -192,6 +192,9 @@ class JobHistoryTest(HistoryTestCase):
             self.assertEqual(self.kinds()[-1], "failed")
             self.assertLess(len(self.last_detail()), 1100)
         self.assertIn("u:***@h", self.last_detail())
+        with suppress(OSError), hold("a"):
+            raise OSError("password=SECRET")
+        self.assertEqual(self.last_detail(), "OSError: password=***")
 
 
 class OperatorHistoryTest(HistoryTestCase):
