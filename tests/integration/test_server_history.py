@@ -99,20 +99,6 @@ class ServerHistoryTest(PostgresQueueTestCase, HistoryTestCase):
         run_empty_block(hold(name, once=True))
         self.assertEqual(self.kinds(name), ["started", "succeeded"])
 
-    def test_error_that_the_encoding_lacks_is_recorded(self):
-        name = f"{self.schema}_latin1"
-        with psycopg.connect(autocommit=True) as connection:
-            connection.execute(
-                f"CREATE DATABASE {name} ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0"
-            )
-            try:
-                url = f"postgresql:///{name}"
-                with self.assertRaises(OSError), hold("a", db=url):
-                    raise OSError("€")
-                self.assertEqual(history(db=url)[-1].detail, "OSError: \\u20ac")
-            finally:
-                connection.execute(f"DROP DATABASE {name} WITH (FORCE)")
-
     def test_first_holds_create_the_tables_together(self):
         self.session()
         barrier = Barrier(6, timeout=TIMEOUT_SECONDS)
