@@ -5,6 +5,7 @@ python3 -m unittest tests.integration.test_server_effects
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from unittest import mock
 
 import psycopg
@@ -116,8 +117,9 @@ class RaceTest(PostgresQueueTestCase, EffectTestCase):
         def commit_late(transaction, commit=PostgresTransaction.commit):
             if not completions:
                 completions.append(None)
-                lease = held._holder.keeper.lease
-                completions[0] = self.in_thread(intents.complete_hold, lease, "done")
+                keeper = held._holder.keeper
+                complete = partial(intents.complete_hold, event=keeper.new_event("succeeded", ""))
+                completions[0] = self.in_thread(complete, keeper.lease, "done")
                 self.wait_until_blocked(completions[0])
             commit(transaction)
 

@@ -52,7 +52,7 @@ class MaintenanceTest(PostgresMixin, CommandTest):
         self.assertEqual(self.run_in_process("check")[:2], (125, ""))
         self.assertEqual(self.query(tables), [])
         self.run_and_get_epoch()
-        self.execute("DROP TABLE sink")
+        self.execute("DROP TABLE sink, leases_event, leases_retention")
         self.assertEqual(self.run_in_process("check"), OK)
         self.assertEqual(self.query(tables), [("lease",)])
 
