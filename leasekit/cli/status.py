@@ -89,16 +89,15 @@ class StatusOptions(NameOptions):
 def status(argv: Sequence[str]) -> int:
     """Run `leases status` and return its exit status."""
     options = _parse(argv)
-    list_done = options.done or bool(options.names)
     with usage_errors():
-        report = read_report(options.names, options.queue, options.db, list_done=list_done)
+        report = read_report(options.names, options.queue, options.db, done=options.done)
     if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
         options.note(f"writes to the database are blocked: {lock_holder}")
     unknown = {*options.names} - {job.name for job in report.jobs}
     for name in sorted(unknown):
         where = "the queue and is not held" if options.queue is None else f"queue {options.queue!r}"
         print_message(f"{name!r} is not in {where}")
-    snapshot = report.to_status(list_done=list_done)
+    snapshot = report.to_status()
     if options.json:
         jobs = [_to_json(job) for job in snapshot.jobs]
         print(json.dumps({"counts": snapshot.counts, "jobs": jobs}))

@@ -104,14 +104,15 @@ class Report(NamedTuple):
 
     jobs: list[Job]  # can include some that are done, even if they were not requested
     unlisted_done: dict[str, int]  # the number of other jobs that are done, by queue
+    list_done: bool  # whether the jobs that are done were requested
 
-    def to_status(self, *, list_done: bool) -> Status:
+    def to_status(self) -> Status:
         """Count the jobs."""
         counts = dict.fromkeys(STATES, 0)
         counts["done"] = sum(self.unlisted_done.values())
         for job in self.jobs:
             counts[job.state] = counts.get(job.state, 0) + 1
-        return Status(counts, [job for job in self.jobs if list_done or job.state != "done"])
+        return Status(counts, [job for job in self.jobs if self.list_done or job.state != "done"])
 
 
 def status(
@@ -137,19 +138,18 @@ def status(
     Raises:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
-    list_done = done or bool(names)
-    return read_report(names, queue, db, list_done=list_done).to_status(list_done=list_done)
+    return read_report(names, queue, db, done=done).to_status()
 
 
 def read_report(
-    names: Sequence[str], queue: str | None, db: str | os.PathLike[str] | None, *, list_done: bool
+    names: Sequence[str], queue: str | None, db: str | os.PathLike[str] | None, *, done: bool
 ) -> Report:
     """Read one snapshot. `status` describes the arguments."""
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
     distinct_names = tuple(dict.fromkeys(names))
-    read = partial(_read_snapshot, backend, distinct_names, queue, list_done=list_done)
+    read = partial(_read_snapshot, backend, distinct_names, queue, list_done=done or bool(names))
     with backend.keep_connected():
         return retry_briefly(partial(schema.read_any_version, backend, read))
 
@@ -195,7 +195,7 @@ def _read_snapshot(
             jobs[job.name] = job
             if job.name in effects and job.state not in ("running", "held"):
                 job.effects = tuple(effects[job.name])
-    return Report(list(jobs.values()), unlisted_done)
+    return Report(list(jobs.values()), unlisted_done, list_done)
 
 
 def _describe_job(row: Row, now: int) -> Job:
