@@ -86,6 +86,14 @@ class LogDirTest(CommandTest):
         self.assertEqual(self.work('[ "$LEASE_NAME" = b ] || rm -r logs')[0], 0)
         self.assertCountEqual(self.logs(), ["b.1.out", "b.1.err"])
 
+    def test_unwritable_directory_is_reported_before_any_claim(self):
+        add("a", db=self.db)
+        # The superuser could write despite the mode.
+        patch = "import os; access = os.access; os.access = lambda path, mode, **options: "
+        patch += "not str(path).endswith('logs') and access(path, mode, **options)"
+        self.assertEqual(self.work("true", program=patched_leases(patch))[0], 125)
+        self.assertEqual(history(db=self.db), [])
+
     def test_unusable_directory_stops_the_worker_and_costs_no_attempt(self):
         add("a", db=self.db)
         self.assertEqual(self.leases("work", "--log-dir", "", "true")[0], 2)

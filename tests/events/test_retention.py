@@ -2,8 +2,9 @@
 
 import math
 from datetime import timedelta
+from unittest import mock
 
-from leasekit import add, forget, history, hold, retention
+from leasekit import LeasesError, add, forget, history, hold, retention
 from leasekit.backends.urls import locate
 from leasekit.events.recorder import PRUNING_INTERVAL
 from tests.events.support import HistoryTestCase, succeed
@@ -57,6 +58,11 @@ class RetentionTest(HistoryTestCase):
         self.work(succeed, concurrency=8)
         forget(before=0)
         self.assertEqual(self.kinds(), ["forgotten"] * 10)
+
+    def test_forget_succeeds_if_only_its_pruning_fails(self):
+        run_empty_block(hold("a", once=True))
+        with mock.patch("leasekit.queue.api.prune_expired", side_effect=LeasesError):
+            self.assertEqual(forget("a"), 1)
 
     def test_event_from_a_wrong_clock_does_not_stop_pruning(self):
         self.record("future", *["old"] * 1500)
