@@ -10,11 +10,12 @@ from leasekit import hold
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase, clock_ahead, write_output
 
 MONDAY_RUN = """
-import os, sys
+import logging, os, sys
 from pathlib import Path
 from leasekit import hold
 from leases import LeaseLost
 
+logging.disable(logging.WARNING)  # the rejection would appear in the test runner's output
 file, signal_step, signal_number, mode = sys.argv[1:]
 fenced = mode == "fenced"
 rename = os.replace
