@@ -31,6 +31,8 @@ pickled.
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
+from leasekit.blocks.held import Held
+from leasekit.blocks.hold import hold
 from leasekit.errors import (
     Cancelled,
     Changed,
@@ -53,8 +55,6 @@ from leasekit.errors import (
     TransactionConflict,
     Unfit,
 )
-from leasekit.lease.block import Held
-from leasekit.lease.hold import hold
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:

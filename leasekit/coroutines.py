@@ -32,14 +32,14 @@ from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
 
 from leasekit.backends.retry import RetryPolicy
+from leasekit.blocks.held import Held
+from leasekit.blocks.hold import hold as blocking_hold
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
-from leasekit.lease.block import Held
-from leasekit.lease.hold import hold as blocking_hold
+from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue import api
 from leasekit.queue.async_executor import AsyncExecutor
 from leasekit.queue.results import ResultPoller
-from leasekit.queue.schema import DEFAULT_QUEUE
 from leasekit.queue.settings import check_concurrency, check_settings
 from leasekit.queue.sigterm import handle_sigterm
 from leasekit.queue.worker import LogReporter, Worker

@@ -7,6 +7,7 @@ with a `leasekit.backends.retry.RetryPolicy`.
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -18,7 +19,7 @@ BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
 FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
 MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 QUEUE_TABLE: Final = "leases_queue"
-OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.queue.schema`
+OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.jobs.schema`
 
 Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
@@ -200,3 +201,10 @@ END $$
 def clock() -> int:
     """Return the Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
+
+
+def worker_id() -> str:
+    """Return this process's owner name, `HOST:PID`."""
+    # Importing `socket` for gethostname() would take longer than importing this whole package.
+    host = os.uname().nodename if os.name == "posix" else os.environ.get("COMPUTERNAME", "")
+    return f"{host}:{os.getpid()}"

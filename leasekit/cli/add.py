@@ -13,8 +13,9 @@ from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.name_lists import read_exact, read_lines
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.queue import api, values
-from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.jobs import values
+from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.queue import api
 
 USAGE: Final = """\
 [--payload JSON|@FILE] [--queue Q] [--delay TIME]

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Final
 
+from leasekit.blocks.held import Held
 from leasekit.cli.attempt_logs import AttemptLogs, log_dir_error
 from leasekit.cli.child import InvalidArguments, Supervision
 from leasekit.cli.execution import CommandOptions, supervise_command
@@ -17,10 +18,9 @@ from leasekit.cli.job_files import JobFiles
 from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.progress import Progress
 from leasekit.cli.signals import Signals
-from leasekit.lease.block import Held
+from leasekit.jobs.names import NAME_PLACEHOLDER
+from leasekit.jobs.outcomes import Failure, HandlerOutcome, Unfinished
 from leasekit.queue.attempt import Attempt
-from leasekit.queue.names import NAME_PLACEHOLDER
-from leasekit.queue.outcomes import Failure, HandlerOutcome, Unfinished
 from leasekit.queue.settings import WorkerSettings
 from leasekit.queue.worker import Worker
 

@@ -13,6 +13,7 @@ from shlex import quote
 from typing import Final
 
 from leasekit.backends.retry import POLL_SECONDS
+from leasekit.blocks.held import Held
 from leasekit.cli.child import run_to_end, supervise_child
 from leasekit.cli.execution import (
     SPAWN_STATUS_HELP,
@@ -31,7 +32,6 @@ from leasekit.files import copies
 from leasekit.files.edit import Editing
 from leasekit.files.edit import edit as edit_file
 from leasekit.files.merge import Merge, MergeOutcome, has_unresolved_conflicts
-from leasekit.lease.block import Held
 
 USAGE: Final = """\
 FILE [--ttl TIME] [--wait TIME] [--limit TIME] [--db PATH]

@@ -30,11 +30,11 @@ from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Caller
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
+from leasekit.jobs import values
+from leasekit.jobs.operations import read_scope
+from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.lazy_session import LazySession
 from leasekit.lease.synchronous import run_synchronously
-from leasekit.queue import values
-from leasekit.queue.operations import read_scope
-from leasekit.queue.outcomes import JobResult
 from leases import LeaseLost
 
 USAGE: Final = """\

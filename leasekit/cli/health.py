@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from leasekit.events.model import format_seconds
-from leasekit.queue.names import quoted
+from leasekit.jobs.names import quoted
 from leasekit.queue.status import STATES, Job, Report
 from leasekit.text import escape_unprintable
 

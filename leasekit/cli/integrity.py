@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE, Backend
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import connect, idle_version, render_sql
-from leasekit.queue import schema, sql
+from leasekit.jobs import schema, sql
 from leases import LARGEST, LeasesError
 
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem

@@ -10,8 +10,8 @@ from contextlib import suppress
 
 from leasekit.backends.base import Backend
 from leasekit.cli.effect_context import fallback_directories
-from leasekit.queue import values
-from leasekit.queue.outcomes import NO_RESULT, JobResult
+from leasekit.jobs import values
+from leasekit.jobs.outcomes import NO_RESULT, JobResult
 
 
 class JobFiles:

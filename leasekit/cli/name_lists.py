@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from leasekit.queue.names import MAX_NAME_BYTES, check_job_name, check_length
+from leasekit.jobs.names import MAX_NAME_BYTES, check_job_name, check_length
 
 CHUNK_BYTES: Final = 64 * 1024
 MAX_LINE_LENGTH: Final = 4 * MAX_NAME_BYTES  # leaves room for quotes and padding

@@ -7,7 +7,14 @@ from contextlib import closing, suppress
 from typing import Final
 
 import leases
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Row, Session
+from leasekit.backends.base import (
+    BUSY_TIMEOUT_SECONDS,
+    FILE_SCHEME,
+    Backend,
+    Row,
+    Session,
+    worker_id,
+)
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly, retrying_tables
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
@@ -17,8 +24,7 @@ from leasekit.cli.options import Options, create_parser
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
 from leasekit.events.recorder import record_separately
-from leasekit.lease.keeper import worker_id
-from leasekit.queue import schema, sql
+from leasekit.jobs import schema, sql
 
 DESCRIPTION: Final = """\
 Fence off all earlier workers after a restore or a lost write. This ends the

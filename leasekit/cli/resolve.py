@@ -7,7 +7,8 @@ from typing import Final
 
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.options import Options, create_parser
-from leasekit.queue import api, values
+from leasekit.jobs import values
+from leasekit.queue import api
 
 USAGE: Final = """\
 NAME STEP --attempt N (--done [JSON] | --again)

@@ -8,6 +8,8 @@ from functools import partial
 from typing import Final
 
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS
+from leasekit.blocks.held import Held
+from leasekit.blocks.hold import Holding, hold
 from leasekit.cli.durations import parse_duration_or_forever
 from leasekit.cli.execution import (
     COMMAND_ENVIRONMENT_HELP,
@@ -24,8 +26,6 @@ from leasekit.cli.messages import describe_error
 from leasekit.cli.options import parse_leading_name
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, EffectUnknown, Taken
-from leasekit.lease.block import Held
-from leasekit.lease.hold import Holding, hold
 from leasekit.text import describe_exception
 from leases import LeaseLost
 

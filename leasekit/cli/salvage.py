@@ -20,9 +20,9 @@ from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import is_corruption
 from leasekit.cli.messages import print_message
 from leasekit.cli.options import Options, create_parser
-from leasekit.files.permissions import copy_permissions
-from leasekit.queue.schema import EFFECT_TABLE, GET_VERSION, check_version
-from leasekit.queue.sql import EFFECT_VERSION, ROW_VERSION
+from leasekit.jobs.schema import EFFECT_TABLE, GET_VERSION, check_version
+from leasekit.jobs.sql import EFFECT_VERSION, ROW_VERSION
+from leasekit.output.permissions import copy_permissions
 from leases import FULL_FSYNC
 
 DESCRIPTION: Final = """\

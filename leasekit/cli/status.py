@@ -23,7 +23,7 @@ from leasekit.cli.messages import print_message
 from leasekit.cli.options import NameOptions, create_parser
 from leasekit.errors import EffectUnknown
 from leasekit.events.reader import HistoryReader
-from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue.status import Job, Status, UnknownEffect, read_report
 from leasekit.text import escape_unprintable
 

@@ -22,7 +22,7 @@ from leasekit.cli.messages import print_message
 from leasekit.cli.signals import Signals
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
-from leasekit.queue.schema import DEFAULT_QUEUE
+from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue.settings import MAX_CONCURRENCY, check_settings
 from leasekit.queue.worker import Worker
 

@@ -15,12 +15,12 @@ from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Caller
 from leasekit.errors import EffectResultUnavailable
+from leasekit.jobs import values
+from leasekit.jobs.operations import OperationScope, read_scope
+from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.callables import check_function
 from leasekit.lease.holder import Holder
 from leasekit.lease.synchronous import run_synchronously
-from leasekit.queue import values
-from leasekit.queue.operations import OperationScope, read_scope
-from leasekit.queue.outcomes import JobResult
 from leases import LeaseLost
 
 UserFunction = Callable[[str], object]

@@ -9,8 +9,8 @@ from leasekit.backends.base import Parameters, Query, Row, Session
 from leasekit.errors import EffectUnknown
 from leasekit.events.model import NewEvent
 from leasekit.events.recorder import recorder_for
+from leasekit.jobs import sql
 from leasekit.lease.keeper import is_same_grant
-from leasekit.queue import sql
 from leases import Lease, LeaseRow
 
 

@@ -18,9 +18,9 @@ from leasekit.effects import store
 from leasekit.effects.transitions import Call, Caller, Effect
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
 from leasekit.events.recorder import report_rejection
-from leasekit.queue import schema, values
-from leasekit.queue.operations import OperationScope
-from leasekit.queue.outcomes import JobResult
+from leasekit.jobs import schema, values
+from leasekit.jobs.operations import OperationScope
+from leasekit.jobs.outcomes import JobResult
 from leases import LeaseLost
 
 _Result = TypeVar("_Result")

@@ -9,16 +9,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
-from leasekit.backends.base import Parameters, Row, Session, Transaction
+from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import transitions
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.events.recorder import recorder_for
-from leasekit.lease.keeper import worker_id
-from leasekit.queue import sql
-from leasekit.queue.outcomes import JobResult
-from leasekit.queue.rows import Changes, parse_job, parse_lease_and_sink, transact
+from leasekit.jobs import sql
+from leasekit.jobs.outcomes import JobResult
+from leasekit.jobs.rows import Changes, parse_job, parse_lease_and_sink, transact
 from leases import check_name
 
 MAX_STEP_BYTES: Final = 1024  # in UTF-8; PostgreSQL indexes it together with the name

@@ -13,11 +13,11 @@ from __future__ import annotations
 from typing import Literal, NamedTuple
 
 from leasekit.events.model import NewEvent, StepKind
+from leasekit.jobs import transitions as job_transitions
+from leasekit.jobs import values
+from leasekit.jobs.outcomes import JobResult
+from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
 from leasekit.lease.keeper import loss_error
-from leasekit.queue import transitions as job_transitions
-from leasekit.queue import values
-from leasekit.queue.outcomes import JobResult
-from leasekit.queue.transitions import JobRecord, OpenIntent, Transition
 from leases import Lease, LeaseRow, SinkRow
 
 

@@ -9,7 +9,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Parameters, Row, Session
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Parameters, Row, Session, worker_id
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate, locate_existing
 from leasekit.events import sql
@@ -17,7 +17,6 @@ from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent, format_seconds
 from leasekit.events.reader import has_history
 from leasekit.events.recorder import prune_expired, recorder_for
-from leasekit.lease.keeper import worker_id
 from leases import LARGEST, check_int, to_seconds
 
 MIN_AGE_SECONDS: Final = 1

@@ -1,1 +1,1 @@
-"""Publish and edit files atomically."""
+"""Edit and merge shared files without overwriting concurrent changes."""

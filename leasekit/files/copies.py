@@ -23,8 +23,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Final
 
-from leasekit.files.publish import list_staging_dirs
 from leasekit.files.swap import EMPTY_DIGEST, OPEN_FOR_WRITING, UNREADABLE, file_digest
+from leasekit.output.publish import list_staging_dirs
 
 if sys.platform != "win32":  # Windows has no `edit`, but must be able to import this module
     from fcntl import LOCK_EX, LOCK_NB, LOCK_SH, LOCK_UN, flock

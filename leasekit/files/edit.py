@@ -12,17 +12,17 @@ from typing import IO
 
 from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.urls import DB_VARIABLE, locate
+from leasekit.blocks.held import Held
+from leasekit.blocks.hold import Holding
 from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
-from leasekit.files.durability import syncing
-from leasekit.files.permissions import copy_permissions
-from leasekit.files.publish import StagedFile
 from leasekit.files.swap import EMPTY_DIGEST, file_digest, replace_if_unchanged
-from leasekit.lease.block import Held
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.durations import check_times, wait_seconds
-from leasekit.lease.hold import Holding
 from leasekit.lease.keeper import LeaseKeeper
+from leasekit.output.durability import syncing
+from leasekit.output.permissions import copy_permissions
+from leasekit.output.publish import StagedFile
 
 
 def edit(

@@ -1,4 +1,4 @@
-"""Compatibility alias of `leasekit.lease.hold`."""
+"""Compatibility alias of `leasekit.blocks.hold`."""
 
 from leasekit.holding.hold import Done, Held, Holding, Taken, hold
 

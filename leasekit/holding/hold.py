@@ -1,7 +1,7 @@
-"""Compatibility alias of `leasekit.lease.hold`."""
+"""Compatibility alias of `leasekit.blocks.hold`."""
 
+from leasekit.blocks.held import Held
+from leasekit.blocks.hold import Holding, hold
 from leasekit.errors import Done, Taken
-from leasekit.lease.block import Held
-from leasekit.lease.hold import Holding, hold
 
 __all__ = ["Done", "Held", "Holding", "Taken", "hold"]

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Session, clock
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Session, clock, worker_id
 from leasekit.backends.retry import retry_briefly
 from leasekit.errors import Cancelled
 from leasekit.events.logger import log_event
@@ -214,10 +213,3 @@ def busy_timeout_seconds(ttl_ms: int) -> float:
     """Return a lock timeout with which one blocked call uses at most half of a lease's TTL."""
     ttl_seconds = ttl_ms / 1000
     return min(BUSY_TIMEOUT_SECONDS, ttl_seconds / 2)
-
-
-def worker_id() -> str:
-    """Return this process's owner name, `HOST:PID`."""
-    # Importing `socket` for gethostname() would take longer than importing this whole package.
-    host = os.uname().nodename if os.name == "posix" else os.environ.get("COMPUTERNAME", "")
-    return f"{host}:{os.getpid()}"

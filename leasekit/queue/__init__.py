@@ -1,1 +1,1 @@
-"""The job queue: its state transitions, storage and workers."""
+"""The job queue: its public functions, transactions and workers."""

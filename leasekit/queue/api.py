@@ -17,14 +17,14 @@ from leasekit.effects.store import check_step_name, resolve_step
 from leasekit.errors import Done
 from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
+from leasekit.jobs import transitions, values
+from leasekit.jobs.names import check_job_name, check_queue_name
+from leasekit.jobs.outcomes import JobResult
+from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.jobs.transitions import JobRecord, Transition
 from leasekit.lease.keeper import CANCEL_OWNER
-from leasekit.queue import transitions, values
 from leasekit.queue.events import Describe, describe_cancel, describe_retry
-from leasekit.queue.names import check_job_name, check_queue_name
-from leasekit.queue.outcomes import JobResult
-from leasekit.queue.schema import DEFAULT_QUEUE
 from leasekit.queue.store import JobOptions, JobStore
-from leasekit.queue.transitions import JobRecord, Transition
 from leases import LARGEST, check_int, check_name, to_seconds
 
 MAX_PRIORITY: Final = 2**31 - 1
@@ -128,7 +128,7 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
         return
     is_on_other_machine = backend.is_server and not os.path.isdir(os.path.dirname(job.staging_dir))
     if not is_on_other_machine:
-        from leasekit.files.publish import remove_staging_dir  # slow to import
+        from leasekit.output.publish import remove_staging_dir  # slow to import
 
         remove_staging_dir(job.staging_dir)
 

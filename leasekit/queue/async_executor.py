@@ -9,12 +9,12 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 
-from leasekit.lease.block import Held
+from leasekit.blocks.held import Held
+from leasekit.jobs.outcomes import Failure, HandlerOutcome, Unfinished
 from leasekit.lease.threads import start_with_signals_blocked
 from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.executors import wait_for_batch
-from leasekit.queue.outcomes import Failure, HandlerOutcome, Unfinished
 from leasekit.queue.wakeup import Wakeup
 from leasekit.queue.worker import Worker
 

@@ -12,19 +12,14 @@ from typing import Final
 
 from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
+from leasekit.blocks.held import Held
+from leasekit.blocks.run import LeasedBlock, open_output
 from leasekit.effects.intents import raise_if_intent_is_open
 from leasekit.errors import Taken
 from leasekit.events.model import EndingKind, NewEvent
-from leasekit.lease.block import Held, LeasedBlock, open_output
-from leasekit.lease.cancellation import Cancellation
-from leasekit.lease.holder import Holder
-from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
-from leasekit.lease.renewal import RenewalScheduler
-from leasekit.lease.shared_session import SharedSession
-from leasekit.queue import transitions, values
-from leasekit.queue.events import Ending
-from leasekit.queue.names import quoted
-from leasekit.queue.outcomes import (
+from leasekit.jobs import transitions, values
+from leasekit.jobs.names import quoted
+from leasekit.jobs.outcomes import (
     NO_RESULT,
     AttemptOutcome,
     Failure,
@@ -33,9 +28,15 @@ from leasekit.queue.outcomes import (
     OutcomeKind,
     Unfinished,
 )
+from leasekit.jobs.transitions import JobRecord, Transition
+from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.holder import Holder
+from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
+from leasekit.lease.renewal import RenewalScheduler
+from leasekit.lease.shared_session import SharedSession
+from leasekit.queue.events import Ending
 from leasekit.queue.settings import WorkerSettings
 from leasekit.queue.store import Claim, JobStore, Success
-from leasekit.queue.transitions import JobRecord, Transition
 from leases import LeaseLost
 
 # The job's name cannot be the path of a file, on any worker.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from leasekit.backends.base import worker_id
 from leasekit.events.model import (
     EndingKind,
     JobKind,
@@ -12,8 +13,8 @@ from leasekit.events.model import (
     describe_rejection,
     start_event,
 )
-from leasekit.lease.keeper import CANCEL_OWNER, worker_id
-from leasekit.queue.transitions import JobRecord
+from leasekit.jobs.transitions import JobRecord
+from leasekit.lease.keeper import CANCEL_OWNER
 from leases import Lease, LeaseRow
 
 FINAL_KINDS: Final[dict[str, JobKind]] = {"given up": "given_up", "unknown": "unknown"}

@@ -9,7 +9,7 @@ from contextvars import copy_context
 from queue import SimpleQueue
 from typing import Final
 
-from leasekit.lease.block import Held
+from leasekit.blocks.held import Held
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.handlers import run_handler
 from leasekit.queue.wakeup import Wakeup

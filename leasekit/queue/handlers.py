@@ -11,10 +11,10 @@ from traceback import walk_tb
 from types import FrameType
 from typing import Final
 
-from leasekit.lease.block import Held
+from leasekit.blocks.held import Held
+from leasekit.jobs.outcomes import NO_RESULT, Failure, HandlerOutcome, Unfinished
+from leasekit.jobs.values import to_result
 from leasekit.lease.callables import check_function
-from leasekit.queue.outcomes import NO_RESULT, Failure, HandlerOutcome, Unfinished
-from leasekit.queue.values import to_result
 
 # With these statuses, a handler is probably stopping its worker on purpose. If the worker
 # continued, every remaining job would fail in the same way.

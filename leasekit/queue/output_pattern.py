@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 
-from leasekit.files.listing import StagingIndex
-from leasekit.files.paths import check_directory, check_windows_path
-from leasekit.files.publish import new_token, staging_path
-from leasekit.queue.names import NAME_PLACEHOLDER, quoted
+from leasekit.jobs.names import NAME_PLACEHOLDER, quoted
+from leasekit.output.listing import StagingIndex
+from leasekit.output.paths import check_directory, check_windows_path
+from leasekit.output.publish import new_token, staging_path
 
 
 class OutputPattern:

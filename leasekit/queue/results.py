@@ -11,8 +11,8 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Row
 from leasekit.backends.retry import POLL_SECONDS, RetryPolicy
 from leasekit.backends.urls import locate, require_existing
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerBusy
+from leasekit.jobs import schema, sql, values
 from leasekit.lease.durations import wait_seconds
-from leasekit.queue import schema, sql, values
 from leases import check_name
 
 MIN_POLL_SECONDS: Final = 0.01

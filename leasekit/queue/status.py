@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from leasekit.backends.base import FILE_SCHEME, Backend, Query, Row
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
-from leasekit.queue import schema, sql
-from leasekit.queue.names import check_queue_name
+from leasekit.jobs import schema, sql
+from leasekit.jobs.names import check_queue_name
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 

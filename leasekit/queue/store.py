@@ -6,17 +6,25 @@ from collections.abc import Container, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from leasekit.backends.base import BulkChange, Parameters, Query, Row, Session, Transaction, clock
+from leasekit.backends.base import (
+    BulkChange,
+    Parameters,
+    Query,
+    Row,
+    Session,
+    Transaction,
+    clock,
+    worker_id,
+)
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, NewEvent
 from leasekit.events.recorder import recorder_for
-from leasekit.lease.keeper import worker_id
-from leasekit.queue import schema, sql, transitions, values
+from leasekit.jobs import schema, sql, transitions, values
+from leasekit.jobs.outcomes import NO_RESULT, JobResult
+from leasekit.jobs.rows import Changes, job_queries, join_jobs, parse_job, transact
+from leasekit.jobs.transitions import JobRecord, Transition
 from leasekit.queue.events import Describe, Ending, cancel_event, claim_event, final_event
-from leasekit.queue.outcomes import NO_RESULT, JobResult
-from leasekit.queue.rows import Changes, job_queries, join_jobs, parse_job, transact
-from leasekit.queue.transitions import JobRecord, Transition
 from leases import Lease, LeaseRow, SinkRow
 
 

@@ -6,10 +6,10 @@ import os
 from collections.abc import Callable
 from datetime import timedelta
 
-from leasekit.lease.block import Held
+from leasekit.blocks.held import Held
+from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue.executors import InlineExecutor, ThreadExecutor
 from leasekit.queue.handlers import check_handler
-from leasekit.queue.schema import DEFAULT_QUEUE
 from leasekit.queue.settings import check_settings
 from leasekit.queue.sigterm import handle_sigterm
 from leasekit.queue.worker import LogReporter, Worker

@@ -14,21 +14,21 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import Final, Protocol
 
+from leasekit.backends.base import worker_id
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep
 from leasekit.events.logger import get_logger, log_event
 from leasekit.events.model import NewEvent
-from leasekit.lease.keeper import worker_id
+from leasekit.jobs import transitions
+from leasekit.jobs.names import quoted
+from leasekit.jobs.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
+from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
-from leasekit.queue import transitions
 from leasekit.queue.attempt import Attempt, AttemptState, final_outcome
 from leasekit.queue.events import final_event
-from leasekit.queue.names import quoted
 from leasekit.queue.outage import OutagePolicy
-from leasekit.queue.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
 from leasekit.queue.settings import WorkerSettings
 from leasekit.queue.store import Claim, ClaimRequest, Completion, JobStore, QueueStep
-from leasekit.queue.transitions import JobRecord
 
 # Between checks for a new job while a slot is free. On a server, `add` itself takes longer.
 FILE_POLL_SECONDS: Final = 0.05

@@ -19,7 +19,7 @@ from __future__ import annotations
 import os
 from datetime import timedelta
 
-from leasekit.lease.block import Held
+from leasekit.blocks.held import Held
 from leasekit.sql import protocol, pruning
 from leasekit.sql.adapters import adapt
 

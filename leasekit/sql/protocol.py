@@ -19,11 +19,11 @@ from typing import TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.sqlite import connect
+from leasekit.blocks.held import Held, holder_of
 from leasekit.errors import Superseded
-from leasekit.lease.block import Held, holder_of
+from leasekit.jobs.operations import OperationScope, read_scope
+from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.holder import Holder
-from leasekit.queue.operations import OperationScope, read_scope
-from leasekit.queue.sql import IS_LATEST_ATTEMPT
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.state import FencedTransaction, state_of

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Final
 from weakref import WeakKeyDictionary
 
+from leasekit.jobs.operations import OperationScope
 from leasekit.lease.holder import Holder
-from leasekit.queue.operations import OperationScope
 from leases import LARGEST
 
 

@@ -63,7 +63,7 @@ class RetryTest(HoldTestCase):
     def setUp(self):
         super().setUp()
         self.time = FakeTime()
-        modules = "backends.retry", "lease.hold", "queue.outage", "queue.results", "queue.worker"
+        modules = "backends.retry", "blocks.hold", "queue.outage", "queue.results", "queue.worker"
         for module in modules:
             patch = mock.patch(f"leasekit.{module}.time", self.time)
             patch.start()
@@ -204,7 +204,7 @@ class RetryTest(HoldTestCase):
             raise FileNotFoundError(directory)
 
         with (
-            mock.patch("leasekit.files.publish.copy_permissions", remove_staging_dir),
+            mock.patch("leasekit.output.publish.copy_permissions", remove_staging_dir),
             mock.patch.object(LeaseKeeper, "describe_loss", side_effect=UNAVAILABLE),
         ):
             holding = hold("job", output=self.file, ttl=6)

@@ -243,7 +243,7 @@ class CommandFilesTest(JobTestCase):
             echo "$LEASE_ATTEMPT" $(cat "$LEASE_PAYLOAD")
             [ "$LEASE_EPOCH" = 2 ] && exit
             echo 1 | tee "$LEASE_PAYLOAD" > "$LEASE_RESULT"; exit 1"""
-        with mock.patch("leasekit.queue.transitions.FIRST_BACKOFF_MS", 1):
+        with mock.patch("leasekit.jobs.transitions.FIRST_BACKOFF_MS", 1):
             self.assertEqual(self.work(script)[:2], (0, "1 7\n2 7\n"))
         self.assertEqual(self.assert_succeeds("result", "a"), "null\n")
 

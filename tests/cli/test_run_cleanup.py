@@ -16,7 +16,7 @@ from tests.support.commands import (
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
 SHORT_GRACE: Final = patched_leases("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
 LIMIT_AFTER_STOP: Final = f"""
-from leasekit.lease.block import LeasedBlock
+from leasekit.blocks.run import LeasedBlock
 def expire_after_stop(block, expire=LeasedBlock._expire):
     os.waitid(os.P_ALL, 0, os.WSTOPPED | os.WNOWAIT)
     expire(block)

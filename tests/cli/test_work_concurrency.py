@@ -13,7 +13,7 @@ from tests.support.commands import PATCHED_MAIN, Terminal, patched_leases
 # A job's --limit expires only once the file NAME.expire exists.
 LIMIT_ON_REQUEST: Final = """
 import os, time
-from leasekit.lease.block import LeasedBlock
+from leasekit.blocks.run import LeasedBlock
 def expire_on_request(block, expire=LeasedBlock._expire):
     while not os.path.exists(f"{block._name}.expire"):
         time.sleep(0.01)

@@ -13,8 +13,8 @@ import leasekit
 import leases
 from leasekit import hold
 from leasekit.backends.sqlite import SQLiteSession
+from leasekit.jobs import schema
 from leasekit.lease.renewal import RenewalScheduler
-from leasekit.queue import schema
 from leases import LeaseTable
 from tests.core.helpers import (
     JOURNAL_MODES,

@@ -16,7 +16,7 @@ from unittest import mock
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from leasekit import hold
-from leasekit.files import publish
+from leasekit.output import publish
 from tests.crash.harness import CheckFailed, strace_skip_reason
 from tests.crash.publish_worker import job_output
 from tests.crash.publishing import RIVAL_JOB, check_recovery, check_takeover, find_fault_points

@@ -42,8 +42,8 @@ from itertools import permutations
 from typing import Final, NamedTuple
 
 from leasekit.effects.transitions import Call, Caller
+from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.keeper import is_same_grant
-from leasekit.queue.outcomes import JobResult
 from leases import Lease
 from tests.effects import model_database as db
 from tests.effects.model_call import (

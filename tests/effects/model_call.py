@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from leasekit.effects import protocol
 from leasekit.effects.transitions import Call, Effect
 from leasekit.errors import EffectUnknown, NotPerformed
-from leasekit.queue.outcomes import JobResult
+from leasekit.jobs.outcomes import JobResult
 from leases import LeaseLost, OutcomeUnknown
 from tests.effects.model_database import Database, ModelSession
 from tests.sql.model_holder import Position

@@ -20,11 +20,11 @@ from leasekit.effects.store import StepTransition
 from leasekit.effects.transitions import Effect, StepRecord
 from leasekit.errors import EffectUnknown
 from leasekit.events.recorder import Recorder
+from leasekit.jobs import sql, transitions
+from leasekit.jobs.outcomes import NO_RESULT, JobResult
+from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
 from leasekit.lease.keeper import DEFAULT_RESULT, is_same_grant
-from leasekit.queue import sql, transitions
-from leasekit.queue.outcomes import NO_RESULT, JobResult
 from leasekit.queue.store import JobStore, Success, _complete
-from leasekit.queue.transitions import JobRecord, OpenIntent, Transition
 from leases import Lease, LeaseRow, SinkRow
 
 NAME: Final = "job"

@@ -11,8 +11,8 @@ from unittest import mock
 
 from leasekit.effects import protocol, store, transitions
 from leasekit.errors import NotPerformed
-from leasekit.queue import transitions as job_transitions
-from leasekit.queue.transitions import OpenIntent
+from leasekit.jobs import transitions as job_transitions
+from leasekit.jobs.transitions import OpenIntent
 from tests.effects.model_database import NOW
 
 

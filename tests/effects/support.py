@@ -4,7 +4,7 @@ from contextlib import contextmanager, suppress
 from unittest import mock
 
 from leasekit import NotPerformed, hold, status
-from leasekit.queue import transitions
+from leasekit.jobs import transitions
 from leasekit.queue.store import ClaimRequest, JobStore
 from tests.support.queues import QueueTestCase
 

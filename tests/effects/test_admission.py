@@ -17,9 +17,9 @@ from leasekit import (
     result,
     retry,
 )
+from leasekit.backends.base import worker_id
 from leasekit.effects import intents, protocol, store
 from leasekit.effects.transitions import Call, Caller
-from leasekit.lease.keeper import worker_id
 from leasekit.queue.store import JobStore
 from leases import reconcile
 from tests.effects.support import EffectTestCase

@@ -15,7 +15,7 @@ from leasekit import (
     retry,
     status,
 )
-from leasekit.queue import transitions
+from leasekit.jobs import transitions
 from leasekit.queue.store import JobStore
 from tests.effects.support import EffectTestCase
 

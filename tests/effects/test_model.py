@@ -9,8 +9,8 @@ from typing import Final
 from leasekit.backends.urls import locate
 from leasekit.effects.store import read_step, update_step
 from leasekit.events.recorder import Recorder
-from leasekit.queue import schema
-from leasekit.queue.rows import Changes
+from leasekit.jobs import schema
+from leasekit.jobs.rows import Changes
 from leasekit.queue.store import JobOptions, JobStore
 from leases import LeaseRow, SinkRow
 from test_leases import TIMEOUT_SECONDS, temporary_databases

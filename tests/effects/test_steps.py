@@ -21,8 +21,8 @@ from leasekit import (
     status,
 )
 from leasekit.backends.urls import locate
-from leasekit.queue.operations import read_scope
-from leasekit.queue.values import MAX_JSON_BYTES
+from leasekit.jobs.operations import read_scope
+from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 

@@ -22,7 +22,7 @@ from leasekit import (
     history,
     hold,
 )
-from leasekit.lease.keeper import worker_id
+from leasekit.backends.base import worker_id
 from leasekit.lease.renewal import RenewalScheduler
 from tests.effects.support import LONG_TTL_SECONDS
 from tests.events.support import HistoryTestCase

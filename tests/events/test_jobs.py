@@ -15,7 +15,7 @@ from leasekit import (
     retry,
     status,
 )
-from leasekit.lease.keeper import worker_id
+from leasekit.backends.base import worker_id
 from leasekit.queue.store import JobStore
 from tests.events.support import HistoryTestCase, fail, succeed
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output

@@ -1,1 +1,1 @@
-"""Tests of publishing and editing files."""
+"""Tests of editing shared files."""

@@ -21,7 +21,8 @@ from unittest import mock
 from leasekit import Changed, coroutines, edit
 from leasekit.files import swap
 from leases import LeasesError
-from tests.files.fixtures import IS_ROOT, USER, EditTestCase
+from tests.files.fixtures import EditTestCase
+from tests.output.fixtures import IS_ROOT, USER
 from tests.support.holds import run_empty_block, write_output
 
 INVALID_RENAME_FLAGS = 99  # renameat2 fails with EINVAL, as on a file system without exchange
@@ -246,7 +247,7 @@ class ConflictTest(EditTestCase):
         self.assertRaisesRegex(Changed, "repeat the edit", asyncio.run, main())
 
     def test_named_copy_exists_when_a_newer_leftover_equals_it(self) -> None:
-        with mock.patch("leasekit.files.publish.new_token", side_effect="abc"):
+        with mock.patch("leasekit.output.publish.new_token", side_effect="abc"):
             with self.assertRaises(Changed) as caught, edit(self.file) as held:
                 write_output(held, "ours")
                 self.conflict("ours", "theirs")

@@ -55,7 +55,7 @@ class EditLeaseTest(EditTestCase):
 
     def test_edit_without_a_database_reports_a_directory_removed_during_setup(self) -> None:
         del os.environ["LEASES_DB"]
-        with mock.patch("leasekit.files.publish.copy_permissions", side_effect=FileNotFoundError):
+        with mock.patch("leasekit.output.publish.copy_permissions", side_effect=FileNotFoundError):
             self.assertRaises(FileNotFoundError, run_empty_block, edit(self.file))
 
     def test_edit_fences_off_an_expired_hold(self) -> None:
@@ -124,7 +124,7 @@ class EditLeaseTest(EditTestCase):
             blocking_sleep = mock.Mock(side_effect=AssertionError("a shared thread must not sleep"))
             with (
                 mock.patch("leasekit.backends.retry.time", clock),
-                mock.patch("leasekit.lease.hold.time", wraps=time, sleep=blocking_sleep),
+                mock.patch("leasekit.blocks.hold.time", wraps=time, sleep=blocking_sleep),
                 mock.patch("asyncio.sleep", side_effect=clock.sleep),
             ):
                 self.assertRaises(error, asyncio.run, main(coroutines.edit(self.file, wait=0.25)))

@@ -12,7 +12,7 @@ from unittest import mock
 
 from leasekit import edit, hold
 from leasekit.files import copies
-from leasekit.files.publish import staging_path
+from leasekit.output.publish import staging_path
 from tests.files.fixtures import EditTestCase
 from tests.support.holds import run_empty_block, write_output
 

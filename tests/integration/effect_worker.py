@@ -37,7 +37,7 @@ MAX_THINK_SECONDS: Final = 0.03  # before the step, and again after it
 # ends, because it becomes unknown when an attempt raises EffectUnknown.
 ATTEMPTS: Final = 1_000_000
 # With the real backoff, a job that is interrupted four times would wait for a minute.
-NO_BACKOFF: Final = "from leasekit.queue import transitions; transitions.backoff_ms = lambda _: 1"
+NO_BACKOFF: Final = "from leasekit.jobs import transitions; transitions.backoff_ms = lambda _: 1"
 # No renewal is ever due, so a worker cannot be stopped while it holds a lock for one.
 LONG_TTL_SECONDS: Final = 3600.0
 
@@ -109,7 +109,7 @@ def _main(plan: Plan) -> None:
     handler = _Handler(plan)
     options = {"forever": plan.forever, "attempts": ATTEMPTS, "ttl": plan.ttl_seconds}
     with (
-        mock.patch("leasekit.queue.transitions.backoff_ms", return_value=1),
+        mock.patch("leasekit.jobs.transitions.backoff_ms", return_value=1),
         mock.patch.object(store, "begin", handler.begin),
     ):
         if plan.kind is Kind.ASYNCIO:

@@ -171,7 +171,7 @@ def _main(plan):
     options = {"ttl": TTL_SECONDS, "limit": plan.limit_seconds}
     if plan.kind is not HolderKind.HOLDER:
         options |= {"queue": plan.only} if plan.only else {"forever": True}
-        with mock.patch("leasekit.queue.transitions.backoff_ms", return_value=1):
+        with mock.patch("leasekit.jobs.transitions.backoff_ms", return_value=1):
             work(Handler(journal).run_job, concurrency=slots, attempts=ATTEMPTS, **options)
     elif plan.only:
         hold_and_record(journal, plan.only, plan.behavior, once=True, **options)

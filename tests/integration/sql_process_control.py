@@ -25,7 +25,7 @@ FORK_SERVER.set_forkserver_preload(
         "asyncpg",
         "django.urls",
         "django.utils.log",
-        "leasekit.backends.postgres",
+        "leasekit.backends.server",
         "leasekit.queue.work",
         "leasekit.sql.adapters.for_django",
         "leasekit.sql.adapters.for_psycopg",

@@ -11,12 +11,12 @@ from unittest import mock
 import psycopg
 
 from leasekit import EffectUnknown, LeaseLost, add
-from leasekit.backends.postgres.session import PostgresTransaction
+from leasekit.backends.base import worker_id
+from leasekit.backends.server.session import PostgresTransaction
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.effects import intents, store
 from leasekit.effects.transitions import Call, Caller
-from leasekit.lease.keeper import worker_id
-from leasekit.queue import sql
+from leasekit.jobs import sql
 from tests.cli import test_effect_command
 from tests.effects import test_admission, test_jobs, test_steps
 from tests.effects.support import EffectTestCase

@@ -22,9 +22,9 @@ import psycopg
 from psycopg import errors
 
 from leasekit import Done, Taken, coroutines, hold
-from leasekit.backends.postgres import PostgresBackend
-from leasekit.backends.postgres.errors import to_server_error
 from leasekit.backends.retry import is_transient
+from leasekit.backends.server import PostgresBackend
+from leasekit.backends.server.errors import to_server_error
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres import fresh

@@ -11,8 +11,8 @@ from unittest import mock
 import psycopg
 
 from tests.integration.test_server_hold import PostgresMixin
-from tests.queue import test_migration
-from tests.queue.test_migration import SchemaTestCase
+from tests.jobs import test_migration
+from tests.jobs.test_migration import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS
 
 # Pauses this schema's migration after it has renamed and altered the old table.

@@ -20,17 +20,17 @@ import psycopg
 
 from leasekit import Held, Taken, add, cancel, hold, retry, status
 from leasekit.backends.base import clock
-from leasekit.backends.postgres import PostgresBackend, dialect
-from leasekit.backends.postgres.session import BEGIN_WRITE, PostgresTransaction
 from leasekit.backends.retry import is_transient
+from leasekit.backends.server import PostgresBackend, dialect
+from leasekit.backends.server.session import BEGIN_WRITE, PostgresTransaction
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
+from leasekit.jobs import sql, transitions
+from leasekit.jobs.rows import job_queries
+from leasekit.jobs.transitions import JobRecord
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
-from leasekit.queue import sql, transitions
-from leasekit.queue.rows import job_queries
 from leasekit.queue.store import ClaimRequest, JobStore
-from leasekit.queue.transitions import JobRecord
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
 from tests.integration.test_server_hold import PostgresMixin
@@ -77,9 +77,7 @@ class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
             return rendered
 
         for module in "session", "server_clock":
-            patch = mock.patch(
-                f"leasekit.backends.postgres.{module}.render_sql", render_with_offset
-            )
+            patch = mock.patch(f"leasekit.backends.server.{module}.render_sql", render_with_offset)
             patch.start()
             self.addCleanup(patch.stop)
 
@@ -281,7 +279,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
             with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
                 connection.execute("LOCK TABLE leases_queue")
                 self.assertRaises(ServerBusy, poll)
-                with mock.patch("leasekit.backends.postgres.probe.RESPONSE_TIMEOUT_SECONDS", 0):
+                with mock.patch("leasekit.backends.server.probe.RESPONSE_TIMEOUT_SECONDS", 0):
                     self.assertRaises(ServerBusy, poll)
             self.assertTrue(poll())
 
@@ -382,7 +380,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
         run_empty_block(hold("a"))
         self.query("UPDATE leases_queue SET place = '/elsewhere/only/.a.md.leases-x' RETURNING 1")
         denied = PermissionError(errno.EACCES, "denied")
-        with mock.patch("leasekit.files.publish.remove_staging_dir", side_effect=denied):
+        with mock.patch("leasekit.output.publish.remove_staging_dir", side_effect=denied):
             cancel("a")
             self.query(f"UPDATE leases_queue SET place = '{self.folder}/x' RETURNING 1")
             self.assertRaises(PermissionError, cancel, "a")

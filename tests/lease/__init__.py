@@ -1,1 +1,1 @@
-"""Tests of `hold` and lease renewal."""
+"""Tests of renewing and losing a lease."""

@@ -8,30 +8,27 @@ from graphlib import TopologicalSorter
 
 from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 
-# From the bottom. An entry is a module or a package, and the longest match applies.
+# The packages and top-level modules of `leasekit`, from the bottom.
 LAYERS = (
     ("errors",),
     ("postgres", "etcd"),
     ("backends", "mixed", "text"),
-    ("events", "queue.sql", "queue.schema"),
+    ("events",),
     ("lease",),
-    ("files", "events.retention"),
-    ("queue.names", "queue.outcomes", "queue.values"),
-    ("queue.operations", "queue.rows", "queue.transitions"),
+    ("output", "jobs"),
     ("effects",),
-    ("lease.block", "lease.hold"),
-    ("files.edit", "queue"),
+    ("blocks",),
+    ("files", "queue"),
     ("coroutines", "sql", "cli", "__main__"),
     ("holding", "drivers", "etcd_client"),  # compatibility aliases
 )
 
 
 def layer_of(module):
-    layers = {f"leasekit.{name}": index for index, names in enumerate(LAYERS) for name in names}
     if module == "leasekit":
         return len(LAYERS)
-    matches = [prefix for prefix in layers if f"{module}.".startswith(f"{prefix}.")]
-    return layers[max(matches, key=len)]
+    layers = {name: index for index, names in enumerate(LAYERS) for name in names}
+    return layers[module.split(".")[1]]
 
 
 def nodes(path, node_type):
@@ -89,5 +86,5 @@ class SourceRulesTest(unittest.TestCase):
             path for path in source_files("leasekit") if statement.search(path.read_text("utf-8"))
         ]
         self.assertEqual(
-            paths, [PROJECT_ROOT / f"leasekit/queue/{name}.py" for name in ("schema", "sql")]
+            paths, [PROJECT_ROOT / f"leasekit/jobs/{name}.py" for name in ("schema", "sql")]
         )

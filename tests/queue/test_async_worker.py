@@ -9,8 +9,8 @@ import unittest
 from contextlib import suppress
 from unittest import mock
 
+from leasekit.blocks.hold import Holding
 from leasekit.coroutines import hold, work
-from leasekit.lease.hold import Holding
 from leasekit.queue.api import add, cancel
 from leasekit.queue.settings import MAX_CONCURRENCY
 from leasekit.queue.store import JobStore

@@ -11,9 +11,9 @@ from functools import partial
 from unittest import mock
 
 from leasekit import JobFailed, OutcomeUnknown, ServerBusy, add, cancel, result, status
-from leasekit.files import listing
-from leasekit.queue import transitions
-from leasekit.queue.outcomes import JobResult
+from leasekit.jobs import transitions
+from leasekit.jobs.outcomes import JobResult
+from leasekit.output import listing
 from leasekit.queue.store import ClaimRequest, JobStore, Success
 from leasekit.queue.worker import FILE_POLL_SECONDS, MAX_BATCH_SIZE
 from tests.support.holds import TIMEOUT_SECONDS, write_output

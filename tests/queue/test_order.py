@@ -3,7 +3,7 @@
 from unittest import mock
 
 from leasekit import add, cancel, hold, retry, status
-from leasekit.queue.sql import PROMOTION_PAGE_SIZE
+from leasekit.jobs.sql import PROMOTION_PAGE_SIZE
 from tests.support.queues import QueueTestCase
 
 

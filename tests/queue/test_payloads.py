@@ -24,7 +24,7 @@ from leasekit import (
     status,
 )
 from leasekit.backends.urls import locate
-from leasekit.queue.values import MAX_JSON_BYTES
+from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
 

@@ -26,7 +26,7 @@ WORKER_PROGRAM = f"""
 import faulthandler, os, signal, time
 from leasekit import work
 # Limit the backoff between attempts to 100 ms.
-from leasekit.queue import transitions
+from leasekit.jobs import transitions
 transitions.MAX_BACKOFF_MS = 100
 
 faulthandler.dump_traceback_later({RUN_TIMEOUT_SECONDS - 10}, exit=True)  # shows where it hangs

@@ -11,9 +11,9 @@ from unittest import mock
 from leasekit import add
 from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.backends.urls import locate
-from leasekit.files.publish import StagedFile
+from leasekit.jobs import transitions
 from leasekit.lease.keeper import LeaseKeeper
-from leasekit.queue import transitions
+from leasekit.output.publish import StagedFile
 from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.store import ClaimRequest, JobStore
 from tests.support.commands import CommandTest

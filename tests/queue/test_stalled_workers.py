@@ -7,7 +7,7 @@ from collections import namedtuple
 from unittest import mock
 
 from leasekit import add, cancel, forget, hold, retry
-from leasekit.files.publish import StagedFile
+from leasekit.output.publish import StagedFile
 from leasekit.queue.store import JobStore
 from leases import OutcomeUnknown
 from tests.cli import test_work

@@ -16,10 +16,10 @@ from unittest import mock
 
 from leasekit import Done, Taken, hold
 from leasekit.backends.sqlite import render_sql
+from leasekit.jobs.sql import LOCK_NEXT_JOBS
 from leasekit.lease.keeper import acquire
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
-from leasekit.queue.sql import LOCK_NEXT_JOBS
 from leasekit.queue.store import JobStore
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block, write_output

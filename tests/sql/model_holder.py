@@ -13,13 +13,13 @@ from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import Parameters, Query, Row, Snapshot
-from leasekit.lease.block import Held
+from leasekit.blocks.held import Held
+from leasekit.jobs import schema, sql
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.holder import Holder
 from leasekit.lease.keeper import LeaseKeeper
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.synchronous import run_synchronously
-from leasekit.queue import schema, sql
 from leasekit.sql import protocol, statements
 from leasekit.sql.adapters.base import Adapter, DriverConnection
 from leasekit.sql.state import state_of

@@ -5,7 +5,7 @@ from datetime import timedelta
 from unittest import mock
 
 from leasekit import LeaseLost, add, cancel, forget, retry
-from leasekit.queue.operations import OperationScope
+from leasekit.jobs.operations import OperationScope
 from leasekit.sql import statements
 from tests.sql.support import SqlTestCase
 

@@ -29,7 +29,7 @@ from pathlib import Path
 import leasekit
 from leasekit import coroutines
 from leasekit.backends.retry import is_transient
-from leasekit.queue import transitions
+from leasekit.jobs import transitions
 from tests.stress.config import FILE_QUEUE, QUEUES, SERVICE_TTL_SECONDS, SLOTS
 from tests.stress.records import BUSY, EVENT, WRITE, Log, LogFollower, facts_of
 from tests.stress.workloads import Workload

@@ -18,7 +18,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Held
-from leasekit.lease.hold import Holding
+from leasekit.blocks.hold import Holding
 from tests.support.logs import silence_logger
 
 ROOT: Final = Path(__file__).resolve().parents[2]

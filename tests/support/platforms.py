@@ -50,10 +50,10 @@ POSIX_ONLY = {
         cli.test_work_concurrency
         cli.test_payloads.CommandFilesTest
         cli.test_stdout
-        queue.test_migration.NewerSchemaTest.test_commands_are_refused
-        queue.test_migration.ReadOnlyTest.test_commands_do_not_change_a_new_queue
-        queue.test_migration.ReadOnlyTest.test_commands_do_not_migrate_an_old_queue
-        queue.test_migration.ReadOnlyTest.test_run_once_sees_a_cancelled_job_during_the_migration
+        jobs.test_migration.NewerSchemaTest.test_commands_are_refused
+        jobs.test_migration.ReadOnlyTest.test_commands_do_not_change_a_new_queue
+        jobs.test_migration.ReadOnlyTest.test_commands_do_not_migrate_an_old_queue
+        jobs.test_migration.ReadOnlyTest.test_run_once_sees_a_cancelled_job_during_the_migration
     """,
     "`edit` requires POSIX": """
         files.test_edit
@@ -86,9 +86,9 @@ POSIX_ONLY = {
     """,
     "it requires POSIX file permissions": """
         cli.test_salvage.SalvageTest.test_queue_application_data_and_settings_are_kept
-        files.test_publish.ReplacementTest.test_write_only_mode_is_preserved
-        files.test_publish.ReplacementTest.test_mode_is_preserved
-        files.test_publish.UnusableOutputTest.test_unwritable_directory_is_rejected_before_the_block
+        output.test_publish.ReplacementTest.test_write_only_mode_is_preserved
+        output.test_publish.ReplacementTest.test_mode_is_preserved
+        output.test_publish.UnusableOutputTest.test_unwritable_directory_is_rejected_before_the_block
     """,
     "it uses fork, fcntl, pread or fsync on a directory": """
         core.test_other_platforms.WindowsModelTest
@@ -106,10 +106,10 @@ POSIX_ONLY = {
 NEED_SYMLINKS = """
     core.test_online_backup.OnlineBackupTest.test_backup_of_an_open_database_has_all_completed_work
     experiment.test_experiment_cli.ExperimentCommandTest.test_save_follows_symlinks
-    files.test_publish.OutputPathTest.test_symlink_is_followed_and_preserved
-    files.test_publish.OutputPathTest.test_paths_that_resemble_staging_directories_are_kept
-    files.test_publish.OutputPathTest.test_all_paths_to_a_file_share_one_lease
-    files.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
+    output.test_publish.OutputPathTest.test_symlink_is_followed_and_preserved
+    output.test_publish.OutputPathTest.test_paths_that_resemble_staging_directories_are_kept
+    output.test_publish.OutputPathTest.test_all_paths_to_a_file_share_one_lease
+    output.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
     queue.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
     cli.test_status.ReadOnlyTest.test_wal_is_read_through_a_symlink
     core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink

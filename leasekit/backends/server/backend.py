@@ -11,7 +11,7 @@ from typing import Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, OLD_QUEUE_TABLE, Query, Snapshot
 from leasekit.backends.passwords import redact
-from leasekit.backends.postgres.session import PostgresSession, read_snapshot
+from leasekit.backends.server.session import PostgresSession, read_snapshot
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.urls import check_schema_name, split_schema, to_libpq
 

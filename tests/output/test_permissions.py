@@ -13,8 +13,8 @@ from typing import Final
 from unittest import mock
 
 from leasekit import hold
-from leasekit.files.permissions import ACL_ATTRIBUTE
-from tests.files.fixtures import IS_ROOT, UnprivilegedTestCase
+from leasekit.output.permissions import ACL_ATTRIBUTE
+from tests.output.fixtures import IS_ROOT, UnprivilegedTestCase
 from tests.support.holds import write_output
 
 # ACL entry tags, from <linux/posix_acl.h>.
@@ -145,7 +145,9 @@ class PermissionsTest(UnprivilegedTestCase):
                 write_output(held, "new")
                 for name in ("chmod", "chown", "setxattr", "removexattr"):
                     call = recording(getattr(os, name))
-                    patches.enter_context(mock.patch(f"leasekit.files.permissions.os.{name}", call))
+                    patches.enter_context(
+                        mock.patch(f"leasekit.output.permissions.os.{name}", call)
+                    )
             self.set_attribute(ACL_ATTRIBUTE, ONE_READER_ACL)
         self.assertEqual(set(observed), {(0, 0)})
 

@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Final
 from unittest import mock
 
-from leasekit.files import listing
-from leasekit.files.listing import StagingIndex
-from leasekit.files.publish import StagedFile, new_token, staging_path
+from leasekit.output import listing
+from leasekit.output.listing import StagingIndex
+from leasekit.output.publish import StagedFile, new_token, staging_path
 from leases import LeaseLost
-from tests.files.test_publish_interleavings import FakeKeeper
+from tests.output.test_publish_interleavings import FakeKeeper
 
 MIN_ENTRIES: Final = 10
 STALE: Final = ".report.md.leases-stale"

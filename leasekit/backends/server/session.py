@@ -27,10 +27,10 @@ from leasekit.backends.base import (
     Values,
     clock,
 )
-from leasekit.backends.postgres.dialect import READ_CLOCK, remove_index_hints, render_sql
-from leasekit.backends.postgres.errors import describe_error, translate_errors
-from leasekit.backends.postgres.probe import Probe
-from leasekit.backends.postgres.server_clock import ServerClockLeases
+from leasekit.backends.server.dialect import READ_CLOCK, remove_index_hints, render_sql
+from leasekit.backends.server.errors import describe_error, translate_errors
+from leasekit.backends.server.probe import Probe
+from leasekit.backends.server.server_clock import ServerClockLeases
 from leasekit.errors import TransactionConflict
 from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager
 from leasekit.postgres.tables import SinkOperations

@@ -12,7 +12,7 @@ from itertools import product
 from unittest import mock
 
 from leasekit import Taken, hold
-from leasekit.lease.keeper import worker_id
+from leasekit.backends.base import worker_id
 from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.core import FakeTime, patch_time
 from tests.support.holds import (

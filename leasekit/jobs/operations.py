@@ -11,7 +11,7 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Session, with_list
-from leasekit.queue import schema, sql
+from leasekit.jobs import schema, sql
 
 ID_LENGTH: Final = 32  # hexadecimal digits
 

@@ -16,13 +16,14 @@ from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, S
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
+from leasekit.blocks.ending import describe_failure
+from leasekit.blocks.held import Held
+from leasekit.blocks.run import LeasedBlock, open_output
 from leasekit.errors import Closed, Taken
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
-from leasekit.lease.block import Held, LeasedBlock, open_output
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.durations import check_times, wait_seconds
-from leasekit.lease.ending import describe_failure
 from leasekit.lease.holder import Holder
 from leasekit.lease.keeper import LeaseKeeper, acquire, busy_timeout_seconds
 from leasekit.lease.renewal import RenewalScheduler
@@ -31,7 +32,7 @@ from leasekit.text import describe_exception
 from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
-    from leasekit.files.publish import StagedFile
+    from leasekit.output.publish import StagedFile
 
 _Result = TypeVar("_Result")
 
@@ -366,7 +367,7 @@ class Holding:
 
 def _check_job_is_open(session: Session, name: str) -> None:
     """Raise Closed if `name` is a queue job that was cancelled or given up, or is unknown."""
-    from leasekit.queue import schema, sql
+    from leasekit.jobs import schema, sql
 
     for (state,) in schema.select_jobs(session, sql.GET_CLOSED_STATE, {"name": name}):
         raise Closed(name, state)

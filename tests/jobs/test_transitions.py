@@ -2,9 +2,9 @@
 
 import unittest
 
+from leasekit.jobs import transitions
+from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.keeper import CANCEL_OWNER, DEFAULT_RESULT
-from leasekit.queue import transitions
-from leasekit.queue.transitions import JobRecord
 from leases import Lease, LeaseRow, SinkRow
 
 NOW = 10**12

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
-from leasekit.files.listing import StagingIndex
-from leasekit.files.publish import STAGING_STEPS, StagedFile
 from leasekit.lease.keeper import LeaseKeeper
+from leasekit.output.listing import StagingIndex
+from leasekit.output.publish import STAGING_STEPS, StagedFile
 from leases import Lease, LeaseLost
 
 HOLDERS: Final = 3
@@ -200,7 +200,7 @@ class ModelFidelityTest(unittest.TestCase):
 
     def test_random_schedules_match_with_indexed_and_listing_holders(self) -> None:
         with (
-            mock.patch("leasekit.files.listing.MIN_ENTRIES", 0),
+            mock.patch("leasekit.output.listing.MIN_ENTRIES", 0),
             closing(StagingIndex()) as first,
             closing(StagingIndex()) as second,
         ):

@@ -57,7 +57,7 @@ class WindowsOutputTest(QueueTestCase):
         self.file.write_text("old")
         with self.file.open() as reader:
             clock = mock.Mock(wraps=time, sleep=lambda _: reader.close())
-            with mock.patch("leasekit.files.publish.time", clock):
+            with mock.patch("leasekit.output.publish.time", clock):
                 with hold("job", output=self.file) as held:
                     write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")

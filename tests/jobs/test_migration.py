@@ -16,8 +16,8 @@ import leasekit
 from leasekit import SchemaTooNew
 from leasekit.backends.urls import locate
 from leasekit.events.sql import TABLES as HISTORY_TABLES
-from leasekit.queue import schema
-from leasekit.queue.operations import read_installation
+from leasekit.jobs import schema
+from leasekit.jobs.operations import read_installation
 from tests.project.test_released import extract_release
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, patched_leases
 

@@ -1,7 +1,7 @@
 """The SQL for jobs. `leasekit.backends.base.Dialect` explains the placeholders.
 
 A job's lease records which worker runs it, and the lease's result records its completion. The
-`leases_queue` table, which `leasekit.queue.schema` defines, stores the rest.
+`leases_queue` table, which `leasekit.jobs.schema` defines, stores the rest.
 
 The queries of read-only commands say `FROM leases_queue AS job`, which `schema.for_version`
 rewrites for a database that has not been migrated.
@@ -12,7 +12,7 @@ from typing import Final
 from leasekit.backends.base import RowUpdate
 from leasekit.events.model import NO_EPOCH
 from leasekit.events.sql import INSERT_EVENT
-from leasekit.queue.schema import EFFECT_TABLE, VERSION
+from leasekit.jobs.schema import EFFECT_TABLE, VERSION
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 

@@ -10,9 +10,9 @@ from leasekit.backends.base import MAX_CONFLICTS, Query, Row, Session, Transacti
 from leasekit.errors import TransactionConflict
 from leasekit.events.model import ENDING_KINDS, NewEvent
 from leasekit.events.recorder import Recorder
-from leasekit.queue import schema, sql
-from leasekit.queue.outcomes import NO_RESULT, JobResult
-from leasekit.queue.transitions import JobRecord
+from leasekit.jobs import schema, sql
+from leasekit.jobs.outcomes import NO_RESULT, JobResult
+from leasekit.jobs.transitions import JobRecord
 from leases import LeaseRow, SinkRow
 
 _JOB_QUERIES: Final = sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK, sql.GET_OPEN_INTENT

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from unittest import mock
 
 from leasekit import add, cancel, coroutines, edit, hold
-from leasekit.files import durability, publish
+from leasekit.output import durability, publish
 from leases import LeaseLost
 from tests.support.commands import CommandTest
 from tests.support.holds import clock_ahead, write_output

@@ -22,11 +22,11 @@ from typing import Final
 from leasekit.backends.base import FILE_SCHEME, Backend
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import database_files
-from leasekit.files.durability import syncing
-from leasekit.files.listing import STAGING_KIND, StagingIndex
-from leasekit.files.paths import check_directory, resolve_target
-from leasekit.files.permissions import copy_permissions
 from leasekit.lease.keeper import LeaseKeeper
+from leasekit.output.durability import syncing
+from leasekit.output.listing import STAGING_KIND, StagingIndex
+from leasekit.output.paths import check_directory, resolve_target
+from leasekit.output.permissions import copy_permissions
 from leases import LeaseLost, check_name
 
 # A staging directory is named .FILE.KIND-TOKEN, with a suffix while it is being removed.
@@ -229,7 +229,7 @@ class StagedFile:
 # These steps follow the claim of the file's lease, and their order is the fence. Confirming the
 # lease after the listing proves that every listed directory is older. Any newer holder claims after
 # that confirmation, so it finds this holder's directory, which was created before.
-# tests/files/test_publish_interleavings.py checks every interleaving of three holders.
+# tests/output/test_publish_interleavings.py checks every interleaving of three holders.
 STAGING_STEPS: Final = (
     StagedFile.create_staging_dir,
     StagedFile.list_earlier_dirs,

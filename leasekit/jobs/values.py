@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from leasekit.queue.outcomes import JobResult
+from leasekit.jobs.outcomes import JobResult
 from leasekit.text import storable_text
 
 MAX_JSON_BYTES: Final = 1024 * 1024  # as compact JSON in UTF-8

@@ -11,7 +11,7 @@ therefore keeps a table named `leases_job` that has none of their columns. Each 
 statements fails on it, even on a connection that was opened before the migration, and they cannot
 create a second queue.
 
-Version 3 adds the tables of `leasekit.queue.operations`. It excludes 0.12.0, whose `forget` would
+Version 3 adds the tables of `leasekit.jobs.operations`. It excludes 0.12.0, whose `forget` would
 keep a name's operation IDs, so that the next job of that name would skip its steps.
 
 Version 4 adds the table of `leasekit.effects`. It excludes 0.13.0, which would complete or forget a
@@ -253,7 +253,7 @@ def select_jobs(reader: Reader, template: str, parameters: Parameters) -> list[R
 
 
 def for_version(template: str, version: int) -> str:
-    """Adapt a read-only query from `leasekit.queue.sql` to the queue's version."""
+    """Adapt a read-only query from `leasekit.jobs.sql` to the queue's version."""
     if version == OLD_VERSION:
         return template.replace("FROM leases_queue AS job", f"FROM {_OLD_QUEUE_AS_NEW} AS job")
     return template

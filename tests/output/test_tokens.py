@@ -4,7 +4,7 @@ import random
 import unittest
 from unittest import mock
 
-from leasekit.files.publish import StagedFile, new_token
+from leasekit.output.publish import StagedFile, new_token
 from tests.support.holds import HoldTestCase
 
 YEAR_NS = 365 * 24 * 60 * 60 * 10**9

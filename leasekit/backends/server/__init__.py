@@ -11,7 +11,7 @@ so the backend removes it from the URL and sets `search_path` in each transactio
 from leases import LeasesError
 
 try:
-    from leasekit.backends.postgres.backend import PostgresBackend as PostgresBackend
+    from leasekit.backends.server.backend import PostgresBackend as PostgresBackend
 except ImportError:
     raise LeasesError(
         "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1'"

@@ -223,7 +223,7 @@ class CleanupTest(HoldTestCase):
         for module, effect in (
             ("lease.renewal", KeyboardInterrupt),
             ("lease.renewal", start_then_interrupt),
-            ("lease.block", start_then_interrupt),
+            ("blocks.run", start_then_interrupt),
         ):
             with (
                 self.subTest(module),

@@ -12,9 +12,9 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Taken, hold, status
-from leasekit.files.paths import MAX_FILE_NAME_BYTES
-from leasekit.files.publish import StagedFile, new_token, staging_path
-from tests.files.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCase
+from leasekit.output.paths import MAX_FILE_NAME_BYTES
+from leasekit.output.publish import StagedFile, new_token, staging_path
+from tests.output.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCase
 from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
 

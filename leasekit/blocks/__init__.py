@@ -1,0 +1,1 @@
+"""Run the user's code under a lease: `hold`, and the parts that queue attempts share with it."""

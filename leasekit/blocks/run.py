@@ -1,0 +1,102 @@
+"""What a `hold` block and a queue attempt share: the output file and the time limit."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+from leasekit.backends.base import Backend
+from leasekit.blocks.held import Held
+from leasekit.events.logger import get_logger
+from leasekit.events.model import describe_success
+from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.holder import Holder
+from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.threads import start_with_signals_blocked
+
+if TYPE_CHECKING:  # slow to import, and needed only with an output file
+    from leasekit.output.publish import StagedFile
+
+
+class LeasedBlock:
+    """One run of the user's code. `holder` is None for an `edit` without a database."""
+
+    def __init__(
+        self,
+        name: str,
+        holder: Holder | None,
+        cancellation: Cancellation,
+        limit_seconds: float | None,
+    ) -> None:
+        self.output: StagedFile | None = None
+        self._name = name
+        self._holder = holder
+        self._cancellation = cancellation
+        self._limit_seconds = limit_seconds
+        self._created_at = time.monotonic()
+
+    def stage_output(
+        self, output: StagedFile, file_keeper: LeaseKeeper | None, cleanup: ExitStack
+    ) -> None:
+        """Create the staging directory of a leased output file. `cleanup` removes it."""
+        self.output = output
+        cleanup.callback(output.clean_up)
+        output.stage(file_keeper, check_work=self._check_may_publish)
+
+    def start(self, cleanup: ExitStack) -> Held:
+        """Start the time limit, and return what the user's code receives."""
+        if self._limit_seconds is not None:
+            # The timer has its own thread, so that it fires even while a renewal is blocked.
+            timer = threading.Timer(min(self._limit_seconds, threading.TIMEOUT_MAX), self._expire)
+            timer.daemon = True
+            cleanup.callback(timer.cancel)
+            start_with_signals_blocked(timer)
+        epoch = self._holder.keeper.initial_epoch if self._holder else 0
+        path = self.output.path if self.output else None
+        held = Held(self._name, epoch, self._cancellation.lost, path)
+        held._holder = self._holder
+        return held
+
+    def end(self) -> None:
+        """Record that the user's code has ended."""
+        if self._holder:
+            self._holder.end()
+
+    def published_name(self) -> str:
+        """Return the name of the output file if it has been replaced, and otherwise nothing."""
+        return self.output.published_name() if self.output else ""
+
+    def describe_success(self) -> str:
+        """Return the detail of the event for a success."""
+        return describe_success(self.published_name(), time.monotonic() - self._created_at)
+
+    def warn_if_discarded(self, error: BaseException, *, once: bool = False) -> None:
+        """Log the work that is lost to an exception for which Python prints no traceback."""
+        if not isinstance(error, (SystemExit, GeneratorExit)):
+            return
+        if self.output and os.path.lexists(self.output.path):
+            consequence = f"its output was not published to {self.output.file!r}"
+        elif once:
+            consequence = "it was not recorded as done"
+        else:
+            return
+        get_logger().warning("%r ended with %r, so %s", self._name, error, consequence)
+
+    def _check_may_publish(self) -> None:
+        self._cancellation.raise_if_cancelled()
+        if self._holder:
+            self._holder.keeper.confirm()
+
+    def _expire(self) -> None:
+        message = f"{self._name!r} has taken longer than {self._limit_seconds:g} s"
+        self._cancellation.cancel(TimeoutError(message))
+
+
+def open_output(path: str | os.PathLike[str], backend: Backend, *, token: str = "") -> StagedFile:
+    """Validate the path of an output file, and return the object that publishes it."""
+    from leasekit.output.publish import StagedFile  # slow to import
+
+    return StagedFile(path, backend, token=token)

@@ -1,0 +1,1 @@
+"""Publish output files atomically, and fence off stale workers."""

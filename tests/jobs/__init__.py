@@ -1,0 +1,1 @@
+"""Tests of the transitions of jobs, and of the migration of their tables."""
