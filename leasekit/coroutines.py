@@ -106,11 +106,11 @@ class _AsyncHold(Generic[_Held]):
 
     async def __aenter__(self) -> _Held:
         thread = _shared_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
-        holding = await _run_in(thread, self._create)  # validation accesses the file system
-        retry = RetryPolicy(holding.wait)
+        manager = await _run_in(thread, self._create)  # validation accesses the file system
+        retry = RetryPolicy(manager.wait)
         while True:
             try:
-                return await self._try_enter(thread, holding)
+                return await self._try_enter(thread, manager)
             except Taken as taken:
                 if isinstance(taken, Closed) or retry.has_expired():
                     raise
@@ -119,10 +119,10 @@ class _AsyncHold(Generic[_Held]):
                     raise
             await asyncio.sleep(retry.next_delay())
 
-    async def _try_enter(self, thread: ThreadPoolExecutor, holding: _BlockingHold[_Held]) -> _Held:
+    async def _try_enter(self, thread: ThreadPoolExecutor, manager: _BlockingHold[_Held]) -> _Held:
         def enter() -> _Held:
-            held = holding.enter(wait_seconds=0)
-            self._entered = holding
+            held = manager.enter(wait_seconds=0)
+            self._entered = manager
             return held
 
         if self._in_use:

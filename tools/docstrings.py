@@ -15,8 +15,8 @@ PUBLIC_SPELLINGS = {
     "_Block": "AbstractContextManager[psycopg.Connection]",
     "_Duration": "timedelta",
     "_Row": "LeaseRow | SinkRow",
-    "Holding": "AbstractContextManager[Held]",
-    "Editing": "AbstractContextManager[HeldCopy]",
+    "HoldContextManager": "AbstractContextManager[Held]",
+    "EditContextManager": "AbstractContextManager[HeldCopy]",
 }
 
 

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
-from leasekit.lease.holder import Holder
+from leasekit.lease.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import
     from pathlib import Path
@@ -47,7 +47,7 @@ class Held(_HeldFields):
 
     payload: Any = None
     attempt: int = 1
-    _holder: Holder | None = None
+    _gate: WriteGate | None = None
 
     @overload
     def effect(
@@ -126,18 +126,18 @@ class Held(_HeldFields):
         """
         from leasekit.effects.functions import perform_function  # slow to import
 
-        return perform_function(holder_of(self), step, function, check, repeat=repeat)
+        return perform_function(gate_of(self), step, function, check, repeat=repeat)
 
 
-def holder_of(held: Held) -> Holder:
-    """Return the holder behind a `Held`, or raise an exception if the caller cannot use it."""
+def gate_of(held: Held) -> WriteGate:
+    """Return the gate behind a `Held`, or raise an exception if the caller cannot use it."""
     if not isinstance(held, Held):
         raise TypeError(f"held must be a Held, not {type(held).__name__}")
-    holder = held._holder
-    if holder is None:
+    gate = held._gate
+    if gate is None:
         raise ValueError("held must be the object that `hold` or `work` provided")
-    if holder.pid != os.getpid():
+    if gate.pid != os.getpid():
         raise RuntimeError(
             f"{held.name!r} is held by the parent process; a forked child cannot use the lease"
         )
-    return holder
+    return gate

@@ -18,16 +18,16 @@ from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_brie
 from leasekit.backends.urls import locate
 from leasekit.blocks.ending import describe_failure
 from leasekit.blocks.held import Held
-from leasekit.blocks.run import LeasedBlock, open_output
+from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.errors import Closed, Taken
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
 from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
 from leasekit.lease.durations import check_times, wait_seconds
-from leasekit.lease.holder import Holder
-from leasekit.lease.keeper import LeaseKeeper, acquire, busy_timeout_seconds
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
+from leasekit.lease.write_gate import WriteGate
 from leasekit.text import describe_exception
 from leases import check_name
 
@@ -46,7 +46,7 @@ def hold(
     wait: float | timedelta = 0.0,
     limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
-) -> Holding:
+) -> HoldContextManager:
     """Return a context manager that holds the lease on `name` while its block runs.
 
         with hold("report/2026-12-02", output="report.md", once=True) as held:
@@ -123,10 +123,10 @@ def hold(
     wait = wait_seconds(wait)
     backend = locate(db)
     file = None if output is None else open_output(output, backend)
-    return Holding(backend, name, file, once=once, ttl=ttl, wait=wait, limit=limit)
+    return HoldContextManager(backend, name, file, once=once, ttl=ttl, wait=wait, limit=limit)
 
 
-class Holding:
+class HoldContextManager:
     """The context manager that `hold` returns. Entering it yields a `Held`.
 
     Create it with `hold`, which describes the arguments and exceptions. It can be reused after its
@@ -189,12 +189,12 @@ class Holding:
             self._completion: NewEvent | None = None  # recorded with the completion of `once`
             self._has_reported_wait = False
             self._cancellation = self.alarm()
-            holder, file_keeper = self._acquire_leases(wait_seconds)
-            self._keeper = holder.keeper if holder else None
-            self._block = LeasedBlock(self._name, holder, self._cancellation, self._limit_seconds)
+            gate, file_client = self._acquire_leases(wait_seconds)
+            self._client = gate.client if gate else None
+            self._user_code = UserCodeRun(self._name, gate, self._cancellation, self._limit_seconds)
             if self.output:
-                self._block.stage_output(self.output, file_keeper, self._cleanup)
-            held = self._block.start(self._cleanup)
+                self._user_code.stage_output(self.output, file_client, self._cleanup)
+            held = self._user_code.start(self._cleanup)
             self._has_started = True
             return held
         except BaseException as error:
@@ -204,7 +204,7 @@ class Holding:
                     error.args = (explain_error(error),)
             raise
 
-    def _acquire_leases(self, wait_seconds: float) -> tuple[Holder | None, LeaseKeeper | None]:
+    def _acquire_leases(self, wait_seconds: float) -> tuple[WriteGate | None, LeaseClient | None]:
         """Acquire the name and then the output file, and start renewing each."""
         if self._backend is None:
             return None, None
@@ -217,21 +217,21 @@ class Holding:
         shared_session = SharedSession(self._backend, self._busy_timeout_seconds, session)
         self._cleanup.callback(shared_session.close)
 
-        keeper = self._wait_for_lease(session, self._name, retry)
-        self._cleanup.push(lambda kind, error, traceback: self._release_name(keeper, error))
-        scheduler.add(keeper)
-        holder = Holder(keeper, shared_session, "once" if self._once else "recurring")
+        client = self._wait_for_lease(session, self._name, retry)
+        self._cleanup.push(lambda kind, error, traceback: self._release_name(client, error))
+        scheduler.add(client)
+        gate = WriteGate(client, shared_session, "once" if self._once else "recurring")
         if self._once:
             # The lease is already being renewed, so a short `ttl` need not limit this wait.
             RetryPolicy(BUSY_TIMEOUT_SECONDS).call(partial(_check_job_is_open, session, self._name))
         if not self.output:
-            return holder, None
-        file_keeper = self._wait_for_lease(session, self.output.resource, retry)
-        self._cleanup.callback(file_keeper.release)
-        scheduler.add(file_keeper)
-        return holder, file_keeper
+            return gate, None
+        file_client = self._wait_for_lease(session, self.output.resource, retry)
+        self._cleanup.callback(file_client.release)
+        scheduler.add(file_client)
+        return gate, file_client
 
-    def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseKeeper:
+    def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseClient:
         """Poll until `resource` is free. Raise Taken at the policy's deadline."""
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
         while True:
@@ -243,25 +243,25 @@ class Holding:
                 self._report_wait(taken)
             self.sleep(retry.next_delay())
 
-    def _release_name(self, keeper: LeaseKeeper, error_on_leaving: BaseException | None) -> None:
+    def _release_name(self, client: LeaseClient, error_on_leaving: BaseException | None) -> None:
         """Release the lease on the name, and record and log how the hold ended."""
         error, self._error = error_on_leaving or self._error, None  # its traceback refers to `self`
-        ending = self._completion or self._describe_ending(keeper, error)
-        keeper.release(None if self._completion else ending)
+        ending = self._completion or self._describe_ending(client, error)
+        client.release(None if self._completion else ending)
         log_event(ending)
 
-    def _describe_ending(self, keeper: LeaseKeeper, error: BaseException | None) -> NewEvent:
+    def _describe_ending(self, client: LeaseClient, error: BaseException | None) -> NewEvent:
         if error is None or self._is_finished:
-            return keeper.new_event("succeeded", self._block.describe_success())
+            return client.new_event("succeeded", self._user_code.describe_success())
         kind, detail = describe_failure(
             error,
             self._cancellation.reason,
             describe_error=self.describe_error,
             has_started=self._has_started,
             has_output=self.output is not None,
-            published=self._block.published_name() if self._has_started else "",
+            published=self._user_code.published_name() if self._has_started else "",
         )
-        return keeper.new_event(kind, detail)
+        return client.new_event(kind, detail)
 
     def __exit__(
         self,
@@ -278,14 +278,14 @@ class Holding:
             return
         self._error = error
         with self._cleanup:
-            self._block.end()
+            self._user_code.end()
             if error is None:
                 self.finish()
             elif isinstance(error, FileNotFoundError) and self.output:
                 # A newer holder may have removed the staging directory.
                 retry_briefly(self.output.raise_if_fenced, self._busy_timeout_seconds)
             else:
-                self._block.warn_if_discarded(error, once=self._once)
+                self._user_code.warn_if_discarded(error, once=self._once)
 
     def confirm(self) -> None:
         """Verify that the name and the output file are still held.
@@ -293,8 +293,8 @@ class Holding:
         Raises:
             LeaseLost: Another worker took over, or the lease was revoked.
         """
-        if self._keeper:
-            retry_briefly(self._keeper.confirm, self._busy_timeout_seconds)
+        if self._client:
+            retry_briefly(self._client.confirm, self._busy_timeout_seconds)
         if self.output:
             retry_briefly(self.output.raise_if_fenced, self._busy_timeout_seconds)
 
@@ -304,23 +304,23 @@ class Holding:
         Leaving the block calls this method, and `hold` lists its exceptions. After a database error
         it can be called again, and skips the steps that have already succeeded.
         """
-        keeper = self._keeper
-        if keeper is None:
+        client = self._client
+        if client is None:
             raise ValueError("hold requires a database")
         if self._is_finished:
             return
         self._has_reported_wait = False
         self._cancellation.raise_if_cancelled()
-        self._retry_on_leaving(keeper.confirm)
+        self._retry_on_leaving(client.confirm)
         # Publish before recording completion, so that a crash in between repeats the work.
         if self.output:
             if self._once:
-                self._retry_on_leaving(partial(_check_intents, keeper))
+                self._retry_on_leaving(partial(_check_intents, client))
             self._retry_on_leaving(self.output.publish)
         if self._once:
-            event = self._describe_ending(keeper, None)
-            while not self._retry_on_leaving(partial(_complete, keeper, event)):
-                self._retry_on_leaving(keeper.confirm)  # it expired, for example in a slow sync
+            event = self._describe_ending(client, None)
+            while not self._retry_on_leaving(partial(_complete, client, event)):
+                self._retry_on_leaving(client.confirm)  # it expired, for example in a slow sync
             self._completion = event
         self._is_finished = True
 
@@ -373,17 +373,17 @@ def _check_job_is_open(session: Session, name: str) -> None:
         raise Closed(name, state)
 
 
-def _check_intents(keeper: LeaseKeeper) -> None:
+def _check_intents(client: LeaseClient) -> None:
     """Raise EffectUnknown if the name has an open intent."""
     from leasekit.effects import intents
 
-    with keeper.usable_session() as session:
+    with client.usable_session() as session:
         if intents.has_effect_table(session):
-            intents.raise_if_intent_is_open(session, keeper.lease.resource)
+            intents.raise_if_intent_is_open(session, client.lease.resource)
 
 
-def _complete(keeper: LeaseKeeper, event: NewEvent) -> bool:
+def _complete(client: LeaseClient, event: NewEvent) -> bool:
     """Record completion with its event. Return False if the lease expired."""
     from leasekit.effects import intents
 
-    return keeper.complete(partial(intents.complete_hold, event=event))
+    return client.complete(partial(intents.complete_hold, event=event))

@@ -13,38 +13,38 @@ from leasekit.blocks.held import Held
 from leasekit.events.logger import get_logger
 from leasekit.events.model import describe_success
 from leasekit.lease.cancellation import Cancellation
-from leasekit.lease.holder import Holder
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.lease.threads import start_with_signals_blocked
+from leasekit.lease.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.output.publish import StagedFile
 
 
-class LeasedBlock:
-    """One run of the user's code. `holder` is None for an `edit` without a database."""
+class UserCodeRun:
+    """One run of the user's code. `gate` is None for an `edit` without a database."""
 
     def __init__(
         self,
         name: str,
-        holder: Holder | None,
+        gate: WriteGate | None,
         cancellation: Cancellation,
         limit_seconds: float | None,
     ) -> None:
         self.output: StagedFile | None = None
         self._name = name
-        self._holder = holder
+        self._gate = gate
         self._cancellation = cancellation
         self._limit_seconds = limit_seconds
         self._created_at = time.monotonic()
 
     def stage_output(
-        self, output: StagedFile, file_keeper: LeaseKeeper | None, cleanup: ExitStack
+        self, output: StagedFile, file_client: LeaseClient | None, cleanup: ExitStack
     ) -> None:
         """Create the staging directory of a leased output file. `cleanup` removes it."""
         self.output = output
         cleanup.callback(output.clean_up)
-        output.stage(file_keeper, check_work=self._check_may_publish)
+        output.stage(file_client, check_work=self._check_may_publish)
 
     def start(self, cleanup: ExitStack) -> Held:
         """Start the time limit, and return what the user's code receives."""
@@ -54,16 +54,16 @@ class LeasedBlock:
             timer.daemon = True
             cleanup.callback(timer.cancel)
             start_with_signals_blocked(timer)
-        epoch = self._holder.keeper.initial_epoch if self._holder else 0
+        epoch = self._gate.client.initial_epoch if self._gate else 0
         path = self.output.path if self.output else None
         held = Held(self._name, epoch, self._cancellation.lost, path)
-        held._holder = self._holder
+        held._gate = self._gate
         return held
 
     def end(self) -> None:
         """Record that the user's code has ended."""
-        if self._holder:
-            self._holder.end()
+        if self._gate:
+            self._gate.end()
 
     def published_name(self) -> str:
         """Return the name of the output file if it has been replaced, and otherwise nothing."""
@@ -87,8 +87,8 @@ class LeasedBlock:
 
     def _check_may_publish(self) -> None:
         self._cancellation.raise_if_cancelled()
-        if self._holder:
-            self._holder.keeper.confirm()
+        if self._gate:
+            self._gate.client.confirm()
 
     def _expire(self) -> None:
         message = f"{self._name!r} has taken longer than {self._limit_seconds:g} s"

@@ -66,9 +66,9 @@ def backup(argv: Sequence[str]) -> int:
     _require_undamaged(backend.address, repr(backend.address))
     # Lease the file, so that a suspended backup cannot later overwrite a newer one.
     with usage_errors():
-        holding = hold(f"backup to {options.file}", output=options.file, db=backend.address)
+        manager = hold(f"backup to {options.file}", output=options.file, db=backend.address)
     try:
-        with holding as held:
+        with manager as held:
             _copy(backend.address, held.output)
     except Taken as taken:
         raise CommandError(ExitStatus.TAKEN, str(taken)) from None

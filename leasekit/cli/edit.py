@@ -29,7 +29,7 @@ from leasekit.cli.run import RunOptions, parse_name_and_command, run_under_lease
 from leasekit.cli.signals import FORWARDED_SIGNALS, Signals
 from leasekit.errors import Changed
 from leasekit.files import copies
-from leasekit.files.edit import Editing
+from leasekit.files.edit import EditContextManager
 from leasekit.files.edit import edit as edit_file
 from leasekit.files.merge import Merge, MergeOutcome, has_unresolved_conflicts
 
@@ -139,7 +139,7 @@ def edit(argv: Sequence[str]) -> int:
         ) from None
 
 
-def _end(options: EditOptions, editing: Editing) -> int:
+def _end(options: EditOptions, editing: EditContextManager) -> int:
     """Merge the copy into the file and delete it. Retry if the file changes during the merge."""
     copy = Path(os.path.abspath(options.end or ""))
     base = copies.base_path(copy, editing.output.file)
@@ -184,7 +184,12 @@ def _end(options: EditOptions, editing: Editing) -> int:
 
 
 def _merge(
-    options: EditOptions, editing: Editing, copy: Path, base: Path, held: Held, signals: Signals
+    options: EditOptions,
+    editing: EditContextManager,
+    copy: Path,
+    base: Path,
+    held: Held,
+    signals: Signals,
 ) -> None:
     """Merge the copy into `held.output`, or raise _NotMerged. Git is supervised like COMMAND."""
 

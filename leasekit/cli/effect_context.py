@@ -21,7 +21,7 @@ CONTEXT_VARIABLE: Final = "LEASE_CONTEXT"
 class EffectContext(NamedTuple):
     """The content of $LEASE_CONTEXT."""
 
-    kind: str  # see `Holder.kind`
+    kind: str  # see `WriteGate.kind`
     owner: str
     steps_dir: str  # for marking the steps that the attempt has used; created on first use
 
@@ -29,12 +29,12 @@ class EffectContext(NamedTuple):
 @contextmanager
 def provide_context(environment: dict[str, str], held: Held, db: str | None) -> Iterator[None]:
     """Set the variables in a command's environment, and remove its step markers afterwards."""
-    if (holder := held._holder) is None:  # an edit without a database
+    if (gate := held._gate) is None:  # an edit without a database
         yield
         return
-    backend = holder.session.backend
+    backend = gate.session.backend
     steps_dir = os.path.join(_temporary_directory(backend), f".leases-steps-{os.urandom(16).hex()}")
-    context = EffectContext(holder.kind, holder.keeper.lease.owner, steps_dir)
+    context = EffectContext(gate.kind, gate.client.lease.owner, steps_dir)
     # The address of a server lacks its password.
     address = (db or os.environ[DB_VARIABLE]) if backend.is_server else backend.address
     environment[DATABASE_VARIABLE] = address

@@ -9,7 +9,7 @@ from typing import Final
 
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS
 from leasekit.blocks.held import Held
-from leasekit.blocks.hold import Holding, hold
+from leasekit.blocks.hold import HoldContextManager, hold
 from leasekit.cli.durations import parse_duration_or_forever
 from leasekit.cli.execution import (
     COMMAND_ENVIRONMENT_HELP,
@@ -78,7 +78,7 @@ def run(argv: Sequence[str]) -> int:
     """Run `leases run` and return its exit status."""
     options = _parse(argv)
     with usage_errors():
-        holding = hold(
+        manager = hold(
             options.name,
             output=options.output,
             once=options.once,
@@ -87,28 +87,28 @@ def run(argv: Sequence[str]) -> int:
             limit=options.limit,
             db=options.db,
         )
-    return run_under_lease(options, holding, partial(run_command, options))
+    return run_under_lease(options, manager, partial(run_command, options))
 
 
 def run_under_lease(
-    options: CommandOptions, holding: Holding, action: Callable[[Held, Signals], None]
+    options: CommandOptions, manager: HoldContextManager, action: Callable[[Held, Signals], None]
 ) -> int:
-    """Call `action` inside `holding`; return an exit status or raise CommandError."""
+    """Call `action` inside `manager`; return an exit status or raise CommandError."""
 
     def report_wait(reason: Exception) -> None:
         options.note(f"{describe_error(reason)}; waiting")
 
-    holding.tell = report_wait
-    holding.describe_error = _describe_failure
+    manager.tell = report_wait
+    manager.describe_error = _describe_failure
     try:
         with Signals() as signals:
-            holding.sleep = signals.sleep
-            holding.patience = MAX_OUTAGE_SECONDS
-            with holding as held:
+            manager.sleep = signals.sleep
+            manager.patience = MAX_OUTAGE_SECONDS
+            with manager as held:
                 try:
                     action(held, signals)
                 except CommandFailed:
-                    _raise_if_lost(holding)
+                    _raise_if_lost(manager)
                     raise
     except TimeoutError as error:
         raise CommandError(ExitStatus.TIMEOUT, f"{error}; nothing was published") from None
@@ -125,8 +125,8 @@ def run_under_lease(
     except LeaseLost as lost:
         cause = str(lost) if isinstance(lost, Cancelled) else f"lost the lease on {lost.resource!r}"
         consequence = "nothing was published"
-        if holding.output and holding.output.published:
-            consequence = f"{holding.output.file!r} was published, but completion was not recorded"
+        if manager.output and manager.output.published:
+            consequence = f"{manager.output.file!r} was published, but completion was not recorded"
         raise CommandError(ExitStatus.LOST, f"{cause}; {consequence}") from None
     return 0
 
@@ -140,10 +140,10 @@ def _describe_failure(error: BaseException) -> str:
     return describe_exception(error)
 
 
-def _raise_if_lost(holding: Holding) -> None:
+def _raise_if_lost(manager: HoldContextManager) -> None:
     """Raise LeaseLost if a takeover, which removes the staging directory, explains a failure."""
     try:
-        holding.confirm()
+        manager.confirm()
     except LeaseLost:
         raise
     except Exception:  # COMMAND's failure is more informative than a database error

@@ -19,8 +19,8 @@ from leasekit.jobs import values
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.callables import check_function
-from leasekit.lease.holder import Holder
 from leasekit.lease.synchronous import run_synchronously
+from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 UserFunction = Callable[[str], object]
@@ -35,11 +35,11 @@ class _Steps:
     used: dict[str, object] = field(default_factory=dict)  # steps that run or have returned
 
 
-_steps: Final[WeakKeyDictionary[Holder, _Steps]] = WeakKeyDictionary()
+_steps: Final[WeakKeyDictionary[WriteGate, _Steps]] = WeakKeyDictionary()
 
 
 def perform_function(
-    holder: Holder, step: str, function: UserFunction, check: UserFunction | None, *, repeat: bool
+    gate: WriteGate, step: str, function: UserFunction, check: UserFunction | None, *, repeat: bool
 ) -> Any:
     """Implement `Held.effect`."""
     check_step_name(step)
@@ -51,13 +51,11 @@ def perform_function(
             raise TypeError("check can be a coroutine function only if function is one")
     if not isinstance(repeat, bool):
         raise TypeError(f"repeat must be a bool, not {type(repeat).__name__}")
-    holder.check_can_have_steps("effect")
-    coroutine = _FunctionCall(holder, step, is_async=is_async).perform(
-        function, check, repeat=repeat
-    )
+    gate.check_can_have_steps("effect")
+    coroutine = _FunctionCall(gate, step, is_async=is_async).perform(function, check, repeat=repeat)
     if not is_async:
         return run_synchronously(coroutine)
-    holder.end_checks.append(partial(_check_was_awaited, step, coroutine))
+    gate.end_checks.append(partial(_check_was_awaited, step, coroutine))
     return coroutine
 
 
@@ -80,22 +78,22 @@ def _is_coroutine_function(function: UserFunction) -> bool:
 class _FunctionCall:
     """One use of `Held.effect`. It is also the protocol's `Driver`."""
 
-    def __init__(self, holder: Holder, step: str, *, is_async: bool) -> None:
-        self._holder = holder
+    def __init__(self, gate: WriteGate, step: str, *, is_async: bool) -> None:
+        self._gate = gate
         self._step = step
         self._is_async = is_async
-        self._steps = _steps.get(holder) or _steps.setdefault(holder, _Steps())
+        self._steps = _steps.get(gate) or _steps.setdefault(gate, _Steps())
 
     async def perform(
         self, function: UserFunction, check: UserFunction | None, *, repeat: bool
     ) -> Any:
         try:
-            self._holder.check_is_running()
+            self._gate.check_is_running()
         except LeaseLost as error:
             detail = protocol.describe_refusal(self._step, error)
-            await self._holder.report_rejection("effect_rejected", detail, is_async=self._is_async)
+            await self._gate.report_rejection("effect_rejected", detail, is_async=self._is_async)
             raise
-        token = object()  # not `self`, which would keep the holder alive
+        token = object()  # not `self`, which would keep the gate alive
         if self._steps.used.setdefault(self._step, token) is not token:  # atomic
             raise protocol.reused_step_error(self._step)
         try:
@@ -111,12 +109,12 @@ class _FunctionCall:
     async def _perform(
         self, function: UserFunction, check: UserFunction | None, *, repeat: bool
     ) -> Any:
-        keeper = self._holder.keeper
-        name = keeper.lease.resource
+        client = self._gate.client
+        name = client.lease.resource
         if self._steps.scope is None:
             read = partial(read_scope, name=name)
             self._steps.scope = await protocol.run_with_retries(self, read)
-        caller = Caller(name, keeper.lease.owner, keeper.initial_epoch, self._holder.kind == "job")
+        caller = Caller(name, client.lease.owner, client.initial_epoch, self._gate.kind == "job")
         call = protocol.new_call(caller, self._steps.scope, self._step, repeat=repeat)
         confirm = partial(self._confirm, check) if check else None
         return await protocol.perform(self, call, partial(self._call, function), confirm)
@@ -149,9 +147,9 @@ class _FunctionCall:
 
     async def run(self, operation: Callable[[Session], _Result]) -> _Result:
         try:
-            return await self._holder.call_database(operation, is_async=self._is_async)
+            return await self._gate.call_database(operation, is_async=self._is_async)
         except LeaseLost as error:
-            self._holder.abandon(error)
+            self._gate.abandon(error)
             raise
 
     async def sleep(self, seconds: float) -> None:
@@ -163,4 +161,4 @@ class _FunctionCall:
         await asyncio.sleep(seconds)
 
     def is_stopping(self) -> bool:
-        return self._holder.keeper.cancellation.lost.is_set()
+        return self._gate.client.cancellation.lost.is_set()

@@ -10,7 +10,7 @@ from leasekit.errors import EffectUnknown
 from leasekit.events.model import NewEvent
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import sql
-from leasekit.lease.keeper import is_same_grant
+from leasekit.lease.client import is_same_grant
 from leases import Lease, LeaseRow
 
 

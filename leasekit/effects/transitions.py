@@ -17,7 +17,7 @@ from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs import values
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
-from leasekit.lease.keeper import loss_error
+from leasekit.lease.client import loss_error
 from leases import Lease, LeaseRow, SinkRow
 
 

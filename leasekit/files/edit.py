@@ -13,13 +13,13 @@ from typing import IO
 from leasekit.backends.base import FILE_SCHEME
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.blocks.held import Held
-from leasekit.blocks.hold import Holding
+from leasekit.blocks.hold import HoldContextManager
 from leasekit.errors import Cancelled, Changed
 from leasekit.files import copies
 from leasekit.files.swap import EMPTY_DIGEST, file_digest, replace_if_unchanged
 from leasekit.lease.cancellation import Cancellation
+from leasekit.lease.client import LeaseClient
 from leasekit.lease.durations import check_times, wait_seconds
-from leasekit.lease.keeper import LeaseKeeper
 from leasekit.output.durability import syncing
 from leasekit.output.permissions import copy_permissions
 from leasekit.output.publish import StagedFile
@@ -32,7 +32,7 @@ def edit(
     wait: float | timedelta = 10.0,
     limit: float | timedelta | None = None,
     db: str | os.PathLike[str] | None = None,
-) -> Editing:
+) -> EditContextManager:
     """Return a context manager for changing a file without overwriting concurrent changes.
 
         with edit("plan.md") as held:
@@ -92,7 +92,7 @@ def edit(
     backend = locate(db) if db is not None or os.environ.get(DB_VARIABLE) else None
     output = StagedEdit(file, backend)
     name = output.resource.removeprefix(FILE_SCHEME)
-    return Editing(backend, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
+    return EditContextManager(backend, name, output, once=False, ttl=ttl, wait=wait, limit=limit)
 
 
 class HeldCopy(Held):
@@ -121,11 +121,11 @@ class StagedEdit(StagedFile):
     _lock_file: IO[bytes] | None = None  # protects the staging directory from pruning
     _reported_copy: Path | None = None  # already named in a Changed exception
 
-    def stage(self, keeper: LeaseKeeper | None, *, check_work: Callable[[], None]) -> None:
+    def stage(self, client: LeaseClient | None, *, check_work: Callable[[], None]) -> None:
         """Fence off the earlier holders of the file's lease, and copy the file."""
         self._is_replaced = False
         self._reported_copy = None
-        super().stage(keeper, check_work=check_work)
+        super().stage(client, check_work=check_work)
         self._lock_file = copies.lock_directory(self.staging_dir)
         self.input = copies.create(self.path, self.file)
         self._base_digest = file_digest(self.input)
@@ -185,8 +185,8 @@ class StagedEdit(StagedFile):
             copies.unlock_directory(self._lock_file)
             self.staging_dir = ""  # pruning decides whether to remove it
         super().clean_up()
-        if self.keeper:
-            self.keeper.release()  # early, because comparing the remaining copies can be slow
+        if self.client:
+            self.client.release()  # early, because comparing the remaining copies can be slow
         self._report_unpublished()
 
     def _report_unpublished(self) -> None:
@@ -208,7 +208,7 @@ class EditCancellation(Cancellation):
             super().cancel(reason)
 
 
-class Editing(Holding):
+class EditContextManager(HoldContextManager):
     """The context manager that `edit` returns. Entering it yields a `HeldCopy`."""
 
     alarm = EditCancellation

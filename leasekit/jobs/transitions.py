@@ -10,7 +10,7 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from leasekit.lease.keeper import CANCEL_OWNER, is_same_grant, result_of
+from leasekit.lease.client import CANCEL_OWNER, is_same_grant, result_of
 from leases import Lease, LeaseRow, SinkRow
 
 FIRST_BACKOFF_MS: Final = 1000

@@ -24,7 +24,7 @@ from typing import Final
 from leasekit.backends.base import Backend, clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.backends.suspension import prevent_suspension
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.lease.lazy_session import LazySession
 from leasekit.lease.threads import start_with_signals_blocked
 from leases import Lease, LeaseLost
@@ -42,10 +42,10 @@ RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError, OverflowError  # anything els
 class _Renewal:
     """The schedule of one lease. `due` is the monotonic time of its next renewal."""
 
-    def __init__(self, keeper: LeaseKeeper, ttl_seconds: float) -> None:
-        self.keeper = keeper
+    def __init__(self, client: LeaseClient, ttl_seconds: float) -> None:
+        self.client = client
         self._ttl_seconds = ttl_seconds
-        self._schedule(keeper.lease)
+        self._schedule(client.lease)
 
     def _schedule(self, lease: Lease) -> None:
         self._deadline_ms = lease.deadline
@@ -60,7 +60,7 @@ class _Renewal:
 
     def record_success(self, lease: Lease) -> None:
         """Schedule the next renewal."""
-        self.keeper.cancellation.is_database_unavailable = False
+        self.client.cancellation.is_database_unavailable = False
         self._schedule(lease)
         # Do not spin if the call was slow, or only confirmed a lease that is about to expire.
         self.due = max(self.due, time.monotonic() + self._ttl_seconds * RETRY_FRACTION)
@@ -76,7 +76,7 @@ class _Renewal:
             # machine that resumes from a long pause may not have its network back yet.
             if self._retry_after_expiry is None:
                 self._retry_after_expiry = RetryPolicy(self._ttl_seconds)
-            self.keeper.cancellation.is_database_unavailable = is_transient(error)
+            self.client.cancellation.is_database_unavailable = is_transient(error)
             if self._retry_after_expiry.should_retry(error):
                 self.postpone()
             else:
@@ -88,8 +88,8 @@ class _Renewal:
 
     def give_up(self, reason: Exception) -> None:
         """Cancel the work, unless it has already ended."""
-        if self.keeper.needs_renewal():
-            self.keeper.abandon(reason)
+        if self.client.needs_renewal():
+            self.client.abandon(reason)
 
 
 class RenewalScheduler:
@@ -106,11 +106,11 @@ class RenewalScheduler:
         timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT_FRACTION)
         self._session = LazySession(backend, timeout)  # the thread's own
 
-    def add(self, keeper: LeaseKeeper) -> None:
-        """Renew a lease for as long as `keeper.needs_renewal()` is true."""
+    def add(self, client: LeaseClient) -> None:
+        """Renew a lease for as long as `client.needs_renewal()` is true."""
         with self._lock:
             self._drop_finished()
-            self._renewals.append(_Renewal(keeper, self._ttl_seconds))
+            self._renewals.append(_Renewal(client, self._ttl_seconds))
             if self._is_running:
                 return
             self._is_running = True
@@ -133,7 +133,7 @@ class RenewalScheduler:
                 self._thread.join()
 
     def _drop_finished(self) -> None:
-        self._renewals = [each for each in self._renewals if each.keeper.needs_renewal()]
+        self._renewals = [each for each in self._renewals if each.client.needs_renewal()]
 
     def _run(self) -> None:
         try:
@@ -180,7 +180,7 @@ class RenewalScheduler:
 
     def _renew_batch(self, pending: list[_Renewal]) -> None:
         """Renew the leases that are still held, and remove them from `pending`."""
-        leases = [renewal.keeper.lease for renewal in pending]
+        leases = [renewal.client.lease for renewal in pending]
         # A name alone is ambiguous, because a worker can take over its own stalled attempt.
         by_grant = {
             (lease.resource, lease.epoch): renewal
@@ -200,22 +200,22 @@ class RenewalScheduler:
         with ExitStack() as locks:
             # Of two attempts with the same name, one is left for the individual check.
             expired = {
-                renewal.keeper.lease.resource: renewal
+                renewal.client.lease.resource: renewal
                 for renewal in pending
-                if renewal.has_expired() and locks.enter_context(renewal.keeper.try_lock())
+                if renewal.has_expired() and locks.enter_context(renewal.client.try_lock())
             }
             if not expired:
                 return
-            leases = [renewal.keeper.lease for renewal in expired.values()]
+            leases = [renewal.client.lease for renewal in expired.values()]
             for lease in self._session.open().reclaim_unlocked(leases, self._ttl_ms):
                 renewal = expired[lease.resource]
-                renewal.keeper.lease = lease
+                renewal.client.lease = lease
                 renewal.record_success(lease)
                 pending.remove(renewal)
 
     def _renew_individually(self, renewal: _Renewal) -> None:
         try:
-            lease = renewal.keeper.renew_or_reclaim(self._session.open().leases)
+            lease = renewal.client.renew_or_reclaim(self._session.open().leases)
         except RENEWAL_ERRORS as error:
             renewal.record_failure(error)
             return

@@ -22,7 +22,7 @@ from typing import Final
 from leasekit.backends.base import FILE_SCHEME, Backend
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import database_files
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.output.durability import syncing
 from leasekit.output.listing import STAGING_KIND, StagingIndex
 from leasekit.output.paths import check_directory, resolve_target
@@ -51,7 +51,7 @@ class StagedFile:
     Attributes:
         file: Real path of the target.
         resource: Name of the target's lease, which does not depend on how the path was written.
-        keeper: That lease, or None for an edit without a database.
+        client: The client of that lease, or None for an edit without a database.
         index: If set, it finds earlier holders without listing a large folder every time.
         staging_dir: The private directory in which the work writes.
         published: Whether the target has been replaced.
@@ -69,7 +69,7 @@ class StagedFile:
         check_name(self.argument_name, self.resource)
         if backend and self.file in database_files(backend.address):
             raise ValueError(f"{self.argument_name} must not be the database itself: {self.file!r}")
-        self.keeper: LeaseKeeper | None = None
+        self.client: LeaseClient | None = None
         self.index: StagingIndex | None = None
         self.staging_dir = ""
         self.published = False
@@ -89,19 +89,19 @@ class StagedFile:
         """Return the file's name if this holder has replaced the file, and otherwise nothing."""
         return self._name if self.published else ""
 
-    def stage(self, keeper: LeaseKeeper | None, *, check_work: Callable[[], None]) -> None:
+    def stage(self, client: LeaseClient | None, *, check_work: Callable[[], None]) -> None:
         """Create the staging directory, and fence off all earlier holders of the file.
 
         `check_work` must raise an exception if the work may no longer publish.
         """
-        self.keeper = keeper
+        self.client = client
         self._check_work = check_work
         try:
             for step in STAGING_STEPS:
                 step(self)
         except FileNotFoundError:
-            if keeper:
-                retry_briefly(self.raise_if_fenced, keeper.busy_timeout_seconds)
+            if client:
+                retry_briefly(self.raise_if_fenced, client.busy_timeout_seconds)
             raise
 
     def create_staging_dir(self) -> None:
@@ -115,7 +115,7 @@ class StagedFile:
 
     def list_earlier_dirs(self) -> None:
         """List the staging directories of other holders."""
-        if not self.keeper:  # without a lease, their owners may still be entitled to publish
+        if not self.client:  # without a lease, their owners may still be entitled to publish
             return
         if self.index:
             prefix = os.path.basename(staging_path(self.file, ""))
@@ -130,8 +130,8 @@ class StagedFile:
 
     def confirm_lease(self) -> None:
         """Verify that no listed directory can belong to a newer holder."""
-        if self.keeper:
-            retry_briefly(self.keeper.confirm, self.keeper.busy_timeout_seconds)
+        if self.client:
+            retry_briefly(self.client.confirm, self.client.busy_timeout_seconds)
 
     def remove_earlier_dirs(self) -> None:
         """Remove the listed directories."""
@@ -182,8 +182,8 @@ class StagedFile:
                 time.sleep(RENAME_RETRY_SECONDS)
                 try:
                     self._check_work()
-                    if self.keeper:
-                        self.keeper.confirm()
+                    if self.client:
+                        self.client.confirm()
                 except LeaseLost:
                     raise
                 except Exception as reason:  # the time limit or a database error: keep the work
@@ -217,8 +217,8 @@ class StagedFile:
 
     def raise_if_fenced(self) -> None:
         """Raise LeaseLost if a newer holder or `cancel` has removed the staging directory."""
-        if self.keeper and self.is_fenced():
-            raise self.keeper.describe_loss()
+        if self.client and self.is_fenced():
+            raise self.client.describe_loss()
 
     def clean_up(self) -> None:
         """Remove the staging directory."""

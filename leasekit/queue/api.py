@@ -22,7 +22,7 @@ from leasekit.jobs.names import check_job_name, check_queue_name
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.transitions import JobRecord, Transition
-from leasekit.lease.keeper import CANCEL_OWNER
+from leasekit.lease.client import CANCEL_OWNER
 from leasekit.queue.events import Describe, describe_cancel, describe_retry
 from leasekit.queue.store import JobOptions, JobStore
 from leases import LARGEST, check_int, check_name, to_seconds

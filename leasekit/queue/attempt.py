@@ -13,7 +13,7 @@ from typing import Final
 from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.blocks.held import Held
-from leasekit.blocks.run import LeasedBlock, open_output
+from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.effects.intents import raise_if_intent_is_open
 from leasekit.errors import Taken
 from leasekit.events.model import EndingKind, NewEvent
@@ -30,10 +30,10 @@ from leasekit.jobs.outcomes import (
 )
 from leasekit.jobs.transitions import JobRecord, Transition
 from leasekit.lease.cancellation import Cancellation
-from leasekit.lease.holder import Holder
-from leasekit.lease.keeper import CANCEL_OWNER, LeaseKeeper, acquire, loss_error
+from leasekit.lease.client import CANCEL_OWNER, LeaseClient, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
+from leasekit.lease.write_gate import WriteGate
 from leasekit.queue.events import Ending
 from leasekit.queue.settings import WorkerSettings
 from leasekit.queue.store import Claim, JobStore, Success
@@ -88,16 +88,16 @@ class Attempt:
         self._scheduler = scheduler
         self._retry = retry
         self._cancellation = Cancellation()
-        self._keeper = LeaseKeeper(store.session, claim.lease, settings.ttl_ms, self._cancellation)
-        self._holder = Holder(self._keeper, session, "job")
-        self._block = LeasedBlock(
-            self.name, self._holder, self._cancellation, settings.limit_seconds
+        self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
+        self._gate = WriteGate(self._client, session, "job")
+        self._user_code = UserCodeRun(
+            self.name, self._gate, self._cancellation, settings.limit_seconds
         )
         self._cleanup = ExitStack()  # of the output file and the time limit
 
     def start_renewal(self) -> None:
         """Keep the lease until the outcome is about to be recorded, or the worker closes."""
-        self._scheduler.add(self._keeper)
+        self._scheduler.add(self._client)
 
     def start(self) -> AttemptOutcome | None:
         """Set up the payload and the output. Return an outcome if the handler must not run."""
@@ -106,16 +106,16 @@ class Attempt:
             if not must_skip:
                 payload = values.decode("the payload", self._claim.payload)
                 self._set_up_output()
-                self.held = self._block.start(self._cleanup)
+                self.held = self._user_code.start(self._cleanup)
                 self.held.payload = payload
                 self.held.attempt = self._claim.job.attempts
         except Exception as error:
             self.state = AttemptState.ENDED
             with self._cleanup:
-                if self._block.output:
+                if self._user_code.output:
                     # Recording can take long. If the job was completed during a pause and this
                     # worker then crashed, no later attempt would remove the directory.
-                    self._block.output.clean_up()
+                    self._user_code.output.clean_up()
                 return self._record_setup_error(error)
         if must_skip:
             self.state = AttemptState.ENDED
@@ -124,7 +124,7 @@ class Attempt:
 
     def is_current(self) -> bool:
         """Return whether the lease is still being renewed."""
-        return self._keeper.needs_renewal()
+        return self._client.needs_renewal()
 
     def interrupt(self) -> None:
         """Ask the handler to stop. The lease is renewed until it does."""
@@ -137,7 +137,7 @@ class Attempt:
         A handler that saw `held.lost` may have returned early, so its return is not a success. If
         the event is set later, while the worker is busy, the lease alone decides.
         """
-        self._block.end()
+        self._user_code.end()
         if reason := self._cancellation.reason:
             if isinstance(outcome, JobResult):
                 outcome = Failure.from_exception(reason)
@@ -171,7 +171,7 @@ class Attempt:
                 self.state = AttemptState.ENDED
                 self._cancellation.lost.set()  # for any thread that the handler has left running
                 if cause:
-                    self._block.warn_if_discarded(cause)
+                    self._user_code.warn_if_discarded(cause)
                 briefly = RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
                 detail = "the worker stopped"
                 if isinstance(cause, Exception):
@@ -182,14 +182,14 @@ class Attempt:
     def abandon(self) -> None:
         """Clean up without releasing the job, whose handler may be running. Its lease expires."""
         self.state = AttemptState.ENDED
-        self._keeper.stop_renewal()
+        self._client.stop_renewal()
         self._cleanup.close()
 
     def success(self) -> Success:
         """Stop renewal, and return what the store needs to record the completion."""
         result = self.outcome if isinstance(self.outcome, JobResult) else NO_RESULT
-        lease = self._keeper.stop_renewal()
-        detail, published = self._block.describe_success(), self._block.published_name()
+        lease = self._client.stop_renewal()
+        detail, published = self._user_code.describe_success(), self._user_code.published_name()
         max_attempts = self._settings.max_attempts
         return Success(self._claim.job, lease, result, max_attempts, detail, published)
 
@@ -223,18 +223,18 @@ class Attempt:
         output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
         output.index = pattern.index
 
-        file_keeper = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
-        self._cleanup.callback(file_keeper.release)
-        if self._keeper.lease.deadline <= clock():
+        file_client = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
+        self._cleanup.callback(file_client.release)
+        if self._client.lease.deadline <= clock():
             # Another worker may have completed the job during a pause. If this one then crashed, no
             # later holder would remove its staging directory.
-            self._keeper.confirm()
-        self._scheduler.add(file_keeper)
-        self._block.stage_output(output, file_keeper, self._cleanup)
+            self._client.confirm()
+        self._scheduler.add(file_client)
+        self._user_code.stage_output(output, file_client, self._cleanup)
 
         # `cancel` removes the stored directory, which is the wrong one if the file is a symlink.
         if output.staging_dir != os.path.realpath(stored_dir):
-            lease = self._keeper.lease
+            lease = self._client.lease
 
             def set_staging_dir(job: JobRecord, now: int) -> JobRecord:
                 return job._replace(staging_dir=output.staging_dir)
@@ -244,16 +244,16 @@ class Attempt:
                 raise loss_error(lease, job.lease if job else None)
 
     def _publish(self) -> None:
-        if self._block.output is None:
+        if self._user_code.output is None:
             return  # recording the completion verifies the lease
-        self._retry.call(self._keeper.confirm)
-        if self._keeper.lease.epoch != self._keeper.initial_epoch:
+        self._retry.call(self._client.confirm)
+        if self._client.lease.epoch != self._client.initial_epoch:
             # The lease expired during the attempt, so the job may have been forgotten.
             job = self._retry.call(partial(self._store.find, self.name))
-            if job is None or not job.can_be_completed_by(self._keeper.lease):
-                raise loss_error(self._keeper.lease, job.lease if job else None)
+            if job is None or not job.can_be_completed_by(self._client.lease):
+                raise loss_error(self._client.lease, job.lease if job else None)
         self._retry.call(partial(raise_if_intent_is_open, self._store.session, self.name))
-        self._retry.call(self._block.output.publish)
+        self._retry.call(self._user_code.output.publish)
 
     def _record_skip(self) -> AttemptOutcome:
         reason = "it is a directory that contains other jobs"
@@ -278,15 +278,15 @@ class Attempt:
             reason = Failure(str(error)).storable_reason()
             job = self._end(partial(transitions.reject, reason=reason), "failed", reason)
             return self._describe_failure(job, reason, error)
-        self._keeper.stop_renewal()
+        self._client.stop_renewal()
         raise error
 
     def _record_failure(self, failure: Failure) -> AttemptOutcome:
         """Count a failed attempt, unless an outage or the loss of the output file caused it."""
         name = quoted(self.name)
         cause = self._cancellation.reason
-        if cause is None and failure.error is self._holder.outage:
-            cause = self._holder.outage
+        if cause is None and failure.error is self._gate.outage:
+            cause = self._gate.outage
         if cause and is_transient(cause):
             self._end(transitions.requeue, "requeued", f"stopped by a database outage: {cause}")
             message = f"{name} was stopped by a database outage and will be retried: {cause}"
@@ -306,7 +306,7 @@ class Attempt:
         self, job: JobRecord | None, reason: str, error: BaseException | None = None
     ) -> AttemptOutcome:
         """Return the outcome of a failed attempt, given the job as it is stored now."""
-        if job is None or not job.is_held_by(self._keeper.lease):
+        if job is None or not job.is_held_by(self._client.lease):
             return lost_outcome(self.name, job)
         if job.state != "open":
             return final_outcome(job, reason, error)
@@ -319,13 +319,13 @@ class Attempt:
 
     def _has_lost_output(self) -> bool:
         try:
-            return self._block.output is not None and self._block.output.is_fenced()
+            return self._user_code.output is not None and self._user_code.output.is_fenced()
         except OSError:  # the output's directory was removed, which fails only this attempt
             return False
 
     def _unless_lost(self, job: JobRecord | None, outcome: AttemptOutcome) -> AttemptOutcome:
         """Return `outcome`, or LOST if the stored job shows that the attempt was superseded."""
-        if job is None or not job.is_held_by(self._keeper.lease):
+        if job is None or not job.is_held_by(self._client.lease):
             return lost_outcome(self.name, job)
         return outcome
 
@@ -337,7 +337,7 @@ class Attempt:
         retry: RetryPolicy | None = None,
     ) -> JobRecord | None:
         """Apply a final transition with its event, and return the job as it is stored now."""
-        lease = self._keeper.stop_renewal()  # which could claim a released lease again
+        lease = self._client.stop_renewal()  # which could claim a released lease again
         has_output = self._settings.output_pattern is not None
         ending = Ending(self._claim.job, lease, kind, detail, has_output)
         update = partial(self._store.update_attempt, lease, transition, ending.describe)

@@ -14,7 +14,7 @@ from leasekit.events.model import (
     start_event,
 )
 from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.keeper import CANCEL_OWNER
+from leasekit.lease.client import CANCEL_OWNER
 from leases import Lease, LeaseRow
 
 FINAL_KINDS: Final[dict[str, JobKind]] = {"given up": "given_up", "unknown": "unknown"}

@@ -19,11 +19,11 @@ from typing import TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.sqlite import connect
-from leasekit.blocks.held import Held, holder_of
+from leasekit.blocks.held import Held, gate_of
 from leasekit.errors import Superseded
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
-from leasekit.lease.holder import Holder
+from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.state import FencedTransaction, state_of
@@ -61,16 +61,16 @@ async def _abort_and_report(
     try:
         return await adapter.abort_on_error(operation)
     except LeaseLost as error:
-        await holder_of(held).report_rejection(
+        await gate_of(held).report_rejection(
             "transaction_rejected", str(error), is_async=adapter.is_async
         )
         raise
 
 
 async def _fence(adapter: Adapter, held: Held) -> None:
-    holder = holder_of(held)
-    holder.check_is_running()
-    state = state_of(holder)
+    gate = gate_of(held)
+    gate.check_is_running()
+    state = state_of(gate)
 
     ((token, location, transaction_id),) = await adapter.execute(
         statements.LOCK_FENCE[adapter.engine], {"name": held.name}
@@ -79,19 +79,19 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     if not connection.is_in_transaction:
         raise ValueError("fence requires a transaction, but the connection is in autocommit mode")
     file = os.fsdecode(location) if adapter.engine == "sqlite" else ""
-    _refuse_lease_database(file, holder.session.backend)
+    _refuse_lease_database(file, gate.session.backend)
     # An in-memory database has no location, and belongs to its connection.
     database = (connection.server, location) if location else connection.identity
     first_token = state.first_tokens.setdefault(database, token)
 
-    holder.check_is_running()  # again, because the wait for the lock can be long
-    await holder.call_database(partial(_confirm, holder), is_async=adapter.is_async)
+    gate.check_is_running()  # again, because the wait for the lock can be long
+    await gate.call_database(partial(_confirm, gate), is_async=adapter.is_async)
 
     # A lease database that was restored or recreated can confirm a stale worker. Any other holder
     # that has written since this one's first call is its successor.
     if token not in (state.token, first_token):
-        error = Superseded(held.name, held.epoch, holder.keeper.lease.epoch)
-        holder.keeper.abandon(error)
+        error = Superseded(held.name, held.epoch, gate.client.lease.epoch)
+        gate.client.abandon(error)
         raise error
     if token != state.token:
         await adapter.execute(statements.SET_TOKEN, {"name": held.name, "token": state.token})
@@ -107,11 +107,11 @@ async def record_once(adapter: Adapter, held: Held, step: str) -> bool:
 
 
 async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:
-    holder = holder_of(held)
+    gate = gate_of(held)
     check_name("step", step)
-    holder.check_can_have_steps("record_once")
-    holder.check_is_running()
-    state = state_of(holder)
+    gate.check_can_have_steps("record_once")
+    gate.check_is_running()
+    state = state_of(gate)
     connection = await adapter.describe_connection()
     transaction = state.transactions.get(connection.identity)
     # Check before the insert. In autocommit mode, it would record the step without its writes.
@@ -119,8 +119,8 @@ async def _record_once(adapter: Adapter, held: Held, step: str) -> bool:
         raise _not_fenced_error()
 
     if state.scope is None:
-        read = partial(_read_scope, holder)
-        state.scope = await holder.call_database(read, is_async=adapter.is_async)
+        read = partial(_read_scope, gate)
+        state.scope = await gate.call_database(read, is_async=adapter.is_async)
     operation_id = state.scope.operation_id(step)
     inserted = await adapter.execute(
         statements.INSERT_OPERATION[adapter.engine],
@@ -171,22 +171,22 @@ def _is_uncommitted(file: str, operation_id: str) -> bool:
 # ---- Calls to the lease database
 
 
-def _confirm(holder: Holder, session: Session) -> None:
+def _confirm(gate: WriteGate, session: Session) -> None:
     """Verify the lease. If it is lost, also stop the work, so that it cannot be completed."""
-    keeper = holder.keeper
+    client = gate.client
     try:
-        keeper.confirm_while_running(session)
+        client.confirm_while_running(session)
         # While its lease was expired, a job can have been given up and then forgotten.
-        if holder.kind == "job" and keeper.lease.epoch != keeper.initial_epoch:
-            attempt: Parameters = {"name": keeper.lease.resource, "epoch": keeper.initial_epoch}
+        if gate.kind == "job" and client.lease.epoch != client.initial_epoch:
+            attempt: Parameters = {"name": client.lease.resource, "epoch": client.initial_epoch}
             if not session.read((IS_LATEST_ATTEMPT, attempt)).results[0]:
-                raise keeper.describe_end()
+                raise client.describe_end()
     except LeaseLost as error:
-        holder.abandon(error)
+        gate.abandon(error)
         raise
 
 
-def _read_scope(holder: Holder, session: Session) -> OperationScope:
-    scope = read_scope(session, holder.keeper.lease.resource)
-    _confirm(holder, session)  # a stale worker may have read the generation of a later job
+def _read_scope(gate: WriteGate, session: Session) -> OperationScope:
+    scope = read_scope(session, gate.client.lease.resource)
+    _confirm(gate, session)  # a stale worker may have read the generation of a later job
     return scope

@@ -9,7 +9,7 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from leasekit.jobs.operations import OperationScope
-from leasekit.lease.holder import Holder
+from leasekit.lease.write_gate import WriteGate
 from leases import LARGEST
 
 
@@ -48,10 +48,10 @@ class HolderState:
     inserted_steps: set[str] = field(default_factory=set)
 
 
-_states: Final[WeakKeyDictionary[Holder, HolderState]] = WeakKeyDictionary()
+_states: Final[WeakKeyDictionary[WriteGate, HolderState]] = WeakKeyDictionary()
 
 
-def state_of(holder: Holder) -> HolderState:
-    """Return the holder's state, which lives as long as the holder."""
+def state_of(gate: WriteGate) -> HolderState:
+    """Return the state of the holder that uses `gate`. It lives as long as the gate."""
     # If two threads find none, setdefault gives both the same one.
-    return _states.get(holder) or _states.setdefault(holder, HolderState())
+    return _states.get(gate) or _states.setdefault(gate, HolderState())

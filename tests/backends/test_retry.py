@@ -24,7 +24,7 @@ from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession, SQLiteTransaction
 from leasekit.effects import intents
 from leasekit.lease import grants
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.queue.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
@@ -96,13 +96,13 @@ class RetryTest(HoldTestCase):
                 )
 
     def test_short_outage_is_silent_and_keeps_the_work_of_a_stopping_process(self):
-        holding = hold("job", output=self.file)
-        holding.tell = self.fail
-        holding.sleep = mock.Mock(side_effect=InterruptedError)
-        with holding as held:
+        manager = hold("job", output=self.file)
+        manager.tell = self.fail
+        manager.sleep = mock.Mock(side_effect=InterruptedError)
+        with manager as held:
             held.output.write_text("finished")
             with fail_twice(LeaseTable, "get"):
-                holding.finish()
+                manager.finish()
         self.assertEqual(self.file.read_text(), "finished")
 
     def test_short_outage_during_a_claim_does_not_orphan_the_lease(self):
@@ -205,10 +205,10 @@ class RetryTest(HoldTestCase):
 
         with (
             mock.patch("leasekit.output.publish.copy_permissions", remove_staging_dir),
-            mock.patch.object(LeaseKeeper, "describe_loss", side_effect=UNAVAILABLE),
+            mock.patch.object(LeaseClient, "describe_loss", side_effect=UNAVAILABLE),
         ):
-            holding = hold("job", output=self.file, ttl=6)
-            self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, holding), 3)
+            manager = hold("job", output=self.file, ttl=6)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, manager), 3)
 
     def test_brief_error_during_recovery_keeps_the_grace_of_a_long_outage(self):
         policy = OutagePolicy(30, self.time.sleep, warn=mock.Mock())
@@ -220,14 +220,14 @@ class RetryTest(HoldTestCase):
 
     def test_hold_waits_for_its_ttl_on_leaving(self):
         with mock.patch.object(intents, "complete_hold", side_effect=UNAVAILABLE):
-            holding = hold("job", once=True, ttl=90)
-            self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, holding), 90)
+            manager = hold("job", once=True, ttl=90)
+            self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, manager), 90)
 
     def test_only_patience_keeps_a_cancelled_hold_waiting(self):
         for patience in 0, 120:
-            holding = hold(f"job {patience}", once=True, ttl=1)
-            holding.patience = patience
-            held = holding.__enter__()
+            manager = hold(f"job {patience}", once=True, ttl=1)
+            manager.patience = patience
+            held = manager.__enter__()
 
             def fail_once_lost(session, lease, result, event, held=held):
                 session.leases.advance(lease.resource, 9)
@@ -235,7 +235,7 @@ class RetryTest(HoldTestCase):
                 raise LOCKED
 
             with mock.patch.object(intents, "complete_hold", fail_once_lost):
-                waited = self.seconds_until(LOCKED, holding.__exit__, None, None, None)
+                waited = self.seconds_until(LOCKED, manager.__exit__, None, None, None)
             self.assertEqual(waited, patience)
 
     def test_add_is_not_repeated_after_a_lost_reply(self):

@@ -48,11 +48,11 @@ class AsyncHoldTest(HoldTestCase):
 
     def test_holding_is_reusable_but_not_reentrant(self):
         async def main():
-            holding = hold("job", output=self.file, wait=TIMEOUT_SECONDS)
+            manager = hold("job", output=self.file, wait=TIMEOUT_SECONDS)
             for text in "new", "newer":
-                async with holding as held:
+                async with manager as held:
                     with self.assertRaisesRegex(RuntimeError, "already in use; create a new one"):
-                        async with holding:
+                        async with manager:
                             self.fail("it was entered twice")
                     write_output(held, text)
                 self.assertEqual(self.file.read_text(), text)

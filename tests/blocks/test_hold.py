@@ -102,12 +102,12 @@ class AcquisitionTest(HoldTestCase):
             self.assertTrue(0 < sum(clock.slept) < SHORT_TTL_SECONDS, clock.slept)
 
     def test_holding_is_reusable_but_not_reentrant(self):
-        holding = hold("job", output=self.file)
+        manager = hold("job", output=self.file)
         with self.assertRaises(Taken), hold("job"):
-            run_empty_block(holding)
+            run_empty_block(manager)
         for epoch in (2, 3):
-            with holding as held:
-                self.assertRaises(RuntimeError, holding.__enter__)
+            with manager as held:
+                self.assertRaises(RuntimeError, manager.__enter__)
                 write_output(held, str(epoch))
             self.assertEqual(self.file.read_text(), str(held.epoch))
 

@@ -172,24 +172,24 @@ class CompletionTest(HoldTestCase):
         self.assertEqual(steps, ["file", "replace", *directory_sync, "done"])
 
     def test_renewal_after_completion_reports_no_loss(self):
-        with (holding := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
+        with (manager := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
             write_output(held, "new")
-            holding.finish()
+            manager.finish()
             self.assertEqual([*self.folder.glob(".*")], [])  # a crash now would leave nothing
             self.assertFalse(held.lost.wait(SHORT_TTL_SECONDS))
         self.assertRaises(Done, run_empty_block, hold("run"))
 
     def test_confirm_succeeds_after_publishing(self):
-        with (holding := hold("job", output=self.file)) as held:
+        with (manager := hold("job", output=self.file)) as held:
             write_output(held, "new")
-            holding.finish()
-            holding.confirm()
+            manager.finish()
+            manager.confirm()
 
     def test_exit_completes_the_run_after_finish_failed(self):
-        with (holding := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
+        with (manager := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
             write_output(held, "new")
             with mock.patch.object(FencedSink, "write", side_effect=sqlite3.OperationalError):
-                self.assertRaises(sqlite3.Error, holding.finish)
+                self.assertRaises(sqlite3.Error, manager.finish)
         self.assertEqual(self.file.read_text(), "new")
         self.assertRaises(Done, run_empty_block, hold("run"))
 
@@ -207,8 +207,8 @@ class CleanupTest(HoldTestCase):
         run_empty_block(hold("job"))
         self.assertLessEqual(set(threading.enumerate()), before)
         with mock.patch("threading.excepthook") as excepthook:
-            holding = hold("job", limit=1e300)  # kept alive, so garbage collection cannot clean up
-            run_empty_block(holding)
+            manager = hold("job", limit=1e300)  # kept alive, so garbage collection cannot clean up
+            run_empty_block(manager)
             self.wait_until(lambda: set(threading.enumerate()) <= before)
         excepthook.assert_not_called()
         # The last connection to close removes the WAL files.
@@ -229,17 +229,17 @@ class CleanupTest(HoldTestCase):
                 self.subTest(module),
                 mock.patch(f"leasekit.{module}.start_with_signals_blocked", side_effect=effect),
             ):
-                holding = hold("job", output=self.file, limit=TIMEOUT_SECONDS)
-                self.assertRaises(KeyboardInterrupt, run_empty_block, holding)
+                manager = hold("job", output=self.file, limit=TIMEOUT_SECONDS)
+                self.assertRaises(KeyboardInterrupt, run_empty_block, manager)
                 self.assert_released("job")
                 self.wait_until(lambda: set(threading.enumerate()) <= before)
 
     @unittest.skipUnless(hasattr(os, "fork"), "it requires fork")
     def test_forked_child_neither_publishes_nor_releases(self):
-        with (holding := hold("job", output=self.file)) as held:
+        with (manager := hold("job", output=self.file)) as held:
             write_output(held, "the parent's")
-            exit_normally = partial(holding.__exit__, None, None, None)
-            exit_with_error = partial(holding.__exit__, OSError, OSError(), None)
+            exit_normally = partial(manager.__exit__, None, None, None)
+            exit_with_error = partial(manager.__exit__, OSError, OSError(), None)
             self.assertEqual(error_in_forked_child(exit_normally), "RuntimeError")
             self.assertEqual(error_in_forked_child(exit_with_error), "")
             self.assertTrue(held.output.exists())

@@ -298,7 +298,7 @@ class MergeResultTest(EditCommandTestCase):
         def write() -> None:
             self.file.write_text(text)
 
-        return mock.patch("leasekit.files.edit.Editing.confirm", side_effect=write)
+        return mock.patch("leasekit.files.edit.EditContextManager.confirm", side_effect=write)
 
     def assert_default_merge(self) -> None:
         versions = OLD, f"{OLD}a\ndone\n", f"{OLD}b\ndone\n"

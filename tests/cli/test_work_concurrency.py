@@ -13,12 +13,12 @@ from tests.support.commands import PATCHED_MAIN, Terminal, patched_leases
 # A job's --limit expires only once the file NAME.expire exists.
 LIMIT_ON_REQUEST: Final = """
 import os, time
-from leasekit.blocks.run import LeasedBlock
-def expire_on_request(block, expire=LeasedBlock._expire):
+from leasekit.blocks.run import UserCodeRun
+def expire_on_request(block, expire=UserCodeRun._expire):
     while not os.path.exists(f"{block._name}.expire"):
         time.sleep(0.01)
     expire(block)
-LeasedBlock._expire = expire_on_request"""
+UserCodeRun._expire = expire_on_request"""
 # The worker receives a signal just after it has claimed its jobs. It prints each command it starts.
 SIGNAL_AFTER_CLAIM: Final = """
 import os

@@ -43,7 +43,7 @@ from typing import Final, NamedTuple
 
 from leasekit.effects.transitions import Call, Caller
 from leasekit.jobs.outcomes import JobResult
-from leasekit.lease.keeper import is_same_grant
+from leasekit.lease.client import is_same_grant
 from leases import Lease
 from tests.effects import model_database as db
 from tests.effects.model_call import (

@@ -23,7 +23,7 @@ from leasekit.events.recorder import Recorder
 from leasekit.jobs import sql, transitions
 from leasekit.jobs.outcomes import NO_RESULT, JobResult
 from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
-from leasekit.lease.keeper import DEFAULT_RESULT, is_same_grant
+from leasekit.lease.client import DEFAULT_RESULT, is_same_grant
 from leasekit.queue.store import JobStore, Success, _complete
 from leases import Lease, LeaseRow, SinkRow
 
@@ -189,7 +189,7 @@ def expire(database: Database) -> Database:
 
 
 def reclaim(database: Database, lease: Lease) -> Database:
-    """Claim an expired lease again without sealing the sink, as `LeaseKeeper` does."""
+    """Claim an expired lease again without sealing the sink, as `LeaseClient` does."""
     row = database.lease
     if not is_same_grant(row, lease) or row.deadline > NOW or row.result is not None:
         return database

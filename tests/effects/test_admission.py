@@ -50,7 +50,7 @@ class AdmissionTest(EffectTestCase):
         def handler(held):
             self.expire_leases()
             held.effect("expired", self.send)
-            held._holder.keeper.confirm()
+            held._gate.client.confirm()
             return held.effect("reclaimed", self.send)
 
         with self.hold("hold") as held:

@@ -98,7 +98,7 @@ class ReplayTest(EffectTestCase):
     def test_finished_attempt_is_not_kept_in_memory(self):
         with self.hold() as held:
             held.effect("mail", self.send)
-        holder = weakref.ref(held._holder)
+        holder = weakref.ref(held._gate)
         del held
         gc.collect()
         self.assertIsNone(holder())
@@ -352,7 +352,7 @@ class ConcurrencyTest(EffectTestCase):
     @contextmanager
     def busy_database_thread(self, held):
         release = threading.Event()
-        held._holder.session.submit(lambda session: release.wait(TIMEOUT_SECONDS))
+        held._gate.session.submit(lambda session: release.wait(TIMEOUT_SECONDS))
         try:
             yield
         finally:

@@ -32,7 +32,7 @@ from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 class HoldHistoryTest(HistoryTestCase):
     def run_rival(self, name="report", **options):
         self.clock.sleep(LONG_TTL_SECONDS + 11)
-        with mock.patch("leasekit.lease.keeper.worker_id", return_value="rival"):
+        with mock.patch("leasekit.lease.client.worker_id", return_value="rival"):
             with hold(name, **options) as held:
                 if held.output:
                     write_output(held, "new")
@@ -81,18 +81,18 @@ class HoldHistoryTest(HistoryTestCase):
         self.assertEqual(self.kinds(), ["started", "failed"])
 
     def test_failure_after_publishing_says_that_the_file_was_replaced(self):
-        holding = hold("a", output=self.file, once=True)
+        manager = hold("a", output=self.file, once=True)
         with self.after_recording("succeeded", before_commit=LeasesError("no commit")):
-            with self.assertRaises(LeasesError), holding as held:
+            with self.assertRaises(LeasesError), manager as held:
                 write_output(held, "new")
         self.assertEqual(self.kinds(), ["started", "failed"])
         self.assertIn("published report.md", self.last_detail())
         # The same object has published nothing when its next block cannot start.
         with hold("b", output=self.file) as held:
-            self.assertRaises(Taken, run_empty_block, holding)
+            self.assertRaises(Taken, run_empty_block, manager)
             write_output(held, "other")
         with mock.patch.object(RenewalScheduler, "add", side_effect=RuntimeError):
-            self.assertRaises(RuntimeError, run_empty_block, holding)
+            self.assertRaises(RuntimeError, run_empty_block, manager)
         self.assertEqual(self.kinds("a")[2:], ["started", "skipped", "started", "failed"])
         self.assertNotIn("published", self.last_detail())
 
@@ -177,20 +177,20 @@ class HoldHistoryTest(HistoryTestCase):
     def test_completion_whose_reply_was_lost_is_the_only_ending(self):
         with self.losing_reply("succeeded"):
             run_empty_block(hold("retried", once=True))
-        holding = hold("interrupted", once=True)
-        holding.sleep = mock.Mock(side_effect=KeyboardInterrupt)
+        manager = hold("interrupted", once=True)
+        manager.sleep = mock.Mock(side_effect=KeyboardInterrupt)
         with self.after_recording("succeeded", after_commit=OutcomeUnknown("lost")):
-            with self.assertRaises(KeyboardInterrupt), holding:
+            with self.assertRaises(KeyboardInterrupt), manager:
                 pass
         with self.after_recording("succeeded", after_commit=LeasesError("after the commit")):
             self.assertRaises(LeasesError, run_empty_block, hold("failed", once=True))
         self.assertEqual(self.kinds(), ["started", "succeeded"] * 3)
 
     def test_exception_after_an_explicit_finish_is_still_a_success(self):
-        holding = hold("a", output=self.file)
-        with self.assertRaises(ValueError), holding as held:
+        manager = hold("a", output=self.file)
+        with self.assertRaises(ValueError), manager as held:
             write_output(held, "new")
-            holding.finish()
+            manager.finish()
             raise ValueError
         self.assertEqual(self.kinds(), ["started", "succeeded"])
 

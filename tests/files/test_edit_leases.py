@@ -12,7 +12,7 @@ from unittest import mock
 from leasekit import Changed, Taken, add, cancel, coroutines, edit, hold, status
 from leasekit.backends.urls import locate
 from leasekit.errors import Cancelled, Closed
-from leasekit.files.edit import Editing
+from leasekit.files.edit import EditContextManager
 from leases import LeaseLost
 from tests.files.fixtures import EditTestCase
 from tests.support.core import FakeTime
@@ -114,8 +114,8 @@ class EditLeaseTest(EditTestCase):
         self.assertEqual(self.file.read_text(), "old and new")
 
     def test_async_wait_is_bounded_and_skipped_for_a_cancelled_job(self) -> None:
-        async def main(holding) -> None:
-            async with holding:
+        async def main(manager) -> None:
+            async with manager:
                 self.fail("the block must not run")
 
         def assert_times_out(error: type[Exception]) -> None:
@@ -134,7 +134,9 @@ class EditLeaseTest(EditTestCase):
             with edit(self.file):
                 assert_times_out(Taken)
             busy = sqlite3.OperationalError("database is locked")
-            with mock.patch.object(Editing, "_acquire_leases", side_effect=busy) as acquire:
+            with mock.patch.object(
+                EditContextManager, "_acquire_leases", side_effect=busy
+            ) as acquire:
                 assert_times_out(sqlite3.OperationalError)
         self.assertGreater(acquire.call_count, 1)
         add("job")

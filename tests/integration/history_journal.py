@@ -22,7 +22,7 @@ from collections import defaultdict
 from typing import Final
 
 from leasekit.backends.retry import is_transient
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leases import OutcomeUnknown
 from tests.integration.sql_process_contention import Reports
 
@@ -61,23 +61,23 @@ class Journal:
 
         They are the only excuse for a gap in the history of a process that was not killed.
         """
-        release, try_release = LeaseKeeper.release, LeaseKeeper._release
+        release, try_release = LeaseClient.release, LeaseClient._release
 
-        def note_failure(keeper):
-            self.write("release_failed", name=keeper.lease.resource, epoch=keeper.initial_epoch)
+        def note_failure(client):
+            self.write("release_failed", name=client.lease.resource, epoch=client.initial_epoch)
 
-        def observed_release(keeper, *arguments):
-            was_unavailable = keeper.cancellation.is_database_unavailable
-            release(keeper, *arguments)
-            if was_unavailable or keeper.cancellation.is_database_unavailable:
-                note_failure(keeper)
+        def observed_release(client, *arguments):
+            was_unavailable = client.cancellation.is_database_unavailable
+            release(client, *arguments)
+            if was_unavailable or client.cancellation.is_database_unavailable:
+                note_failure(client)
 
-        def observed_try(keeper, *arguments):
+        def observed_try(client, *arguments):
             try:
-                try_release(keeper, *arguments)
+                try_release(client, *arguments)
             except Exception as error:
                 if is_transient(error):
-                    note_failure(keeper)
+                    note_failure(client)
                 raise
 
         def observed_init(error, *arguments):
@@ -85,7 +85,7 @@ class Journal:
             self.lost_reply_count += 1
             self.write("reply_lost")
 
-        LeaseKeeper.release, LeaseKeeper._release = observed_release, observed_try
+        LeaseClient.release, LeaseClient._release = observed_release, observed_try
         OutcomeUnknown.__init__ = observed_init
 
 

@@ -117,9 +117,9 @@ class RaceTest(PostgresQueueTestCase, EffectTestCase):
         def commit_late(transaction, commit=PostgresTransaction.commit):
             if not completions:
                 completions.append(None)
-                keeper = held._holder.keeper
-                complete = partial(intents.complete_hold, event=keeper.new_event("succeeded", ""))
-                completions[0] = self.in_thread(complete, keeper.lease, "done")
+                client = held._gate.client
+                complete = partial(intents.complete_hold, event=client.new_event("succeeded", ""))
+                completions[0] = self.in_thread(complete, client.lease, "done")
                 self.wait_until_blocked(completions[0])
             commit(transaction)
 

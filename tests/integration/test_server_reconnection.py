@@ -13,7 +13,7 @@ from leasekit import add, cancel, hold, result, status, work
 from leasekit.backends.server.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.queue.store import JobStore
@@ -159,7 +159,7 @@ class LostReplyTest(PostgresMixin, HoldTestCase):
         self.addCleanup(skipped_renewals.close)
         for patch in (
             mock.patch.object(PostgresSession, "renew_unlocked", return_value=[]),
-            mock.patch.object(LeaseKeeper, "renew_or_reclaim", return_value=None),
+            mock.patch.object(LeaseClient, "renew_or_reclaim", return_value=None),
         ):
             skipped_renewals.enter_context(patch)
 
@@ -191,7 +191,7 @@ class RestartTest(PostgresMixin, HoldTestCase):
         with (
             # On a loaded machine, a restart can take longer than the default timeout.
             mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
-            mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
+            mock.patch("leasekit.lease.client.BUSY_TIMEOUT_SECONDS", TIMEOUT_SECONDS),
             ThreadPoolExecutor(1) as holder,
             ThreadPoolExecutor(4) as pool,
         ):

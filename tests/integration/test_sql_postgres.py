@@ -14,7 +14,7 @@ from psycopg import IsolationLevel
 from psycopg.errors import SerializationFailure
 
 from leasekit import LeaseLost, add, coroutines, forget, retry
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.sql import coroutines as async_sql
 from tests.integration.postgres_support import BLOCKED, TIMEOUT_SECONDS
 from tests.integration.sql_applications import PostgresApplicationMixin
@@ -220,10 +220,10 @@ class OneDatabaseTest(PostgresMixin, PostgresApplicationMixin, test_operations.O
     def test_async_fence_leaves_the_event_loop_running_and_can_be_cancelled(self):
         is_confirming, may_continue = threading.Event(), threading.Event()
 
-        def confirm_slowly(keeper, session, confirm=LeaseKeeper.confirm_while_running):
+        def confirm_slowly(client, session, confirm=LeaseClient.confirm_while_running):
             is_confirming.set()
             self.assertTrue(may_continue.wait(TIMEOUT_SECONDS))
-            confirm(keeper, session)
+            confirm(client, session)
 
         async def main():
             connection = await psycopg.AsyncConnection.connect(options=self.options)
@@ -236,6 +236,6 @@ class OneDatabaseTest(PostgresMixin, PostgresApplicationMixin, test_operations.O
                 self.assertEqual(self.committed("SELECT name FROM leases_fence"), [])
                 await async_sql.seal(connection, held)
 
-        with mock.patch.object(LeaseKeeper, "confirm_while_running", confirm_slowly):
+        with mock.patch.object(LeaseClient, "confirm_while_running", confirm_slowly):
             asyncio.run(main())
         self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])

@@ -4,7 +4,7 @@ import unittest
 
 from leasekit.jobs import transitions
 from leasekit.jobs.transitions import JobRecord
-from leasekit.lease.keeper import CANCEL_OWNER, DEFAULT_RESULT
+from leasekit.lease.client import CANCEL_OWNER, DEFAULT_RESULT
 from leases import Lease, LeaseRow, SinkRow
 
 NOW = 10**12

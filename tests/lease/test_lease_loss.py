@@ -42,10 +42,10 @@ class LossTest(HoldTestCase):
                 table.release(lease, now=now)
             return claim(table, name, owner, now=now, ttl=ttl)
 
-        holding = hold("job")
-        holding.__enter__()
+        manager = hold("job")
+        manager.__enter__()
         with mock.patch.object(LeaseTable, "claim", claim_after_rival), clock_ahead(hours=1):
-            self.assertRaises(LeaseLost, holding.__exit__, None, None, None)
+            self.assertRaises(LeaseLost, manager.__exit__, None, None, None)
         self.assert_released("job")
 
     def test_cancellation_keeps_its_first_reason(self):
@@ -57,7 +57,7 @@ class LossTest(HoldTestCase):
 
     def test_concurrent_confirmations_reacquire_only_once(self):
         with (
-            (holding := hold("job")),
+            (manager := hold("job")),
             clock_ahead(hours=1, all_threads=True),
             ThreadPoolExecutor() as pool,
         ):
@@ -66,23 +66,23 @@ class LossTest(HoldTestCase):
             def claim_during_confirm(table, name, owner, *, now, ttl):
                 patch.stop()
                 with suppress(FutureTimeoutError):
-                    pool.submit(holding.confirm).result(0.1)
+                    pool.submit(manager.confirm).result(0.1)
                 return claim(table, name, owner, now=now, ttl=ttl)
 
             patch = mock.patch.object(LeaseTable, "claim", claim_during_confirm)
             patch.start()
-            holding.confirm()
+            manager.confirm()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(2,)])
 
     def test_confirm_detects_the_loss_of_the_name_or_the_file(self):
         for name, file in (("job", None), ("other", self.file)):
             with self.subTest(name), ExitStack() as stack:
-                stack.enter_context(holding := hold("job", output=self.file))
-                holding.confirm()
+                stack.enter_context(manager := hold("job", output=self.file))
+                manager.confirm()
                 with clock_ahead(hours=1), hold(name, output=file) as rival:
                     if file:
                         write_output(rival, "new")
-                self.assertRaises(LeaseLost, holding.confirm)
+                self.assertRaises(LeaseLost, manager.confirm)
                 self.assertRaises(LeaseLost, stack.close)
 
     def test_stale_holder_does_not_reacquire_the_expired_lease_of_its_successor(self):
@@ -99,9 +99,9 @@ class LossTest(HoldTestCase):
             table.renew(Lease(name, owner, 1, now), now=0, ttl=now + ttl)
             return claim(table, name, owner, now=now, ttl=ttl)
 
-        with (holding := hold("job")), clock_ahead(hours=1):
+        with (manager := hold("job")), clock_ahead(hours=1):
             with mock.patch.object(LeaseTable, "claim", renew_first):
-                holding.confirm()
+                manager.confirm()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(1,)])
 
     def test_raised_fence_causes_a_loss(self):

@@ -13,7 +13,7 @@ from leasekit import Taken, coroutines, hold
 from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.effects import intents
 from leasekit.lease import grants
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.queue.api import add, cancel
 from leases import LeaseTable
 from tests.support.commands import CommandTest
@@ -69,11 +69,11 @@ class LockedDatabaseTest(HoldTestCase):
     def test_interrupt_stops_the_wait_on_exit(self):
         self.blocker.execute("ROLLBACK")
         for owner, method in (LeaseTable, "get"), (intents, "complete_hold"):
-            holding = hold(method, once=True)
-            holding.sleep = mock.Mock(side_effect=KeyboardInterrupt)
-            with self.assertRaises(KeyboardInterrupt), holding:
+            manager = hold(method, once=True)
+            manager.sleep = mock.Mock(side_effect=KeyboardInterrupt)
+            with self.assertRaises(KeyboardInterrupt), manager:
                 with mock.patch.object(owner, method, side_effect=LOCKED):
-                    holding.finish()
+                    manager.finish()
 
     def test_async_wait_also_covers_a_locked_database(self):
         async def wait():
@@ -92,9 +92,9 @@ class LockedDatabaseTest(HoldTestCase):
 class PermanentErrorTest(HoldTestCase):
     def test_invalid_database_file_is_not_retried(self):
         self.db.write_text("All is well." * 100)
-        holding = hold("job", wait=TIMEOUT_SECONDS)
-        holding.sleep = lambda _: self.fail("retried a permanent error")
-        self.assertRaises(sqlite3.DatabaseError, run_empty_block, holding)
+        manager = hold("job", wait=TIMEOUT_SECONDS)
+        manager.sleep = lambda _: self.fail("retried a permanent error")
+        self.assertRaises(sqlite3.DatabaseError, run_empty_block, manager)
 
     def test_cancelled_job_is_not_retried(self):
         add("job")
@@ -110,10 +110,10 @@ class PermanentErrorTest(HoldTestCase):
 
 class OutageReportTest(HoldTestCase):
     def test_outage_is_reported_once_on_entry_and_once_on_exit(self):
-        holding = hold("job", once=True, wait=TIMEOUT_SECONDS)
+        manager = hold("job", once=True, wait=TIMEOUT_SECONDS)
         reported = []
-        holding.tell = reported.append
-        holding.sleep = lambda _: None
+        manager.tell = reported.append
+        manager.sleep = lambda _: None
         session = SQLiteBackend.session
         errors = [LOCKED]
 
@@ -124,10 +124,10 @@ class OutageReportTest(HoldTestCase):
 
         with (
             mock.patch.object(SQLiteBackend, "session", fail_once),
-            mock.patch.object(LeaseKeeper, "confirm", side_effect=[LOCKED, None] * 2),
-            mock.patch.object(LeaseKeeper, "complete", side_effect=[False, True]),
+            mock.patch.object(LeaseClient, "confirm", side_effect=[LOCKED, None] * 2),
+            mock.patch.object(LeaseClient, "complete", side_effect=[False, True]),
         ):
-            run_empty_block(holding)
+            run_empty_block(manager)
         self.assertEqual(reported, [LOCKED, LOCKED])
 
 

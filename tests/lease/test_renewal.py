@@ -14,7 +14,7 @@ from leasekit.backends.base import clock
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.backends.urls import locate
 from leasekit.lease.cancellation import Cancellation
-from leasekit.lease.keeper import LeaseKeeper, acquire
+from leasekit.lease.client import LeaseClient, acquire
 from leasekit.lease.renewal import RenewalScheduler
 from leases import LeaseTable
 from tests.support.holds import (
@@ -45,10 +45,10 @@ class RenewalTestCase(HoldTestCase):
             closing(backend.session(TIMEOUT_SECONDS)) as session,
             closing(RenewalScheduler(backend, ttl_ms)) as scheduler,
         ):
-            keepers = [acquire(session, name, ttl_ms, Cancellation()) for name in names]
-            for keeper in keepers:
-                scheduler.add(keeper)
-            yield keepers
+            clients = [acquire(session, name, ttl_ms, Cancellation()) for name in names]
+            for client in clients:
+                scheduler.add(client)
+            yield clients
 
 
 class RenewalThreadTest(RenewalTestCase):
@@ -144,18 +144,18 @@ class ReclaimTest(RenewalTestCase):
         # Otherwise, a worker with many jobs would lose them to its peers after an outage.
         backend = locate()
         with (
-            mock.patch.object(LeaseKeeper, "renew_or_reclaim") as individual_call,
+            mock.patch.object(LeaseClient, "renew_or_reclaim") as individual_call,
             closing(backend.session(TIMEOUT_SECONDS)) as session,
             closing(RenewalScheduler(backend, 6000)) as scheduler,
         ):
-            keepers = []
+            clients = []
             for name in "abcde":
                 lease = session.leases.claim(name, "A", now=clock() - 60_000, ttl=10)
-                keepers.append(LeaseKeeper(session, lease, 6000, Cancellation()))
-                scheduler.add(keepers[-1])
-            self.wait_until(lambda: all(keeper.lease.epoch == 2 for keeper in keepers))
-            for keeper in keepers:
-                keeper.confirm()
+                clients.append(LeaseClient(session, lease, 6000, Cancellation()))
+                scheduler.add(clients[-1])
+            self.wait_until(lambda: all(client.lease.epoch == 2 for client in clients))
+            for client in clients:
+                client.confirm()
         individual_call.assert_not_called()
 
 
@@ -181,9 +181,9 @@ class LeaseIndependenceTest(RenewalTestCase):
 
     def test_leases_are_renewed_individually_if_their_batch_is_rejected(self):
         with mock.patch.object(SQLiteSession, "renew_unlocked", side_effect=sqlite3.IntegrityError):
-            with self.renewing("a", "b") as keepers:
+            with self.renewing("a", "b") as clients:
                 self.wait_for_renewal()
-        self.assertEqual([keeper.cancellation.reason for keeper in keepers], [None, None])
+        self.assertEqual([client.cancellation.reason for client in clients], [None, None])
 
     def test_blocked_confirmation_does_not_delay_other_leases(self):
         main_thread = threading.current_thread()
@@ -204,11 +204,11 @@ class RenewalFailureTest(RenewalTestCase):
     def test_death_of_the_thread_cancels_all_work(self):
         for error in MemoryError(), SystemExit():
             names = [f"{error!r}/{number}" for number in range(3)]
-            with self.subTest(repr(error)), self.renewing(*names) as keepers:
+            with self.subTest(repr(error)), self.renewing(*names) as clients:
                 with mock.patch.object(SQLiteSession, "renew_unlocked", side_effect=error):
-                    for keeper in keepers:
-                        self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
-                        self.assertIsInstance(keeper.cancellation.reason, Exception)
+                    for client in clients:
+                        self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
+                        self.assertIsInstance(client.cancellation.reason, Exception)
 
     def test_hold_does_not_publish_after_the_thread_died(self):
         with mock.patch.object(LeaseTable, "renew", side_effect=MemoryError):
@@ -235,25 +235,25 @@ class RenewalFailureTest(RenewalTestCase):
 
     def test_outage_cancels_the_work_one_ttl_after_the_expiry(self):
         with mock.patch.object(LeaseTable, "renew", side_effect=LOCKED):
-            with self.renewing("job", ttl_ms=500) as (keeper,):
-                self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
+            with self.renewing("job", ttl_ms=500) as (client,):
+                self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
                 # The wall clock and the monotonic clock can differ by a tick.
                 self.assertGreater(clock() - self.deadlines()["job"], 500 - 20)
-        self.assertIs(keeper.cancellation.reason, LOCKED)
+        self.assertIs(client.cancellation.reason, LOCKED)
 
     def test_outage_after_a_long_pause_still_gets_a_full_ttl(self):
-        with self.renewing("job", ttl_ms=500) as (keeper,):
+        with self.renewing("job", ttl_ms=500) as (client,):
             with mock.patch.object(LeaseTable, "renew", side_effect=LOCKED):
                 resumed = time.monotonic()
                 with clock_ahead(hours=1, all_threads=True):
-                    self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
+                    self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
         self.assertGreaterEqual(time.monotonic() - resumed, 0.5)
 
     def test_any_database_error_is_retried_until_the_expiry(self):
         error = sqlite3.OperationalError("unable to open database file")
         with mock.patch.object(LeaseTable, "renew", side_effect=error):
-            with self.renewing("job") as (keeper,):
-                self.assertTrue(keeper.cancellation.lost.wait(TIMEOUT_SECONDS))
+            with self.renewing("job") as (client,):
+                self.assertTrue(client.cancellation.lost.wait(TIMEOUT_SECONDS))
                 self.assertGreaterEqual(clock(), self.deadlines()["job"])
 
     def test_released_lease_is_not_claimed_again_by_a_renewal_in_progress(self):
@@ -265,8 +265,8 @@ class RenewalFailureTest(RenewalTestCase):
             return renew_unlocked(*arguments)
 
         with mock.patch.object(SQLiteSession, "renew_unlocked", delayed):
-            with self.renewing("job") as (keeper,):
+            with self.renewing("job") as (client,):
                 self.assertTrue(started.wait(TIMEOUT_SECONDS))
-                keeper.release()
+                client.release()
                 released.set()
         self.assertEqual(self.rows("SELECT epoch FROM lease"), [(1,)])

@@ -20,7 +20,7 @@ from leasekit.output import listing
 from leasekit.output.listing import StagingIndex
 from leasekit.output.publish import StagedFile, new_token, staging_path
 from leases import LeaseLost
-from tests.output.test_publish_interleavings import FakeKeeper
+from tests.output.test_publish_interleavings import FakeLeaseClient
 
 MIN_ENTRIES: Final = 10
 STALE: Final = ".report.md.leases-stale"
@@ -76,7 +76,7 @@ class IndexTestCase(unittest.TestCase):
     def stage(self, name: str, index: StagingIndex | None) -> StagedFile:
         output = StagedFile(self.folder / name, None)
         output.index = index
-        output.stage(FakeKeeper(), check_work=lambda: None)
+        output.stage(FakeLeaseClient(), check_work=lambda: None)
         output.path.write_text("indexed" if index else "listing")
         return output
 

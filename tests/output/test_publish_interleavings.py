@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.output.listing import StagingIndex
 from leasekit.output.publish import STAGING_STEPS, StagedFile
 from leases import Lease, LeaseLost
@@ -172,24 +172,24 @@ class StagingOrderTest(unittest.TestCase):
         self.assertIn(STALE_PUBLISH, violations(order, set()))
 
 
-class FakeKeeper(LeaseKeeper):
-    """A keeper without a database, whose lease is valid until the next one is created."""
+class FakeLeaseClient(LeaseClient):
+    """A client without a database, whose lease is valid until the next one is created."""
 
     latest_epoch = 0
     busy_timeout_seconds = 0
 
     def __init__(self) -> None:
-        FakeKeeper.latest_epoch += 1
-        self._epoch = FakeKeeper.latest_epoch
+        FakeLeaseClient.latest_epoch += 1
+        self._epoch = FakeLeaseClient.latest_epoch
         self.lease = Lease("file", "A", self._epoch, 1)
 
     def confirm(self) -> None:
         """Raise LeaseLost unless this is the newest claim."""
-        if self._epoch != FakeKeeper.latest_epoch:
+        if self._epoch != FakeLeaseClient.latest_epoch:
             raise self.describe_loss()
 
     def describe_loss(self) -> LeaseLost:
-        return LeaseLost("file", self._epoch, FakeKeeper.latest_epoch)
+        return LeaseLost("file", self._epoch, FakeLeaseClient.latest_epoch)
 
 
 class ModelFidelityTest(unittest.TestCase):
@@ -227,7 +227,7 @@ class ModelFidelityTest(unittest.TestCase):
             if index >= len(outputs):  # a new holder claims the lease
                 state = next(transitions(state, ORDER)).state
                 outputs.append(StagedFile(file, None))
-                outputs[-1].keeper = FakeKeeper()
+                outputs[-1].client = FakeLeaseClient()
                 outputs[-1].index = rng.choice(indexes)
             elif rng.random() < 0.1:  # the holder is killed
                 state = state.without_holder(index)

@@ -9,7 +9,7 @@ import unittest
 from contextlib import suppress
 from unittest import mock
 
-from leasekit.blocks.hold import Holding
+from leasekit.blocks.hold import HoldContextManager
 from leasekit.coroutines import hold, work
 from leasekit.queue.api import add, cancel
 from leasekit.queue.settings import MAX_CONCURRENCY
@@ -114,7 +114,7 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
 
     def setUp(self):
         super().setUp()
-        patch = mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1)
+        patch = mock.patch("leasekit.lease.client.BUSY_TIMEOUT_SECONDS", 0.1)
         patch.start()
         self.addCleanup(patch.stop)
         self.blocker = sqlite3.connect(self.db, isolation_level=None)
@@ -160,7 +160,7 @@ class LockedDatabaseTest(AsyncWorkerTestCase):
 
         add("a")
         self.blocker.execute("BEGIN IMMEDIATE")
-        self.assert_cancels_silently(enter(), Holding, "enter")
+        self.assert_cancels_silently(enter(), HoldContextManager, "enter")
 
     def assert_cancels_silently(self, coroutine, owner, method):
         """Cancel `coroutine` while its thread is in `owner.method`, which then raises."""

@@ -12,7 +12,7 @@ from leasekit import add
 from leasekit.backends.sqlite import SQLiteBackend
 from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.output.publish import StagedFile
 from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.store import ClaimRequest, JobStore
@@ -145,7 +145,7 @@ class BriefOutageTest(QueueTestCase):
             (SQLiteBackend, "session"),
             (JobStore, "has_claimable_job"),
             (JobStore, "complete_and_claim"),
-            (LeaseKeeper, "confirm"),
+            (LeaseClient, "confirm"),
             (StagedFile, "publish"),
             (JobStore, "update"),
             (JobStore, "has_open_job"),
@@ -176,7 +176,7 @@ class BusyTimeoutTest(QueueTestCase):
             connection.execute("BEGIN IMMEDIATE")
             threading.Timer(0.5, connection.close).start()
 
-        with mock.patch("leasekit.lease.keeper.BUSY_TIMEOUT_SECONDS", 0.1):
+        with mock.patch("leasekit.lease.client.BUSY_TIMEOUT_SECONDS", 0.1):
             self.assertEqual(self.work(handler, attempts=1, ttl=0.4), [])
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 

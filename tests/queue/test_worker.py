@@ -17,7 +17,7 @@ from unittest import mock
 from leasekit import Done, Taken, hold
 from leasekit.backends.sqlite import render_sql
 from leasekit.jobs.sql import LOCK_NEXT_JOBS
-from leasekit.lease.keeper import acquire
+from leasekit.lease.client import acquire
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.store import JobStore

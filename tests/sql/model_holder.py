@@ -1,4 +1,4 @@
-"""Run the real protocol and the real `LeaseKeeper` of one holder, one database call at a time.
+"""Run the real protocol and the real `LeaseClient` of one holder, one database call at a time.
 
 To advance a holder, this module restarts its program and replays the responses to its earlier
 calls. The first call that has no response yet suspends it. `tests.sql.model` decides the responses.
@@ -16,10 +16,10 @@ from leasekit.backends.base import Parameters, Query, Row, Snapshot
 from leasekit.blocks.held import Held
 from leasekit.jobs import schema, sql
 from leasekit.lease.cancellation import Cancellation
-from leasekit.lease.holder import Holder
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.synchronous import run_synchronously
+from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import protocol, statements
 from leasekit.sql.adapters.base import Adapter, DriverConnection
 from leasekit.sql.state import state_of
@@ -117,7 +117,7 @@ class _ModelSerializationFailure(Exception):
     pass
 
 
-class _HolderWithoutHistory(Holder):
+class _GateWithoutHistory(WriteGate):
     async def report_rejection(self, kind: str, detail: str, *, is_async: bool) -> None:
         """Do nothing, because no decision depends on the history."""
 
@@ -139,12 +139,12 @@ class _HolderRun:
         self._responses = list(reversed(history))
         self._adapter = _ModelAdapter(self._call)
         self._session: Any = _ModelLeaseSession(self._call)
-        self._keeper = LeaseKeeper(self._session, lease, TTL_MS, Cancellation())
+        self._client = LeaseClient(self._session, lease, TTL_MS, Cancellation())
         shared_session = SharedSession(self._session.backend, 0, self._session)
-        holder = _HolderWithoutHistory(self._keeper, shared_session, "once")
-        self._held = Held(NAME, lease.epoch, self._keeper.cancellation.lost, None)
-        self._held._holder = holder
-        self._state = state_of(holder)
+        gate = _GateWithoutHistory(self._client, shared_session, "once")
+        self._held = Held(NAME, lease.epoch, self._client.cancellation.lost, None)
+        self._held._gate = gate
+        self._state = state_of(gate)
         self._state.token = token  # a random one would differ in each replay
         if program.defect in (Defect.NO_CONFIRMATION, Defect.EARLY_CONFIRMATION):
             self._session.forged_row = LeaseRow(*lease, result=None)
@@ -152,9 +152,9 @@ class _HolderRun:
     async def work(self) -> None:
         must_seal = self._program.seals
         for number in range(self._program.transactions + must_seal):
-            keeper = self._keeper
+            client = self._client
             self.identity = [
-                (number, must_seal, keeper.lease, keeper.needs_renewal(), repr(self._state))
+                (number, must_seal, client.lease, client.needs_renewal(), repr(self._state))
             ]
             self._adapter.transaction_id = number
             try:
@@ -171,12 +171,12 @@ class _HolderRun:
     async def _perform_step(self) -> None:
         if self._program.defect is Defect.EARLY_CONFIRMATION:
             forged_row, self._session.forged_row = self._session.forged_row, None
-            self._keeper.confirm()
+            self._client.confirm()
             self._session.forged_row = forged_row
         has_fenced = bool(self._state.transactions)
         await protocol.fence(self._adapter, self._held)
         self.outcomes.append("admitted")
-        if self._keeper.lease.epoch != self._held.epoch:
+        if self._client.lease.epoch != self._held.epoch:
             self.outcomes.append("epoch rose")
         if has_fenced:
             self.outcomes.append("fenced before")

@@ -23,7 +23,7 @@ from leasekit import (
     status,
 )
 from leasekit.backends.urls import locate
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.queue.attempt import Attempt
 from leasekit.sql import coroutines
 from tests.sql.support import Application, SqlTestCase
@@ -103,11 +103,11 @@ class AdmissionTest(SqlTestCase):
         self.assertEqual((self.items(), self.lease_row().deadline), (["inside"], 0))
 
     def test_hold_is_rejected_while_it_records_its_completion(self):
-        def write_and_complete(keeper, record, complete=LeaseKeeper.complete):
+        def write_and_complete(client, record, complete=LeaseClient.complete):
             self.assertRaises(LeaseLost, self.app.write, held, "outside")
-            return complete(keeper, record)
+            return complete(client, record)
 
-        with mock.patch.object(LeaseKeeper, "complete", write_and_complete):
+        with mock.patch.object(LeaseClient, "complete", write_and_complete):
             with self.hold(once=True) as held:
                 pass
         self.assertEqual((self.items(), self.lease_row().result), ([], "done"))
@@ -125,11 +125,11 @@ class AdmissionTest(SqlTestCase):
         self.assertEqual((self.items(), self.lease_row().deadline), ([], 0))
 
     def test_hold_that_ends_just_before_the_confirmation_stays_released(self):
-        def end_and_confirm(keeper, session, confirm=LeaseKeeper.confirm_while_running):
-            keeper.release()
-            confirm(keeper, session)
+        def end_and_confirm(client, session, confirm=LeaseClient.confirm_while_running):
+            client.release()
+            confirm(client, session)
 
-        with mock.patch.object(LeaseKeeper, "confirm_while_running", end_and_confirm):
+        with mock.patch.object(LeaseClient, "confirm_while_running", end_and_confirm):
             with self.assertRaises(LeaseLost), self.hold() as held:
                 self.app.write(held, "outside")
         self.assertEqual((self.items(), self.lease_row().epoch), ([], held.epoch))
@@ -166,7 +166,7 @@ class AdmissionTest(SqlTestCase):
         def handler(held):
             attempts.append(held.attempt)
             if len(attempts) == 1:
-                with mock.patch.object(LeaseKeeper, "confirm_while_running", side_effect=locked):
+                with mock.patch.object(LeaseClient, "confirm_while_running", side_effect=locked):
                     self.app.write(held, "discarded")
             raise locked_application
 
@@ -182,7 +182,7 @@ class AdmissionTest(SqlTestCase):
             attempts.append(held.attempt)
             if len(attempts) == 1:
                 locked = sqlite3.OperationalError("database is locked")
-                with mock.patch.object(LeaseKeeper, "confirm_while_running", side_effect=locked):
+                with mock.patch.object(LeaseClient, "confirm_while_running", side_effect=locked):
                     with suppress(sqlite3.OperationalError):
                         self.app.write(held, "discarded")
             raise RuntimeError("broken")
@@ -205,12 +205,12 @@ class EndOfWorkTest(SqlTestCase):
         other = self.connect()
         other.connection.set_trace_callback(lambda statement: is_waiting.set())
 
-        def unlock_and_complete(keeper, record, complete=LeaseKeeper.complete):
+        def unlock_and_complete(client, record, complete=LeaseClient.complete):
             self.app.connection.commit()
             self.assertRaises(LeaseLost, late_write.result)
-            return complete(keeper, record)
+            return complete(client, record)
 
-        with mock.patch.object(LeaseKeeper, "complete", unlock_and_complete):
+        with mock.patch.object(LeaseClient, "complete", unlock_and_complete):
             with ThreadPoolExecutor(1) as pool, self.hold(once=True) as held:
                 self.app.call("fence", held)
                 late_write = pool.submit(other.write, held, "outside")
@@ -220,12 +220,12 @@ class EndOfWorkTest(SqlTestCase):
     def test_rejection_after_the_end_does_not_mark_finished_work_as_lost(self):
         is_confirming = threading.Event()
 
-        def confirm_after_the_end(keeper, session, confirm=LeaseKeeper.confirm_while_running):
+        def confirm_after_the_end(client, session, confirm=LeaseClient.confirm_while_running):
             is_confirming.set()
-            self.wait_until(lambda: not keeper.needs_renewal())
-            confirm(keeper, session)
+            self.wait_until(lambda: not client.needs_renewal())
+            confirm(client, session)
 
-        with mock.patch.object(LeaseKeeper, "confirm_while_running", confirm_after_the_end):
+        with mock.patch.object(LeaseClient, "confirm_while_running", confirm_after_the_end):
             with ThreadPoolExecutor(1) as pool, self.hold() as held:
                 late_write = pool.submit(self.app.write, held, "outside")
                 self.assertTrue(is_confirming.wait(TIMEOUT_SECONDS))
@@ -233,11 +233,11 @@ class EndOfWorkTest(SqlTestCase):
         self.assertFalse(held.lost.is_set())
 
     def test_limit_that_passes_just_before_the_confirmation_is_noticed(self):
-        def time_out_and_confirm(keeper, session, confirm=LeaseKeeper.confirm_while_running):
-            keeper.cancellation.cancel(TimeoutError())
-            confirm(keeper, session)
+        def time_out_and_confirm(client, session, confirm=LeaseClient.confirm_while_running):
+            client.cancellation.cancel(TimeoutError())
+            confirm(client, session)
 
-        with mock.patch.object(LeaseKeeper, "confirm_while_running", time_out_and_confirm):
+        with mock.patch.object(LeaseClient, "confirm_while_running", time_out_and_confirm):
             with self.assertRaises(TimeoutError), self.hold() as held:
                 self.app.write(held, "late")
         self.assertEqual(self.items(), [])

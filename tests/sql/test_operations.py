@@ -13,8 +13,8 @@ from tests.sql.support import SqlTestCase
 class OperationTestCase(SqlTestCase):
     def attempt(self, name="job", *, succeeds=True, **options):
         """Run a hold that writes one step, and return whether the step was new."""
-        holding = self.hold(name, once=True, **options) if succeeds else self.failing_hold(name)
-        with holding as held:
+        manager = self.hold(name, once=True, **options) if succeeds else self.failing_hold(name)
+        with manager as held:
             return self.app.write_once(held, "step")
 
     def give_up(self, name="job"):

@@ -246,12 +246,12 @@ class HoldWorkload(Workload):
         once = self.chance(0.5)
         name = self.unique_name("once/") if once else f"held/{self.random.randrange(2)}"
         wait_seconds = 5 if once else 0  # Retry a busy database, which is common under load.
-        holding = leasekit.hold(
+        manager = leasekit.hold(
             name, once=once, wait=wait_seconds, ttl=LEASEKIT_TTL_SECONDS, db=self.config.database
         )
         try:
             with self.allow_busy("hold"):
-                with holding as held:
+                with manager as held:
                     grant = ("grant", name, held.epoch)
                     self.log.record("hold", WRITE, grant, ("fence", name, held.epoch))
                     if self.chance(0.1):

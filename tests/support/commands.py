@@ -31,12 +31,12 @@ sys.exit(__main__.main(sys.argv[1:]))"""
 # For PATCHED_MAIN: --limit expires only once COMMAND has created `begun`, however slowly it starts.
 LIMIT_AFTER_START: Final = """
 import os, time
-from leasekit.blocks.run import LeasedBlock
-def expire_after_start(block, expire=LeasedBlock._expire):
+from leasekit.blocks.run import UserCodeRun
+def expire_after_start(block, expire=UserCodeRun._expire):
     while not os.path.exists("begun") or not os.path.getsize("begun"):
         time.sleep(0.01)
     expire(block)
-LeasedBlock._expire = expire_after_start"""
+UserCodeRun._expire = expire_after_start"""
 TIMEOUT_SECONDS: Final = 30.0  # timeout of each wait in seconds; far more than a passing test needs
 
 

@@ -18,7 +18,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import Held
-from leasekit.blocks.hold import Holding
+from leasekit.blocks.hold import HoldContextManager
 from tests.support.logs import silence_logger
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -31,9 +31,9 @@ def write_output(held: Held, text: str) -> None:
     held.output.write_text(text, encoding="utf-8")
 
 
-def run_empty_block(holding: Holding) -> Held:
-    """Run an empty block under `holding`, and return its `Held`."""
-    with holding as held:
+def run_empty_block(manager: HoldContextManager) -> Held:
+    """Run an empty block under `manager`, and return its `Held`."""
+    with manager as held:
         return held
 
 

@@ -1,4 +1,4 @@
-"""The state behind a `Held`."""
+"""Admit the fenced transactions and effects of the user's code only while its work is running."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
-from leasekit.lease.keeper import LeaseKeeper
+from leasekit.lease.client import LeaseClient
 from leasekit.lease.shared_session import SharedSession
 from leases import LeaseLost
 
-HolderKind = Literal["job", "once", "recurring"]
+WorkKind = Literal["job", "once", "recurring"]
 _Result = TypeVar("_Result")
 
 
-class Holder:
-    """What functions that take a `Held` need to know about its lease. Any thread can use it.
+class WriteGate:
+    """What `fence`, `record_once` and `effect` consult before they write. Any thread can use it.
 
     Attributes:
-        keeper: Keeps the lease on the name.
+        client: Confirms the lease on the name.
         session: Reaches the lease database.
         kind: What runs under the lease: a queue job, or a hold with or without `once`.
         pid: The process that holds the lease.
@@ -32,8 +32,8 @@ class Holder:
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
     """
 
-    def __init__(self, keeper: LeaseKeeper, session: SharedSession, kind: HolderKind) -> None:
-        self.keeper = keeper
+    def __init__(self, client: LeaseClient, session: SharedSession, kind: WorkKind) -> None:
+        self.client = client
         self.session = session
         self.kind = kind
         self.pid = os.getpid()
@@ -46,31 +46,31 @@ class Holder:
         self.has_ended = True
         for check in self.end_checks:
             if error := check():
-                self.keeper.cancellation.cancel(error)
+                self.client.cancellation.cancel(error)
 
     def check_is_running(self) -> None:
         """Raise an exception if this process already knows that the work must not write."""
-        self.keeper.cancellation.raise_if_cancelled()
+        self.client.cancellation.raise_if_cancelled()
         if self.has_ended:
-            raise self.keeper.describe_end()
+            raise self.client.describe_end()
 
     def check_can_have_steps(self, function: str) -> None:
         """Raise ValueError for a recurring hold, whose runs would all share their operation IDs."""
         if self.kind == "recurring":
             raise ValueError(
                 f"{function} requires a queue job or a hold with once=True, "
-                f"because every later run of {self.keeper.lease.resource!r} would skip the step"
+                f"because every later run of {self.client.lease.resource!r} would skip the step"
             )
 
     def abandon(self, error: LeaseLost) -> None:
         """Stop work whose lease is lost, so that it cannot be completed if it ignores `error`."""
         if not self.has_ended:  # otherwise, the outcome is already being recorded
-            self.keeper.abandon(error)
+            self.client.abandon(error)
 
     async def report_rejection(self, kind: StepKind, detail: str, *, is_async: bool) -> None:
         """Log a write that was rejected because the lease is lost, and try to record it."""
         call_database = partial(self.call_database, is_async=is_async)
-        await report_rejection(self.keeper.new_event(kind, detail), call_database)
+        await report_rejection(self.client.new_event(kind, detail), call_database)
 
     async def call_database(
         self, operation: Callable[[Session], _Result], *, is_async: bool

@@ -21,10 +21,10 @@ CANCEL_OWNER: Final = "leases cancel"  # lets a holder distinguish a cancellatio
 DEFAULT_RESULT: Final = "done"  # recorded for work that wrote no value to the sink
 
 
-class LeaseKeeper:
-    """A lease that this process holds. The working thread and the renewal thread both use it.
+class LeaseClient:
+    """Makes the database calls for one lease, on the working thread and the renewal thread.
 
-    An expired lease is not necessarily lost. The keeper claims it again, and if the new epoch is
+    An expired lease is not necessarily lost. The client claims it again, and if the new epoch is
     exactly one higher, no other worker held it in between.
 
     Attributes:
@@ -170,7 +170,7 @@ class LeaseKeeper:
             grants.release(session, self.lease, ending)
 
     def usable_session(self) -> AbstractContextManager[Session]:
-        """Return the keeper's session, or a temporary one if the caller cannot use it."""
+        """Return the client's session, or a temporary one if the caller cannot use it."""
         if self._session.is_usable():
             return nullcontext(self._session)
         return closing(self._session.backend.session(self.busy_timeout_seconds))
@@ -178,7 +178,7 @@ class LeaseKeeper:
 
 def acquire(
     session: Session, resource: str, ttl_ms: int, cancellation: Cancellation
-) -> LeaseKeeper:
+) -> LeaseClient:
     """Claim `resource` and seal the sink. Raise Taken if it is held, or Done if it is completed.
 
     The history records the claim, unless it is that of an output file.
@@ -188,7 +188,7 @@ def acquire(
     lease, event = retry_briefly(claim, session.busy_timeout_seconds)
     if is_recorded:
         log_event(event)
-    return LeaseKeeper(session, lease, ttl_ms, cancellation)
+    return LeaseClient(session, lease, ttl_ms, cancellation)
 
 
 def is_same_grant(row: LeaseRow, lease: Lease) -> bool:
