@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import io
 import json
-import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import redirect_stdout
@@ -17,6 +16,7 @@ from contextlib import redirect_stdout
 import run_experiment
 from experiment.report.markdown import update_blocks
 from experiment.report.terminal import overview, show_main_traces, show_table, show_tables
+from experiment.survey import report
 from experiment.web.build import build_page, unpack_recording
 from experiment.web.diagram import draw_diagram
 from tools.import_graph import PROJECT_ROOT, import_diagram
@@ -34,11 +34,16 @@ def experiment_blocks() -> dict[str, dict[str, str]]:
         "docs/concepts/model-checker.md": {
             "tables": code_block(printed(show_tables, results)),
         },
-        "experiment/README.md": {"modules": import_diagram("experiment")},
+        "experiment/README.md": {"modules": import_diagram("experiment", omit="survey")},
         "docs/reference/experiment.md": {
             "scenarios": code_block(printed(show_table, overview(results["scenarios"]))),
         },
     }
+
+
+def survey_blocks() -> dict[str, dict[str, str]]:
+    """Return the survey's generated Markdown blocks, in the same form."""
+    return report.blocks(report.read_record())
 
 
 def printed(show: Callable[..., object], *arguments: object) -> str:
@@ -77,8 +82,9 @@ def main() -> int:
         (PROJECT_ROOT / "benchmarks" / "measured.json").read_text(encoding="utf-8")
     )
     changed += update_blocks(experiment_blocks() | benchmark_blocks(measurements))
+    changed += update_blocks(survey_blocks())
     print("\n".join(changed) if changed else "no changes")
-    return subprocess.run([sys.executable, PROJECT_ROOT / "field" / "table.py"]).returncode
+    return 0
 
 
 if __name__ == "__main__":

@@ -66,7 +66,8 @@ class ImportTest(unittest.TestCase):
             frameworks = ("django", "sqlalchemy") if path.parent.name == "adapters" else ()
             self.assert_imports_only(path, "leases", "leasekit", "psycopg", *frameworks)
         for path in source_files("experiment"):
-            self.assert_imports_only(path, "leases", "run_experiment", "experiment")
+            if not path.is_relative_to(PROJECT_ROOT / "experiment/survey"):
+                self.assert_imports_only(path, "leases", "run_experiment", "experiment")
 
     def test_library_imports_neither_logging_nor_datetime(self):
         packages = {name.partition(".")[0] for name in imported_names(PROJECT_ROOT / "leases.py")}

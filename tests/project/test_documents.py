@@ -24,7 +24,6 @@ SOURCE_DIRECTORIES = (
     "experiment",
     "examples",
     "benchmarks",
-    "field",
     "tools",
     "tests/chaos",
     "tests/crash",
@@ -37,7 +36,7 @@ SOURCE_DIRECTORIES = (
 PAGE_PATTERNS = (
     "README.md",
     "*/README.md",
-    "experiment/*/README.md",
+    "experiment/*/*.md",
     "tests/*/README.md",
     "docs/*/*.md",
 )

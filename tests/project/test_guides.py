@@ -19,7 +19,7 @@ from run_experiment import DESCRIPTIONS
 from tests.conformance.contract import contract
 from tests.project.documentation import code_blocks
 from tests.support.core import PROJECT_ROOT, DatabaseTest, lease
-from tools.regenerate import experiment_blocks
+from tools.regenerate import experiment_blocks, survey_blocks
 
 
 class GuideCodeTest(DatabaseTest):
@@ -43,7 +43,7 @@ class GuideCodeTest(DatabaseTest):
         return namespace
 
     def test_generated_blocks_are_up_to_date(self) -> None:
-        outdated = update_blocks(experiment_blocks(), write=False)
+        outdated = update_blocks(experiment_blocks() | survey_blocks(), write=False)
         self.assertEqual(outdated, [], "run python3 -m tools.regenerate")
 
     def test_each_claim_of_the_article_has_a_scenario(self) -> None:

@@ -42,7 +42,7 @@ Loader()
 """
 
 # These need servers, a browser, strace or an idle machine. `.ci/run` has a stage for each.
-CI_ONLY_PACKAGES = frozenset({"browser", "crash", "integration", "stress"})
+CI_ONLY_PACKAGES = frozenset({"browser", "crash", "integration", "stress", "survey"})
 
 
 def discover(directory: Path) -> list[str]:

@@ -1,9 +1,8 @@
-"""Adapters for this project: `leases.py` and the equivalent stores in `examples/`."""
+"""Adapters for this project: `leases.py` and the equivalent stores in `leasekit`."""
 
 from __future__ import annotations
 
 import importlib
-import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -11,8 +10,6 @@ from typing import Any
 from leases import FencedSink, LeaseTable, reconcile, take_over
 
 from . import Lock
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "examples"))
 
 
 def now() -> int:
@@ -29,7 +26,7 @@ class Claim(Lock):
         "Each epoch (fencing token) is granted once. A write changes nothing if its epoch is "
         "lower than the highest that the sink has seen."
     )
-    page = "../README.md#guarantees"
+    page = "../../README.md#guarantees"
     promises = frozenset(
         {
             "number", "zombie", "with its number", "release", "extend", "extend untaken", "holder",
@@ -108,11 +105,11 @@ class Postgres(TakeOver):
     title = "this project: PostgreSQL"
     server = "postgres"
     on_file = False
-    page = "../docs/guides/postgresql.md"
+    page = "../../docs/guides/postgresql.md"
 
     @classmethod
     def opened(cls, place: Path) -> tuple[Any, Any]:
-        store = importlib.import_module("postgres_leases")
+        store = importlib.import_module("leasekit.postgres")
         return store.LeaseTable("public"), store.FencedSink("public")
 
 
@@ -122,12 +119,12 @@ class Etcd(TakeOver):
     title = "this project: etcd"
     server = "etcd"
     on_file = False
-    page = "../docs/guides/etcd.md"
+    page = "../../docs/guides/etcd.md"
 
     @classmethod
     def opened(cls, place: Path) -> tuple[Any, Any]:
-        store = importlib.import_module("etcd_leases")
-        return store.LeaseTable("field/lease"), store.FencedSink("field/sink")
+        store = importlib.import_module("leasekit.etcd")
+        return store.LeaseTable("survey/lease"), store.FencedSink("survey/sink")
 
 
 class Mixed(TakeOver):
@@ -140,5 +137,5 @@ class Mixed(TakeOver):
 
     @classmethod
     def opened(cls, place: Path) -> tuple[Any, Any]:
-        store = importlib.import_module("mixed_leases")
-        return store.LeaseTable("field/lease"), store.FencedSink("public")
+        store = importlib.import_module("leasekit.mixed")
+        return store.LeaseTable("survey/lease"), store.FencedSink("public")

@@ -21,16 +21,14 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Final
 
-ROOT: Final = Path(__file__).resolve().parent.parent
-sys.path.insert(0, str(ROOT / "examples"))
+from experiment.survey.locks import Lock, load
+from tools.servers import KINDS, Server
 
-import serve  # noqa: E402
-from locks import Lock, load  # noqa: E402
-
-__all__ = ["Answers", "NightError", "abandon", "ask"]
+__all__ = ["Answers", "ScenarioError", "abandon", "run"]
 
 Answers = dict[str, Any]
 
+ROOT: Final = Path(__file__).resolve().parents[2]
 TTL: Final = 1.0  # seconds that A's lock lives
 LONG: Final = 60.0  # seconds that a lock lives that is not to expire
 HOLDER: Final = 3.0  # seconds that the lock lives of a holder that is killed
@@ -42,7 +40,7 @@ RACES: Final = 3  # at most, until it was granted twice: some make way for each 
 PATIENCE: Final = 90.0  # seconds for an answer
 
 
-class NightError(Exception):
+class ScenarioError(Exception):
     """A test could not be completed. The message is one line."""
 
 
@@ -50,7 +48,7 @@ _running: set[Actor] = set()
 
 
 def abandon() -> None:
-    """Kill all workers, so that threads waiting for a response raise `NightError`."""
+    """Kill all workers, so that threads waiting for a response raise `ScenarioError`."""
     for actor in tuple(_running):
         actor.kill()
 
@@ -61,7 +59,8 @@ class Actor:
     def __init__(self, lock: str, place: Path, environment: dict[str, str]) -> None:
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - closed by close
         self._process = subprocess.Popen(
-            [sys.executable, str(ROOT / "field" / "worker.py"), lock, str(place)],
+            [sys.executable, "-m", "experiment.survey.worker", lock, str(place)],
+            cwd=ROOT,
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -70,7 +69,7 @@ class Actor:
             start_new_session=True,  # Ctrl-C is for us
         )
         if self._process.stdin is None or self._process.stdout is None:
-            raise NightError("worker process has no stdin or stdout pipe")
+            raise ScenarioError("worker process has no stdin or stdout pipe")
         self._orders, self._answers = self._process.stdin, self._process.stdout
         _running.add(self)
 
@@ -93,7 +92,9 @@ class Actor:
             self._errors.seek(0)
             said = self._errors.read().decode(errors="replace").strip().splitlines()
             why = f"exited: {said[-1] if said else 'no error output'}"
-            raise NightError(f"worker {why if ready else f'did not respond within {PATIENCE:g} s'}")
+            raise ScenarioError(
+                f"worker {why if ready else f'did not respond within {PATIENCE:g} s'}"
+            )
         found: Answers = json.loads(line)
         return found
 
@@ -131,7 +132,7 @@ class Actor:
 class Place:
     """A folder that the workers share, and the servers that the lock needs, if any."""
 
-    def __init__(self, lock: str, servers: list[serve.Server], folder: Path) -> None:
+    def __init__(self, lock: str, servers: list[Server], folder: Path) -> None:
         self._lock = lock
         self._servers = servers
         self._folder = folder
@@ -179,24 +180,24 @@ def a_place(lock: str, kind: type[Lock], durable: bool = False) -> Iterator[Plac
     settings = kind.durable if durable else ()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="leases-field-")))
-        starts = serve.KINDS[kind.server] if kind.server else ()
+        starts = KINDS[kind.server] if kind.server else ()
         servers = [stack.enter_context(start(*settings)) for start in starts]
         yield Place(lock, servers, folder)
 
 
-def ask(lock: str) -> Answers:
+def run(lock: str) -> Answers:
     """Run the applicable tests on one lock and return its metadata, results and traces.
 
     Raises:
-        NightError: A test could not be completed.
-        serve.ServerError: A required server could not be started.
+        ScenarioError: A test could not be completed.
+        ServerError: A required server could not be started.
         ImportError: The library is not installed.
 
     """
     kind = load(lock)
-    night = _Night(lock, kind)
+    scenarios = _Scenarios(lock, kind)
     if kind.stopped:
-        night.ask()
+        scenarios.run()
     return {
         "title": kind.title,
         "asked": _versions(kind),
@@ -204,12 +205,12 @@ def ask(lock: str) -> Answers:
         "promise": kind.promise,
         "page": kind.page,
         "promises": sorted(kind.promises),
-        "answers": night.found,
-        "lanes": night.lanes,
+        "answers": scenarios.found,
+        "lanes": scenarios.lanes,
     }
 
 
-class _Night:
+class _Scenarios:
     def __init__(self, lock: str, kind: type[Lock]) -> None:
         self.lock = lock
         self.kind = kind
@@ -221,7 +222,7 @@ class _Night:
         self.ttl = HOLDER if kind.agreed else TTL
         self.long = HOLDER if kind.agreed else LONG
 
-    def ask(self) -> None:
+    def run(self) -> None:
         with a_place(self.lock, self.kind) as place:
             with place.actors(3) as (a, b, c):
                 self.number_after_a_release(a)
@@ -273,7 +274,7 @@ class _Night:
     def again(self, a: Actor, b: Actor, name: str) -> None:
         """Another takeover like the first, after which A is awake."""
         if not self.taken_over(a, b, name):
-            raise NightError(f"B took over in the first test but not in test {name!r}")
+            raise ScenarioError(f"B took over in the first test but not in test {name!r}")
         a.wake()
         self.step(name, "A", "wakes", "")
 
@@ -293,7 +294,7 @@ class _Night:
         self.step(name, "A", "write old", words(self.wrote))
         left = b.say("read", name)["value"]
         if left not in ("new", "old"):
-            raise NightError(f"protected resource contains {left!r}, expected 'new' or 'old'")
+            raise ScenarioError(f"protected resource contains {left!r}, expected 'new' or 'old'")
         theirs = a.say("sink", name, value="old")
         if theirs["said"] == "not offered":
             return ("accepted" if left == "old" else "refused"), "none"
@@ -371,13 +372,13 @@ class _Night:
         must(a.take("holder", HOLDER), "acquisition by A")
         early = b.take("holder", self.long)["said"] == "yes"
         if early and self.kind.expires:
-            raise NightError("B acquired the lock while A held it")
+            raise ScenarioError("B acquired the lock while A held it")
         a.kill()
         self.found["holder"] = "while it lives" if early else self.after_the_kill(b)
         if recorded == "not offered":
             self.found["finished"] = "none"
         elif recorded == "no":
-            raise NightError("A could not record its work as completed")
+            raise ScenarioError("A could not record its work as completed")
         else:
             again = clear(b.take("finished", self.long, PATIENCE / 2, REFUSALS))
             self.found["finished"] = "freed" if again["said"] == "yes" else "kept"
@@ -398,7 +399,7 @@ class _Night:
             held = must(a.take(name, LONG), "acquisition by A")
             self.step(name, "A", "take", numbered(held))
             if b.take(name, LONG)["said"] == "yes":
-                raise NightError("B acquired the lock while A held it")
+                raise ScenarioError("B acquired the lock while A held it")
             for actor in (a, b):  # a ZooKeeper that is starting may never answer a client
                 actor.stop()
             place.kill_and_start()
@@ -433,7 +434,7 @@ class _Night:
         with place.actors(1) as (a,):
             said = a.say("recover", "restore")["said"]
         if said == "no":
-            raise NightError("the recovery after a restore failed")
+            raise ScenarioError("the recovery after a restore failed")
         if said == "yes":
             number = self.count(place, "restore", 1)
             self.found["after a restore and recovery"] = rises(before, number)
@@ -460,7 +461,7 @@ class _Night:
                 if len(lines) > 2:  # one went in after another had left, at least
                     break
             else:
-                raise NightError(f"contention test had fewer than two acquisitions: {counts}")
+                raise ScenarioError(f"contention test had fewer than two acquisitions: {counts}")
         self.found["two at once"] = "yes" if most_inside(lines) > 1 else "never"
 
     def step(self, question: str, actor: str, does: str, said: str) -> None:
@@ -482,14 +483,16 @@ def most_inside(log: list[str]) -> int:
 def must(answer: Answers, what: str) -> Answers:
     """Answer it if it says yes; a question makes no sense otherwise."""
     if answer["said"] != "yes":
-        raise NightError(f"{what} failed: {words(answer)}: {answer.get('text', '')}")
+        raise ScenarioError(f"{what} failed: {words(answer)}: {answer.get('text', '')}")
     return answer
 
 
 def clear(answer: Answers) -> Answers:
     """Answer it if it is a grant or a clear refusal; an error says nothing about the lock."""
     if answer["said"] != "yes" and answer["refused"] < REFUSALS:
-        raise NightError(f"acquisition was inconclusive: {words(answer)}: {answer.get('text', '')}")
+        raise ScenarioError(
+            f"acquisition was inconclusive: {words(answer)}: {answer.get('text', '')}"
+        )
     return answer
 
 

@@ -25,7 +25,7 @@ from . import Lock
 
 Result = TypeVar("Result")
 
-AGENT: Final = "night"
+AGENT: Final = "survey"
 REQUEST: Final = "WorkRequested"
 SUBSCRIPTION: Final = f"{AGENT}:1:effects"
 
@@ -117,7 +117,7 @@ class Dispatcher(Effects):
         self.running: Future[bool] = Future()
 
     async def handle(self, event: Event, state: None, context: EffectContext) -> list[Event]:
-        """Be the handler: wait until the night has said what becomes of the work."""
+        """Handle the work: wait until the scenario has chosen its outcome."""
         self.events, self.said = None, asyncio.Event()
         self.entered.set_result(event)
         await self.said.wait()

@@ -1,4 +1,4 @@
-"""Controls for the SQLite file tests in `file_nights.py`: one must fail and one must pass.
+"""Controls for the SQLite file tests in `sqlite_scenarios.py`: one must fail and one must pass.
 
 They differ only in how long a connection stays open. A file read or a fork can invalidate SQLite's
 file locks only while a connection is open.
@@ -20,7 +20,7 @@ class KeptOpen(Lock):
     on_file = True
     stopped = False
     promise = "None. This control is expected to fail the SQLite file tests."
-    page = "locks/filed.py"
+    page = "locks/sqlite_controls.py"
 
     def __init__(self, place: Path, name: str, ttl: float) -> None:
         super().__init__(place, name, ttl)

@@ -17,22 +17,22 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from locks import Lock, load
-from night import (
+from experiment.survey.locks import Lock, load
+from experiment.survey.scenarios import (
     LONG,
     PATIENCE,
     REFUSALS,
     Actor,
     Answers,
-    NightError,
     Place,
+    ScenarioError,
     a_place,
     clear,
     must,
     words,
 )
 
-__all__ = ["ask"]
+__all__ = ["run"]
 
 Say = Callable[..., Answers]  # Actor.say, or the same for its child
 
@@ -42,22 +42,25 @@ MAGIC: Final = b"SQLite format 3\0"  # how a database begins; not its -wal, nor 
 MOMENT: Final = 0.5  # seconds for a take that nobody stands in the way of
 
 
-def ask(lock: str, answers: Answers, lanes: Answers) -> None:
-    """Test one lock, adding results to `answers` and traces to `lanes`. Raises like `night.ask`."""
-    night = _Night(lock, load(lock), answers, lanes)
+def run(lock: str, answers: Answers, lanes: Answers) -> None:
+    """Test one lock, adding results to `answers` and traces to `lanes`.
+
+    It raises the same exceptions as `scenarios.run`.
+    """
+    scenarios = _Scenarios(lock, load(lock), answers, lanes)
     schedules: dict[str, Callable[..., None]] = {
-        "file read": night.read,
-        "forked, inherited": partial(night.forked, anew=False),
-        "forked, opened anew": partial(night.forked, anew=True),
+        "file read": scenarios.read,
+        "forked, inherited": partial(scenarios.forked, anew=False),
+        "forked, opened anew": partial(scenarios.forked, anew=True),
     }
     for question, schedule in schedules.items():
         schedule(question, harmless=True)
         if answers[question] != "kept":
-            raise NightError(f"{question}: {answers[question]} in the safe variant of the test")
+            raise ScenarioError(f"{question}: {answers[question]} in the safe variant of the test")
         schedule(question, harmless=False)
 
 
-class _Night:
+class _Scenarios:
     def __init__(self, lock: str, kind: type[Lock], answers: Answers, lanes: Answers) -> None:
         self.lock, self.kind = lock, kind
         self.answers, self.lanes = answers, lanes

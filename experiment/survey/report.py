@@ -1,10 +1,9 @@
-#!/usr/bin/env python3
-"""Generate the tables in field/README.md and the summary in README.md from answers.json.
+"""Generate the survey's pages, and its summary in the project's README, from recorded.json.
 
-    python3 field/table.py          # update both files
-    python3 field/table.py --check  # exit with status 1 if they are out of date
+    python3 -m experiment.survey.report          # update the pages
+    python3 -m experiment.survey.report --check  # exit with status 1 if they are out of date
 
-The keys and values in answers.json are stable identifiers. This module translates them for display.
+The keys and values in that file are stable identifiers. This module translates them for display.
 """
 
 from __future__ import annotations
@@ -17,17 +16,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-HERE: Final = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE))
-sys.path.insert(0, str(HERE.parent))
-
-from locks import CATALOGUE  # noqa: E402
-
-from experiment.report.markdown import update_blocks  # noqa: E402
-from experiment.report.traces import format_table  # noqa: E402
+from experiment.report.markdown import update_blocks
+from experiment.report.traces import format_table
+from experiment.survey.locks import CATALOGUE
 
 Record = dict[str, Any]
 
+RECORD_FILE: Final = Path(__file__).with_name("recorded.json")
 NOT_PROMISED: Final = "no guarantee"
 NOT_KEPT: Final = "**guarantee not met**"
 GONE: Final = ("granted twice", "work lost", "granted twice, work lost")
@@ -130,6 +125,12 @@ STEP_LABELS: Final = {
 }
 
 
+def read_record() -> Record:
+    """Return the recorded results, by lock."""
+    record: Record = json.loads(RECORD_FILE.read_text(encoding="utf-8"))
+    return record
+
+
 def label(test: str, value: str) -> str:
     """Return the display text for a recorded result."""
     return LABELS_BY_TEST.get(test, {}).get(value, LABELS.get(value, value))
@@ -198,7 +199,7 @@ def table(heads: dict[str, Callable[[Record], str]], record: Record) -> str:
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
-NIGHT: Final[dict[str, Callable[[Record], str]]] = {
+STALE_WORKERS: Final[dict[str, Callable[[Record], str]]] = {
     "Stale write": lambda lock: cell(lock, "zombie"),
     "With FencedSink": lambda lock: cell(lock, "with its number"),
     "Stale release": lambda lock: cell(lock, "release"),
@@ -256,6 +257,15 @@ def third_party(record: Record) -> list[Record]:
     return [lock for name, lock in record.items() if not name.startswith(excluded)]
 
 
+def headline(record: Record) -> str:
+    """Summarize the stale-write test in one line."""
+    results = [lock["answers"]["zombie"] for lock in third_party(record)]
+    return (
+        f"- Of {len(results)} configurations of other locks and queues, "
+        f"{results.count('accepted')} let a paused worker overwrite its successor's data."
+    )
+
+
 def summary(record: Record) -> str:
     """Summarize the stale-write test in one self-contained bullet."""
     locks = third_party(record)
@@ -303,38 +313,47 @@ def detailed_summary(record: Record) -> str:
 def blocks(record: Record) -> dict[str, dict[str, str]]:
     """Make each block, by the file that it stands in and by its name."""
     shown = linked(record)
-    heads = {"night": NIGHT, "numbers": NUMBERS, "files": FILES, "promises": PROMISES}
+    heads = {
+        "stale-workers": STALE_WORKERS,
+        "numbers": NUMBERS,
+        "files": FILES,
+        "promises": PROMISES,
+    }
     made = {name: table(columns, shown) for name, columns in heads.items()}
-    made["summary"] = detailed_summary(record)
     made["schedules"] = "\n\n".join(
         f"### {heading}\n\n```text\n{text}\n```"
         for text, (_, heading) in sorted(schedules(record).items(), key=lambda one: one[1][1])
     )
-    return {"README.md": {"field": summary(record)}, "field/README.md": made}
+    return {
+        "README.md": {"survey": headline(record)},
+        "experiment/survey/README.md": {"summary": detailed_summary(record)},
+        "experiment/survey/details.md": made,
+    }
 
 
 def main() -> int:
     """Run the command line."""
     parser = argparse.ArgumentParser(
-        description="Generate the tables in field/README.md and the summary in README.md "
-        "from field/answers.json."
+        "python3 -m experiment.survey.report",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(
         "--check",
         action="store_true",
-        help="write nothing; exit with status 1 if either file is out of date",
+        help="write nothing; exit with status 1 if a page is out of date",
     )
     options = parser.parse_args()
-    record = json.loads((HERE / "answers.json").read_text(encoding="utf-8"))
+    record = read_record()
     if list(record) != list(CATALOGUE):
         print(
-            "field/answers.json does not list the same locks as CATALOGUE; "
-            "run python3 field/ask.py --output field/answers.json"
+            "experiment/survey/recorded.json does not list the same locks as CATALOGUE; "
+            "run python3 -m experiment.survey --output experiment/survey/recorded.json"
         )
         return 1
     differ = update_blocks(blocks(record), write=not options.check)
     if options.check and differ:
-        print(f"generated blocks are out of date ({', '.join(differ)}); run python3 field/table.py")
+        print(f"generated blocks are out of date ({', '.join(differ)}); run {parser.prog}")
     return int(options.check and bool(differ))
 
 

@@ -26,7 +26,7 @@ class Lock:
     `NotOffered` by default.
 
     The constructor may connect to a server but must not acquire the lock. Connection settings are
-    in the environment variables that `examples/serve.py` sets.
+    in the environment variables that `tools.servers` sets.
 
     Args:
         place: Directory shared by all workers.
@@ -40,18 +40,18 @@ class Lock:
         taken: The item acquired last. Defaults to `name`; a queue adapter sets it to the job's ID.
         title: Row label in the tables.
         package: Distribution whose version is recorded, or "" for this project.
-        server: Server to start, as a key of `KINDS` in `examples/serve.py`, or "" for none.
+        server: Server to start, as a key of `KINDS` in `tools.servers`, or "" for none.
         durable: Server arguments for maximum durability. If set, the server crash tests are
             repeated with them.
-        on_file: Whether the lock is stored in a SQLite file. Enables the tests in `file_nights.py`.
-        stopped: Whether to run the tests in `night.py`. False for the SQLite file controls.
+        on_file: Whether the lock is stored in a SQLite file. Enables `sqlite_scenarios.py`.
+        stopped: Whether to run the tests in `scenarios.py`. False for the SQLite file controls.
         expires: Whether the lock has a TTL.
         agreed: Whether all workers must use the same TTL, because a contender applies its own TTL
             to the current holder.
         limit: How long a contender tries to take over, as a multiple of the TTL.
         promise: Summary of what the library's documentation guarantees.
-        page: URL of that documentation, or a path relative to `field/`.
-        promises: The tests that the documented guarantees cover, as result keys in `answers.json`.
+        page: URL of that documentation, or a path relative to `experiment/survey/`.
+        promises: The tests that the documented guarantees cover, as result keys in `recorded.json`.
 
     """
 
@@ -146,42 +146,42 @@ CATALOGUE: Final[dict[str, str]] = {  # name on the command line: module:class
     "postgres-transaction-timeout": "postgres:TransactionTimeout",
     "postgres-skip-locked": "postgres:SkipLocked",
     "postgres-skip-locked-timeout": "postgres:SkipLockedTimeout",
-    "procrastinate": "procrastinated:Procrastinate",
+    "procrastinate": "procrastinate:Procrastinate",
     "etcd-key": "etcd:Key",
     "etcd-lock-service": "etcd:Service",
     "etcd3gw-lock": "etcd:Client",
     "kazoo-lock": "zookeeper:KazooLock",
     "kazoo-lock-check": "zookeeper:KazooLockCheck",
-    "filelock": "filelocks:Native",
-    "filelock-soft": "filelocks:Soft",
-    "filelock-soft-lifetime": "filelocks:Lifetime",
-    "filelock-lease": "filelocks:Lease",
-    "filelock-strict": "filelocks:Strict",
-    "filelock-rw": "filelocks:ReadWrite",
-    "diskcache": "diskcaches:Plain",
-    "diskcache-expire": "diskcaches:Expire",
-    "litequeue": "litequeues:Queue",
-    "persist-queue": "persistqueues:Resume",
-    "persist-queue-no-resume": "persistqueues:NoResume",
-    "aiq": "aiqs:Dispatcher",
-    "aiq-store": "aiqs:Store",
-    "fleetwright": "fleetwrights:Fleet",
-    "leases-claim": "ours:Claim",
-    "leases-take-over": "ours:TakeOver",
-    "leases-postgres": "ours:Postgres",
-    "leases-etcd": "ours:Etcd",
-    "leases-mixed": "ours:Mixed",
+    "filelock": "filelock:Native",
+    "filelock-soft": "filelock:Soft",
+    "filelock-soft-lifetime": "filelock:Lifetime",
+    "filelock-lease": "filelock:Lease",
+    "filelock-strict": "filelock:Strict",
+    "filelock-rw": "filelock:ReadWrite",
+    "diskcache": "diskcache:Plain",
+    "diskcache-expire": "diskcache:Expire",
+    "litequeue": "litequeue:Queue",
+    "persist-queue": "persist_queue:Resume",
+    "persist-queue-no-resume": "persist_queue:NoResume",
+    "aiq": "aiq:Dispatcher",
+    "aiq-store": "aiq:Store",
+    "fleetwright": "fleetwright:Fleet",
+    "leases-claim": "this_project:Claim",
+    "leases-take-over": "this_project:TakeOver",
+    "leases-postgres": "this_project:Postgres",
+    "leases-etcd": "this_project:Etcd",
+    "leases-mixed": "this_project:Mixed",
     "broken-careless": "broken:Careless",
     "broken-everlasting": "broken:Everlasting",
-    "control-open": "filed:KeptOpen",
-    "control-anew": "filed:OpenedAnew",
+    "control-open": "sqlite_controls:KeptOpen",
+    "control-anew": "sqlite_controls:OpenedAnew",
 }
 
 
 def load(name: str) -> type[Lock]:
     """Import the adapter class for `name`. Raise ImportError if its library is not installed."""
     module, _, kind = CATALOGUE[name].partition(":")
-    found = getattr(importlib.import_module(f"locks.{module}"), kind)
+    found = getattr(importlib.import_module(f"{__name__}.{module}"), kind)
     if not (isinstance(found, type) and issubclass(found, Lock)):
         raise TypeError(f"{CATALOGUE[name]} is not a subclass of Lock")
     return found

@@ -1,14 +1,13 @@
-#!/usr/bin/env python3
 """Test how lock libraries behave when a worker is paused or killed, or a server crashes.
 
-    python3 field/ask.py                    # test all locks (about five minutes)
-    python3 field/ask.py redis-py filelock  # test two locks
-    python3 field/ask.py --check field/answers.json
-    python3 field/ask.py filelock --output field/answers.json
+    python3 -m experiment.survey                    # test all locks (about five minutes)
+    python3 -m experiment.survey redis-py filelock  # test two locks
+    python3 -m experiment.survey --check experiment/survey/recorded.json
+    python3 -m experiment.survey filelock --output experiment/survey/recorded.json
 
 Requires POSIX signals. Starts temporary servers on the loopback interface, and
-skips any lock whose library or server is unavailable. See field/README.md for
-installation, a description of each test and the recorded results.
+skips any lock whose library or server is unavailable. experiment/survey/README.md
+has the installation steps and the results.
 
 Exit status:
     0  the tests completed and, with --check, match the recorded results
@@ -28,21 +27,14 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 from typing import Final
 
-HERE: Final = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE))
-sys.path.insert(0, str(HERE.parent))
+from experiment.survey import controls, scenarios, sqlite_scenarios
+from experiment.survey.locks import CATALOGUE, load
+from experiment.survey.report import label, went_through
+from experiment.survey.scenarios import Answers
+from run_experiment import format_json
+from tools import servers
 
-import controls  # noqa: E402
-import file_nights  # noqa: E402
-import night  # noqa: E402
-import serve  # noqa: E402
-from locks import CATALOGUE, load  # noqa: E402
-from night import Answers  # noqa: E402
-from table import label, went_through  # noqa: E402
-
-from run_experiment import format_json  # noqa: E402
-
-AT_ONCE: Final = 5  # locks that are asked side by side; most of a night is waiting
+AT_ONCE: Final = 5  # locks that are tested concurrently; the scenarios mostly wait
 SHOWN: Final = {  # result key: column heading and width in the progress table
     "number": ("Token", 5),
     "zombie": ("Stale write", 11),
@@ -58,6 +50,7 @@ NAME: Final = max(map(len, CATALOGUE))  # width of the first column
 def main() -> int:
     """Run the command line."""
     parser = argparse.ArgumentParser(
+        prog="python3 -m experiment.survey",
         description=__doc__,
         epilog=textwrap.fill(f"Lock names: {', '.join(CATALOGUE)}", 80, break_on_hyphens=False),
         formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -84,7 +77,7 @@ def main() -> int:
     try:
         recorded = read(options.check) if options.check else None
         names = options.names or list(CATALOGUE)
-        found, trouble = ask_all(names)
+        found, trouble = run_all(names)
         for name, why in trouble.items():
             print(f"{name}: {why}")
         wrong = controls.wrong({name: found[name]["answers"] for name in found})
@@ -93,7 +86,7 @@ def main() -> int:
         if recorded is not None:
             wrong += differences(recorded, found)
     except (OSError, ValueError) as error:
-        print(f"ask.py: {error}", file=sys.stderr)
+        print(f"experiment.survey: {error}", file=sys.stderr)
         return 2
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
@@ -117,17 +110,17 @@ def say(wrong: list[str], trouble: dict[str, str], recorded: Answers | None, fou
     return 0
 
 
-def ask(name: str) -> Answers:
-    """Put one lock through its nights; raises like `night.ask`."""
-    found = night.ask(name)
+def run_one(name: str) -> Answers:
+    """Run the scenarios for one lock. Raise the same exceptions as `scenarios.run`."""
+    found = scenarios.run(name)
     kind = load(name)
     if kind.on_file:
         # All lose it by the same steps, so that the control's are on record for all.
-        file_nights.ask(name, found["answers"], {} if kind.stopped else found["lanes"])
+        sqlite_scenarios.run(name, found["answers"], {} if kind.stopped else found["lanes"])
     return found
 
 
-def ask_all(names: list[str]) -> tuple[Answers, dict[str, str]]:
+def run_all(names: list[str]) -> tuple[Answers, dict[str, str]]:
     """Ask the locks, several at a time; their answers, and why any gave none."""
     found: Answers = {}
     trouble: dict[str, str] = {}
@@ -140,20 +133,20 @@ def ask_all(names: list[str]) -> tuple[Answers, dict[str, str]]:
     longest_first = sorted(kinds, key=lambda name: -kinds[name].limit)
     print(row("Lock", [heading for heading, _ in SHOWN.values()]))
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        futures = {pool.submit(ask, name): name for name in longest_first}
+        futures = {pool.submit(run_one, name): name for name in longest_first}
         try:
             for future in as_completed(futures):
                 name = futures[future]
                 try:
                     found[name] = future.result()
-                except serve.ServerError as error:
+                except servers.ServerError as error:
                     trouble[name] = f"skipped: {error}"
-                except night.NightError as error:
+                except scenarios.ScenarioError as error:
                     trouble[name] = f"failed: {error}"
                 print(line(name, found.get(name)), flush=True)
         except BaseException:
             pool.shutdown(wait=False, cancel_futures=True)
-            night.abandon()
+            scenarios.abandon()
             raise
     return {name: found[name] for name in CATALOGUE if name in found}, trouble
 

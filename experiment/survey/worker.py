@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """Worker process for the lock tests: read commands and write responses as JSON lines.
 
-`night.py` starts it with the lock's name and the shared directory. Pausing or killing this process
-also pauses or kills any threads that the library started.
+`scenarios.py` starts it with the lock's name and the shared directory. Pausing or killing this
+process also pauses or kills any threads that the library started.
 """
 
 from __future__ import annotations
@@ -21,10 +20,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, TextIO
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-from locks import Lock, NotOffered, load
-
+from experiment.survey.locks import Lock, NotOffered, load
 from leases import FencedSink
 
 Answer = dict[str, Any]

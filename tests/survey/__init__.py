@@ -1,0 +1,1 @@
+"""Tests of the survey of other locks. They require POSIX."""
