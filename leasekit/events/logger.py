@@ -71,7 +71,7 @@ def warn_of_missing_history(address: str) -> None:
     """Report that this role works without recording events."""
     get_logger().warning(
         "history is not recorded in %s: this role cannot create or write the table leases_event; "
-        "see docs/operations/monitoring.md",
+        "see docs/operations/history.md",
         address,
     )
 

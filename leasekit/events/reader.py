@@ -36,8 +36,7 @@ class Event(NamedTuple):
             operator's action, the epoch of the name's lease before it, or 0 if none applies.
         worker: The process that recorded the event, as `HOST:PID`.
         event: What happened, such as `"started"`, `"taken_over"`, `"succeeded"`, `"failed"` or
-            `"rejected"`. docs/operations/monitoring.md lists all kinds. Later releases can add
-            more.
+            `"rejected"`. docs/reference/events.md lists all kinds. Later releases can add more.
         detail: Text for people, such as an error message, truncated after 1,000 characters. It can
             be empty, and can contain control characters.
     """

@@ -65,7 +65,7 @@ class ReferenceTest(CommandTest):
         self.assertLessEqual({*counts, *job._fields}, {*defined})
 
     def test_every_event_kind_is_listed_with_its_log_level(self):
-        page = read_page("operations/monitoring.md")
+        page = read_page("reference/events.md")
         kinds = [kind for group in get_args(EventKind) for kind in get_args(group)]
         self.assertCountEqual(
             re.findall(r"(?m)^\| `(\w+)` \| (INFO|WARNING) \|", page),
@@ -73,8 +73,8 @@ class ReferenceTest(CommandTest):
         )
 
     def test_every_key_of_an_event_is_defined(self):
-        section = read_page("operations/monitoring.md").partition("### JSON format")[2]
-        self.assertEqual(first_column(section.partition("###")[0]), [*Event._fields])
+        section = read_page("reference/events.md").partition("## JSON format")[2]
+        self.assertEqual(first_column(section), [*Event._fields])
 
     def test_every_exit_status_and_variable_is_listed(self):
         page = read_page("reference/cli.md")
