@@ -258,21 +258,26 @@ def third_party(record: Record) -> list[Record]:
 
 
 def headline(record: Record) -> str:
-    """Summarize the stale-write test in one line."""
-    results = [lock["answers"]["zombie"] for lock in third_party(record)]
+    """Summarize the stale-write test for the project's README."""
+    accepted = accepted_stale_write(record)
+    guaranteed = sum("zombie" in lock["promises"] for lock in accepted)
     return (
-        f"- Of {len(results)} configurations of other locks and queues, "
-        f"{results.count('accepted')} let a paused worker overwrite its successor's data."
+        f"Of {len(third_party(record))} configurations of other locks and queues, {len(accepted)} "
+        "let a paused worker overwrite its successor's data. "
+        f"{guaranteed or 'None'} of them promised otherwise."
     )
+
+
+def accepted_stale_write(record: Record) -> list[Record]:
+    """Return the third-party configurations that accepted the stale write."""
+    return [lock for lock in third_party(record) if lock["answers"]["zombie"] == "accepted"]
 
 
 def summary(record: Record) -> str:
     """Summarize the stale-write test in one self-contained bullet."""
     locks = third_party(record)
     counts = Counter(lock["answers"]["zombie"] for lock in locks)
-    guaranteed = sum(
-        lock["answers"]["zombie"] == "accepted" and "zombie" in lock["promises"] for lock in locks
-    )
+    guaranteed = sum("zombie" in lock["promises"] for lock in accepted_stale_write(record))
     assessment = "This is not a bug: their documentation does not promise to prevent it."
     if guaranteed:
         assessment = f"For {guaranteed} of them, this breaks a documented guarantee."
@@ -293,7 +298,7 @@ def detailed_summary(record: Record) -> str:
     packages = {
         lock["asked"].split()[0] for lock in locks if lock["answers"].get("release") == "freed"
     }
-    accepted = [lock["answers"] for lock in locks if lock["answers"]["zombie"] == "accepted"]
+    accepted = [lock["answers"] for lock in accepted_stale_write(record)]
     fenced = sum(results["with its number"] == "refused" for results in accepted)
     on_redis = [lock["answers"] for lock in locks if lock["server"].startswith("redis")]
     lost = sum(results["server"] == "freed" for results in on_redis)

@@ -8,10 +8,12 @@ import subprocess
 import sys
 import unittest
 
+import leases
 from leasekit import cancel, hold, status
 from leases import Fenced, FencedSink
-from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
+from tests.project.documentation import ExampleTest, code_blocks
 from tests.support.commands import ROOT
+from tests.support.slow import slow
 
 
 class PythonExamplesTest(ExampleTest):
@@ -24,33 +26,24 @@ class PythonExamplesTest(ExampleTest):
     def test_first_readme_example_needs_only_leases_py(self):
         shutil.copy(ROOT / "leases.py", self.folder)
         del self.environment["PYTHONPATH"]
-        program, _, _, _ = code_blocks("README.md", "python")
+        program, _ = code_blocks("README.md", "python")
         self.assertIn("# prints: stale", program)
         self.check_program(program)
 
-    def test_readme_hold_example_publishes_unless_the_name_is_taken(self):
-        _, program, _, _ = code_blocks("README.md", "python")
-        report = self.folder / "report.md"
-        with hold("report", db=self.db):
-            message = re.search(r'except Taken:\s+print\("(.*)"\)', program)[1]
-            self.check_program(f"{program}# prints: {message}\n")
-        self.assertFalse(report.exists())
-        self.check_program(program)
-        self.assertEqual(report.read_text(), "All is well.")
-
-    def test_readme_queue_example_needs_no_environment(self):
+    @slow
+    def test_killed_readme_job_resumes_and_sends_one_email(self):
         del self.environment["LEASES_DB"]
-        _, _, program, _ = code_blocks("README.md", "python")
-        self.assertIn("# prints:", program)
-        self.check_program(program)
+        _, program = code_blocks("README.md", "python")
+        killed, resumed = (self.leases("-c", program, program=(sys.executable,)) for _ in range(2))
+        self.assertEqual((abs(killed[0]), killed[1]), (9, "email sent\n"))
+        self.assertEqual(resumed[:2], (0, "job finished\n"))
 
-    @requires_leasekit_sql
-    def test_readme_transaction_example_stores_its_row(self):
-        del self.environment["LEASES_DB"]
-        _, _, _, program = code_blocks("README.md", "python")
-        self.check_program(program)
-        self.db = self.folder / "shop.db"
-        self.assertEqual(self.query("SELECT * FROM payment"), [("A-1", 100)])
+    def test_audit_path_quotes_the_conditions_of_the_library(self):
+        statements = leases.GRANT, leases.WHILE_HELD, leases.STORE
+        self.assertEqual(
+            code_blocks("docs/concepts/leases-and-fencing.md", "sql"),
+            [sql[sql.index("WHERE") :].strip() + "\n" for sql in statements],
+        )
 
     def test_concepts(self):
         self.check_page("docs/concepts/leases-and-fencing.md")
@@ -64,6 +57,10 @@ class PythonExamplesTest(ExampleTest):
             cancel("a", db=self.db)
             with sink.transaction(held.name, held.epoch):
                 self.fail("the transaction was admitted")
+
+    def test_history_and_logging_pages(self):
+        self.check_page("docs/operations/history.md")
+        self.check_page("docs/operations/logging.md")
 
     def test_queue_guide(self):
         self.check_page("docs/guides/queue.md")
@@ -84,12 +81,6 @@ class PythonExamplesTest(ExampleTest):
 
 @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
 class ShellExamplesTest(ExampleTest):
-    def test_readme_command_writes_a_report(self):
-        del self.environment["LEASES_DB"]
-        (script,) = code_blocks("README.md", "bash")
-        self.assertEqual(self.shell(script), "")
-        self.assertRegex((self.folder / "report.md").read_text(), r"\d\d:\d\d:\d\d")
-
     def test_every_console_session_prints_the_documented_output(self):
         pages = [page for page in sorted(ROOT.glob("docs/*/*.md")) if code_blocks(page, "console")]
         self.assertGreaterEqual(len(pages), 5)

@@ -187,6 +187,7 @@ class TableTest(unittest.TestCase):
     def test_summary_counts_unmet_guarantees(self) -> None:
         record = {"example": lock({"zombie": "accepted"}, "zombie")}
         self.assertIn("For 1 of them, this breaks", report.summary(record))
+        self.assertIn("1 of them promised", report.headline(record))
 
     def test_it_has_at_most_eight_columns(self) -> None:
         for heads in (report.STALE_WORKERS, report.NUMBERS):
