@@ -2,6 +2,7 @@
 
 import os
 import sqlite3
+import time
 from unittest import mock
 
 from leasekit import (
@@ -41,6 +42,9 @@ class FakeTime:
 
     def monotonic(self):
         return self.now
+
+    def time_ns(self):
+        return time.time_ns() + round(self.now * 10**9)
 
     def sleep(self, seconds):
         self.now += seconds
@@ -192,6 +196,7 @@ class RetryTest(HoldTestCase):
                 self.subTest(name),
                 mock.patch.object(SQLiteBackend, "is_server", True),
                 mock.patch.object(owner, name, call),
+                mock.patch("leasekit.backends.base.time", self.time),  # for the requeue's delay
             ):
                 work(lambda held: held.output.touch(), output=self.folder / "{name}")
                 # The job was claimed twice, but only the second attempt counts.

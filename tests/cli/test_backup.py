@@ -45,7 +45,7 @@ class BackupTest(CommandTest):
                 "other.db": 125,
                 "no folder/copy.db": 125,
             }.items():
-                status, _, stderr = self.leases("backup", name)
+                status, _, stderr = self.run_in_process("backup", name)
                 self.assertEqual((status, stderr.count("\n")), (expected, 1), stderr)
         self.assertEqual(self.query("SELECT * FROM lease"), rows)
         self.assertEqual((self.folder / "report.md").read_text(), "All is well.")

@@ -16,10 +16,10 @@ SEND_AND_FAIL = "sh -c 'echo $LEASE_KEY >> calls; echo partial; exit 3'"
 
 class EffectCommandTestCase(CommandTest):
     def run_once(self, script, *options, name="job"):
-        return self.leases("run", "--once", *options, "--", name, "--", "sh", "-c", script)
+        return self.run_in_process("run", "--once", *options, "--", name, "--", "sh", "-c", script)
 
     def work(self, script, *options):
-        return self.leases("work", "--attempts", "1", *options, "sh", "-c", script)
+        return self.run_in_process("work", "--attempts", "1", *options, "sh", "-c", script)
 
     def calls(self):
         path = self.folder / "calls"
@@ -105,7 +105,8 @@ __main__.main(["effect", "mail", "echo", "ran"])"""
     def test_command_of_a_forgotten_job_cannot_start_a_command(self):
         self.environment["TMPDIR"] = str(self.folder)
         self.run_in_process("add", "job")
-        self.work("export -p > variables; kill -9 $PPID", "--ttl", "0.1")
+        kill_worker = "export -p > variables; kill -9 $PPID"
+        self.leases("work", "--attempts", "1", "--ttl", "0.1", "sh", "-c", kill_worker)
         self.assertEqual(self.work("true")[0], 123)
         self.run_in_process("forget", "job")
         script = f". ./variables; {EFFECT} mail {SEND}"
@@ -113,7 +114,10 @@ __main__.main(["effect", "mail", "echo", "ran"])"""
 
     def test_only_work_and_run_once_can_use_effects(self):
         recurring = f"{shlex.join(LEASES)} run inner {EFFECT} mail {SEND}"
-        for status, _, stderr in self.leases("effect", "mail", "true"), self.run_once(recurring):
+        for status, _, stderr in (
+            self.run_in_process("effect", "mail", "true"),
+            self.run_once(recurring),
+        ):
             self.assertEqual(status, 2)
             self.assertIn("run --once", stderr)
         for argv in (), ("mail",), ("--", "echo", "x"), ("", "true"):

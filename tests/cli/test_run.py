@@ -57,7 +57,7 @@ class InvocationTest(CommandTest):
 
     def test_arguments_are_passed_verbatim(self) -> None:
         for name in SPECIAL_NAMES:
-            status, stdout, stderr = self.leases(
+            status, stdout, stderr = self.run_in_process(
                 "run", "-q", "--", name, "--", *PRINT_ARGV, *SPECIAL_ARGUMENTS
             )
             self.assertEqual((status, json.loads(stdout), stderr), (0, list(SPECIAL_ARGUMENTS), ""))

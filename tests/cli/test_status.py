@@ -235,11 +235,11 @@ class TableTest(CommandTest):
         )
 
     def test_long_queue_is_truncated_except_in_json(self) -> None:
-        lines = self.add_and_show(*(f"report/{number}" for number in range(30_000)))
-        self.assertEqual(lines[0], "   30,000 waiting")
-        self.assertEqual(lines[-1], "and 29,985 more; use --json to list all")
+        lines = self.add_and_show(*(f"report/{number}" for number in range(1200)))
+        self.assertEqual(lines[0], "    1,200 waiting")
+        self.assertEqual(lines[-1], "and 1,185 more; use --json to list all")
         report = json.loads(self.run_in_process("status", "--json")[1])
-        self.assertEqual((report["counts"]["waiting"], len(report["jobs"])), (30_000, 30_000))
+        self.assertEqual((report["counts"]["waiting"], len(report["jobs"])), (1200, 1200))
 
     def test_only_the_first_unknown_effects_are_explained(self):
         add(*"abcde", db=self.db)

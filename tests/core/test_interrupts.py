@@ -13,6 +13,8 @@ from leases import FencedSink
 from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
 
+UNINTERRUPTIBLE = {dis.opmap[name] for name in dis.opmap if name.startswith(("LOAD_", "RETURN_"))}
+
 
 class InterruptTest(DatabaseTest):
     def interrupt_at_step(self, call, step):
@@ -21,16 +23,13 @@ class InterruptTest(DatabaseTest):
         Python runs no signal handler before an instruction that only loads or returns a value.
         """
         steps = itertools.count(1)
-        uninterruptible = {
-            dis.opmap[name] for name in dis.opmap if name.startswith(("LOAD_", "RETURN_"))
-        }
         files = (leases.__file__, contextlib.__file__)
 
         def trace(frame, event, _):
             if frame.f_code.co_filename not in files:
                 return None
             frame.f_trace_opcodes = True
-            if event != "call" and frame.f_code.co_code[frame.f_lasti] in uninterruptible:
+            if event != "call" and frame.f_code.co_code[frame.f_lasti] in UNINTERRUPTIBLE:
                 return trace
             if event != "return" and next(steps) == step:  # 3.12.1 emits no opcode events
                 raise KeyboardInterrupt

@@ -181,13 +181,6 @@ class StandaloneScriptsTest(unittest.TestCase):
             del complete["scenarios"]["replaced"]
         self.assertEqual(partial, {"left_out": skipped, "scenarios": complete["scenarios"]})
 
-    def test_quiet_omits_the_traces_and_the_summary(self):
-        completed = self.run_script(
-            "run_experiment.py", "fenced", "--quiet", "--check", "results.json"
-        )
-        self.assertEqual((completed.returncode, completed.stderr), (0, ""))
-        self.assertRegex(completed.stdout, r"\A(skipped: .*\n)*Checked .*\nREPRODUCED: .*\n\Z")
-
     def test_where_clause_of_store_rejects_the_stale_write(self) -> None:
         self.assertIn("WHERE clause of the `STORE` statement", run_experiment.__doc__ or "")
         self.edit_source("leases.py", STORE, STORE.partition("WHERE")[0])
@@ -227,13 +220,16 @@ class StandaloneScriptsTest(unittest.TestCase):
                 completed.stderr, rf"\A{script}: .*{arguments[0][:6]}.* {directory}.*\n\Z"
             )
 
-    def test_unrelated_packages_with_the_same_names_are_not_imported(self) -> None:
+    def test_scripts_run_beside_unrelated_packages_with_the_same_names(self) -> None:
         for name in ("experiment", "tests"):
             (self.directory / name).mkdir()
             (self.directory / name / "__init__.py").write_text("raise SystemExit('not ours')")
-        completed = self.run_script("run_experiment.py", "fenced", "--check", "results.json")
+        completed = self.run_script(
+            "run_experiment.py", "fenced", "--quiet", "--check", "results.json"
+        )
         self.assertEqual((completed.returncode, completed.stderr), (0, ""))
-        completed = self.run_script("test_leases.py", "SealTest")
+        self.assertRegex(completed.stdout, r"\A(skipped: .*\n)*Checked .*\nREPRODUCED: .*\n\Z")
+        completed = self.run_script("test_leases.py", "--all", "SealTest")
         self.assertRegex(completed.stderr, r"\nOK\n\Z")
 
     def test_broken_library_fails_the_matching_core_test(self) -> None:

@@ -278,6 +278,13 @@ class ConflictTest(EditTestCase):
 @unittest.skipUnless(sys.platform == "linux", "it models variants of Linux")
 class LinuxVariantTest(EditTestCase):
     def test_eagain_means_an_open_writer_only_on_a_local_file_system(self) -> None:
+        import fcntl
+
+        def refuse_file_lease(file, command, argument=0, real=fcntl.fcntl):
+            if command == fcntl.F_SETLEASE:
+                raise OSError(errno.EAGAIN, "no delegation")
+            return real(file, command, argument)
+
         device = self.file.stat().st_dev
         mounts = self.folder / "mountinfo"
         for file_system in "", "ext4", "nfs4", "cifs":  # the first has no mount table
@@ -289,7 +296,7 @@ class LinuxVariantTest(EditTestCase):
             self.file.write_text("old")
             with (
                 mock.patch.object(swap, "MOUNTINFO", mounts),
-                mock.patch("fcntl.fcntl", side_effect=OSError(errno.EAGAIN, "no delegation")),
+                mock.patch("fcntl.fcntl", refuse_file_lease),
                 suppress(Changed),
                 edit(self.file) as held,
             ):

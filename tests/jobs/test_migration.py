@@ -18,8 +18,8 @@ from leasekit.backends.urls import locate
 from leasekit.events.sql import TABLES as HISTORY_TABLES
 from leasekit.jobs import schema
 from leasekit.jobs.operations import read_installation
-from tests.project.test_released import extract_release
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, patched_leases
+from tests.support.releases import extract_release
 
 OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
 # Leaves a job in every state. It exits during an attempt, as a worker that is killed does.

@@ -45,16 +45,19 @@ class ImportTest(unittest.TestCase):
         packages = {name.partition(".")[0] for name in imported_names(path)}
         self.assertEqual(packages - {*sys.stdlib_module_names, *allowed}, set(), path)
 
-    def test_leasekit_modules_import_no_higher_layer(self):
-        for module, dependencies in import_graph("leasekit").items():
+    def assert_no_cycles(self, graph):
+        self.assertTrue(any(graph.values()))
+        self.assertCountEqual(TopologicalSorter(graph).static_order(), graph)
+
+    def test_leasekit_imports_no_higher_layer_and_has_no_cycles(self):
+        graph = import_graph("leasekit")
+        self.assert_no_cycles(graph)
+        for module, dependencies in graph.items():
             for dependency in dependencies:
                 self.assertLessEqual(layer_of(dependency), layer_of(module), (module, dependency))
 
-    def test_packages_have_no_import_cycles(self):
-        for package in "leasekit", "experiment":
-            graph = import_graph(package)
-            self.assertTrue(any(graph.values()))
-            self.assertCountEqual(TopologicalSorter(graph).static_order(), graph)
+    def test_experiment_has_no_cycles(self):
+        self.assert_no_cycles(import_graph("experiment"))
 
     def test_top_level_scripts_need_only_the_library(self):
         self.assert_imports_only(PROJECT_ROOT / "leases.py")

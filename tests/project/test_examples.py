@@ -19,15 +19,14 @@ README = "examples/README.md"
 
 
 class ExampleProgramTest(CommandTest):
-    """Runs documented commands in a copy of the checkout, with no packages installed."""
+    """Runs documented commands in a copy of the examples, with no packages installed."""
 
     def setUp(self):
         super().setUp()
         self.checkout = self.folder / "checkout"
-        for name in "examples", "leasekit", "docs/guides":
+        for name in "examples", "docs/guides":
             # The default, copy2, calls CopyFile2, which Wine 8 does not implement.
             shutil.copytree(ROOT / name, self.checkout / name, copy_function=shutil.copy)
-        shutil.copy(ROOT / "leases.py", self.checkout)
         self.target = self.folder / "new directory"
         self.db = self.target / "jobs.db"
         del self.environment["LEASES_DB"]
@@ -39,8 +38,8 @@ class ExampleProgramTest(CommandTest):
         _python, *arguments = command.split()
         arguments = [str(self.target) if arg.startswith("/tmp/") else arg for arg in arguments]
         before = set(self.checkout.rglob("*"))
-        # Ignore PYTHONPATH and site-packages, and write no bytecode.
-        result = self.leases(*arguments, program=(sys.executable, "-ESB"), cwd=self.checkout)
+        # Ignore site-packages, and write no bytecode. PYTHONPATH provides the library.
+        result = self.leases(*arguments, program=(sys.executable, "-SB"), cwd=self.checkout)
         self.assertEqual(set(self.checkout.rglob("*")), before)
         return result
 
@@ -50,7 +49,8 @@ class ExampleProgramTest(CommandTest):
         return stdout
 
     def test_stale_write_is_rejected_using_only_leases_py(self):
-        shutil.rmtree(self.checkout / "leasekit")
+        shutil.copy(ROOT / "leases.py", self.checkout)
+        del self.environment["PYTHONPATH"]
         output = self.output_of("stale_write")
         self.assertIn("A writes: stale\nstored: report by B\n", output)
         self.assertIn(output, code_blocks(README, "text"))

@@ -11,9 +11,9 @@ from pathlib import Path
 import leasekit
 import leases
 from tests.project.exports import describe
-from tests.project.test_released import extract_release
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
+from tests.support.releases import extract_release
 
 RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d"
 POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"

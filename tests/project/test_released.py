@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import io
 import os
 import sqlite3
 import subprocess
 import sys
-import tempfile
 import types
 import unittest
-import zipfile
 from contextlib import ExitStack, closing
-from functools import cache
 from pathlib import Path
 from typing import Any
 
 from leases import FencedSink, Lease, LeaseTable, reconcile
 from tests.project.documentation import ExampleTest, code_blocks
 from tests.support.core import PROJECT_ROOT, DatabaseTest
-from tests.support.lifetime import keep_until_exit
+from tests.support.releases import extract_release
 from tests.support.spawned import TIMEOUT_SECONDS
 
 RELEASES = ("7e46e8c", "9fd2f36")
@@ -129,23 +125,6 @@ class ReleasedFormatTest(DatabaseTest):
         exec(f"from leases import {names}", vars(store))
         self.assertEqual(store._held(Lease("r", "A", 1, 10), 3), ("r", "A", 1, 3))
         self.assertEqual(store._deadline(3, 10), 13)
-
-
-@cache
-def extract_release(revision: str) -> Path:
-    """Extract a release from the Git history into a temporary directory, and return its path.
-
-    All the tests of this process share the directory, so they must not change its files.
-    """
-    command = ["git", "-C", str(PROJECT_ROOT), "archive", "--format=zip", revision]
-    try:
-        result = subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
-    except (OSError, subprocess.CalledProcessError):
-        raise unittest.SkipTest("the Git history is missing") from None
-    folder = keep_until_exit(tempfile.TemporaryDirectory(prefix="leases-test-"))
-    with zipfile.ZipFile(io.BytesIO(result.stdout)) as archive:
-        archive.extractall(folder)
-    return Path(folder)
 
 
 class MixedReleasesTest(DatabaseTest):

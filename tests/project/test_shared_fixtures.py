@@ -7,14 +7,15 @@ import subprocess
 import sys
 import unittest
 
-from tests.project.test_released import RELEASES, extract_release
 from tests.support.core import PROJECT_ROOT
+from tests.support.lifetime import SHARED_DIRECTORY_VARIABLE
+from tests.support.releases import LATEST_RELEASE, extract_release
 from tests.support.spawned import TIMEOUT_SECONDS
 
 # Prints a shared release's location, and whether it still exists after a forked child has ended.
 FORK_AFTER_EXTRACTING = """
 import multiprocessing, sys
-from tests.project.test_released import extract_release
+from tests.support.releases import extract_release
 release = extract_release(sys.argv[1])
 child = multiprocessing.get_context("fork").Process()
 child.start()
@@ -25,10 +26,13 @@ print(release, (release / "leases.py").exists(), sep="\\n")"""
 class SharedFixtureTest(unittest.TestCase):
     @unittest.skipUnless(hasattr(os, "fork"), "needs os.fork")
     def test_release_survives_a_forked_child_and_is_removed_at_exit(self) -> None:
-        extract_release(RELEASES[0])  # skips the test without the Git history
+        extract_release(LATEST_RELEASE)  # skips the test without the Git history
+        environment = dict(os.environ)
+        environment.pop(SHARED_DIRECTORY_VARIABLE, None)
         process = subprocess.run(
-            [sys.executable, "-W", "error", "-c", FORK_AFTER_EXTRACTING, RELEASES[0]],
+            [sys.executable, "-W", "error", "-c", FORK_AFTER_EXTRACTING, LATEST_RELEASE],
             cwd=PROJECT_ROOT,
+            env=environment,
             capture_output=True,
             text=True,
             timeout=TIMEOUT_SECONDS,

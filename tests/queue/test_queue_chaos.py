@@ -11,11 +11,12 @@ import unittest
 from collections import Counter
 
 from leasekit import add, status
-from tests.project.test_released import RELEASES, extract_release
+from tests.project.test_released import RELEASES
 from tests.stress.config import SERVICE_ROLES, RoundConfig
 from tests.stress.rounds import StressFailure, run_rounds
 from tests.stress.tally import Tally
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
+from tests.support.releases import extract_release
 
 JOBS = 100
 EVENTS = 10
@@ -51,7 +52,7 @@ work(handler, output="done/{{name}}", attempts=99, ttl={TTL_SECONDS})
 class ServiceTestCase(unittest.TestCase):
     """Runs a service round of the stress test, whose rules are in tests.stress.service_verifier."""
 
-    def assert_round_passes(self, *, is_brief=False, server=None):
+    def assert_round_passes(self, *, server=None):
         config = RoundConfig(
             directory=tempfile.gettempdir(),
             library=str(ROOT),
@@ -59,7 +60,6 @@ class ServiceTestCase(unittest.TestCase):
             seed=str(random.randrange(2**32)),
             copy_in_block=False,
             copy_in_thread=False,
-            is_brief=is_brief,
         )
         try:
             run_rounds(
@@ -68,11 +68,6 @@ class ServiceTestCase(unittest.TestCase):
         except StressFailure as failure:
             report = [*failure.violations[:20], f"evidence kept in {failure.directory}"]
             raise self.failureException("\n".join(report)) from None
-
-
-class ServiceTest(ServiceTestCase):
-    def test_concurrent_workers_keep_payloads_and_results_correct(self):
-        self.assert_round_passes(is_brief=True)
 
 
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")

@@ -53,7 +53,6 @@ class RoundConfig:
     copy_in_block: bool
     copy_in_thread: bool
     server_url: str | None = None  # replaces the SQLite file, in service rounds only
-    is_brief: bool = False  # a service round injects each fault into any consumer, not each kind
 
     @property
     def database(self):

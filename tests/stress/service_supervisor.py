@@ -74,11 +74,12 @@ class ServiceSupervisor(Supervisor):
     def _run_workers(self, roles, seconds, log):
         self._log = log
         self._scripts = [self._disrupt_database(*fault) for fault in self._database.faults]
-        endings = self._new_endings()
         for role in roles:
             if role in CONSUMER_ROLES:
-                if not self._config.is_brief:
-                    endings = self._new_endings()
+                # The consumers of one role take the endings in turn.
+                endings = itertools.cycle(
+                    self._random.sample([*GRACE_BY_ENDING], len(GRACE_BY_ENDING))
+                )
                 self._scripts += [self._disrupt_consumer(role, queue, endings) for queue in QUEUES]
             else:
                 self._scripts.append(self._disrupt_client(role))
@@ -96,10 +97,6 @@ class ServiceSupervisor(Supervisor):
             self._scripts = []
         if not self._has_failed():
             self._drain()
-
-    def _new_endings(self):
-        """Return an iterator from which several consumers take their endings in turn."""
-        return itertools.cycle(self._random.sample(list(GRACE_BY_ENDING), len(GRACE_BY_ENDING)))
 
     def _start_consumer(self, role, queue, grace):
         worker = self._start(role, queue=queue, grace=grace)
@@ -172,7 +169,7 @@ class ServiceSupervisor(Supervisor):
 
     def _event(self, name, role):
         """Return the name under which an event is required and counted."""
-        return name if self._config.is_brief and name in CONSUMER_FAULTS else f"{name} ({role})"
+        return f"{name} ({role})"
 
     def _record(self, event, *facts):
         self._missing.discard(event)
@@ -207,7 +204,7 @@ class ServiceSupervisor(Supervisor):
             yield from self._with_stalled_attempt(worker, self._end, ending)
 
     def _wants_extra_pause(self):
-        return not self._config.is_brief and self._random.random() < PAUSE_PROBABILITY
+        return self._random.random() < PAUSE_PROBABILITY
 
     def _with_stalled_attempt(self, worker, fault, *arguments):
         """Stall one attempt, and run a fault's script while the other slots keep working."""

@@ -11,7 +11,7 @@ import test_leases
 from experiment.adapters import process
 from experiment.adapters.stores import fresh, load_store
 from tests.conformance.soak import soak
-from tests.support.runner import Loader, StoreRunner, use_ram_disk
+from tests.support.runner import Loader, StoreRunner, SummaryRunner, use_ram_disk
 
 DEFAULT_REPLY_TIMEOUT_SECONDS = 15
 EXIT_CANNOT_RUN = 2
@@ -19,10 +19,11 @@ EXIT_INTERRUPTED = 130
 
 
 def parse_arguments() -> tuple[argparse.Namespace, list[str]]:
-    """Return the store and soak options, and the remaining arguments, which are for unittest."""
+    """Return this script's own options, and the remaining arguments, which are for unittest."""
     parser = argparse.ArgumentParser(
         "test_leases.py", usage=argparse.SUPPRESS, add_help=False, allow_abbrev=False
     )
+    parser.add_argument("--all", action="store_true")
     parser.add_argument("--store", default="")
     parser.add_argument("--process", type=process.command)
     parser.add_argument("--patience", type=float, default=DEFAULT_REPLY_TIMEOUT_SECONDS)
@@ -52,8 +53,8 @@ def main() -> None:
         if options.soak is not None:
             seed = random.randrange(10**9) if options.seed is None else options.seed
             sys.exit(soak(options.store, options.soak, seed))
-        loader = Loader(options.store, options.process)
-        runner = StoreRunner if options.store else None
+        loader = Loader(options.store, options.process, omits_slow=not options.all)
+        runner = StoreRunner if options.store else SummaryRunner
         argv = [sys.argv[0], *unittest_args]
         unittest.main(module="test_leases", testRunner=runner, testLoader=loader, argv=argv)
     except Exception as error:  # the store cannot be imported, or its server is unavailable

@@ -26,11 +26,17 @@ from experiment.adapters.jsonl import ProtocolError, format_recent_exchanges
 from experiment.adapters.stores import load_store
 from tests.conformance.contract import contract
 from tests.support.core import PROJECT_ROOT
+from tests.support.lifetime import shared_directory
 from tests.support.platforms import skip_unsupported
+from tests.support.slow import is_slow
 from tests.support.spawned import SPAWN
 
 # More than the two cores that the suite is sized for, because some tests mostly wait.
 WORKER_COUNT = 4
+
+# Allocations between automatic collections. With the default, the model checkers spend much of
+# their time in the collector. Each test ends with a full collection anyway.
+GC_THRESHOLD = 100_000
 
 # Fills the bytecode cache. multiprocessing passes -B on to its children, so they can only read it.
 PRECOMPILE = """
@@ -64,10 +70,16 @@ def classes_defined_in(module: ModuleType) -> Iterator[type[unittest.TestCase]]:
 
 
 class Loader(unittest.TestLoader):
-    """Loads the project's tests or, if `store` names one, the contract tests for that store."""
+    """Loads the project's tests or, if `store` names one, the contract tests for that store.
 
-    def __init__(self, store: str = "", display_name: str = "") -> None:
+    With `omits_slow`, it loads a slow test only if a name or a -k pattern selects it.
+    """
+
+    def __init__(
+        self, store: str = "", display_name: str = "", *, omits_slow: bool = False
+    ) -> None:
         super().__init__()
+        self.omits_slow = omits_slow
         self.store = store
         self.display_name = display_name or store
         self.modules = [
@@ -82,7 +94,8 @@ class Loader(unittest.TestLoader):
         if module is not test_leases:
             return load(module)
         if not self.store:
-            return ParallelSuite(map(load, self.modules))
+            whole = ParallelSuite(map(load, self.modules))
+            return whole.without_slow() if self.omits_slow and not self.testNamePatterns else whole
         suite = contract(load_store(self.store), self.store)
         print(f"Running {suite.countTestCases()} contract tests against {self.display_name}")
         return suite
@@ -168,12 +181,35 @@ class StoreRunner(unittest.TextTestRunner):
     resultclass: Any = StoreResult
 
 
+class SummaryRunner(unittest.TextTestRunner):
+    """Ends the report with one line for the skipped tests, and one for the omitted slow ones."""
+
+    def run(self, test: Any) -> unittest.TestResult:
+        result = super().run(test)
+        reasons = Counter(reason.removeprefix("it ") for _, reason in result.skipped)
+        if reasons:
+            counts = "; ".join(f"{reason} ({count})" for reason, count in reasons.most_common())
+            self.stream.writeln(f"Skipped: {counts}")
+        if omitted_count := getattr(test, "omitted_count", 0):
+            self.stream.writeln(f"--all runs {omitted_count} more tests, which are slower.")
+        return result
+
+
 class ParallelSuite(unittest.TestSuite):
     """A suite that distributes its tests over a pool of worker processes."""
+
+    omitted_count = 0
+
+    def without_slow(self) -> ParallelSuite:
+        """Return a suite of the tests that are not marked as slow."""
+        suite = ParallelSuite(test for test in each_test(self) if not is_slow(test))
+        suite.omitted_count = self.countTestCases() - suite.countTestCases()
+        return suite
 
     def run(self, result: unittest.TestResult, debug: bool = False) -> unittest.TestResult:
         """Run the tests in parallel, and report them in their original order."""
         tests = list(each_test(self))
+        shared_directory()  # before the workers start, so that they inherit it
         with (
             bare_python(),
             futures.ProcessPoolExecutor(WORKER_COUNT, SPAWN, initialize_worker) as pool,
@@ -184,9 +220,6 @@ class ParallelSuite(unittest.TestSuite):
                 result.startTest(test)
                 getattr(result, outcome)(test, *details)
                 result.stopTest(test)
-                if outcome == "addSkip":
-                    [reason] = details
-                    print(f"\nskipped: {test.id()} ({reason})", file=sys.stderr)
                 if result.shouldStop:
                     pool.shutdown(cancel_futures=True)
                     break
@@ -243,6 +276,7 @@ def initialize_worker() -> None:
     """Import all tests and apply the platform's skips in a worker process."""
     forget_main()
     Loader()
+    gc.set_threshold(GC_THRESHOLD)
     gc.freeze()  # the collection after each test can skip everything imported so far
 
 
@@ -264,6 +298,7 @@ def run_in_worker(name: str) -> tuple[str, tuple[Any, ...]]:
     with mock.patch("threading.excepthook", record), mock.patch("sys.unraisablehook", record):
         outcome, details = run_apart(name)
         gc.collect()
+    gc.freeze()  # the next collection can skip what has survived, such as lazily imported modules
     if not uncaught:
         return outcome, details
     report = "uncaught exception in a thread or finalizer:\n" + "".join(uncaught)
