@@ -11,7 +11,7 @@ from datetime import datetime, timedelta, timezone
 from itertools import product
 from unittest import mock
 
-from leasekit import Taken, hold
+from leasekit import Taken, TransactionConflict, hold
 from leasekit.backends.base import worker_id
 from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.core import FakeTime, patch_time
@@ -110,6 +110,19 @@ class AcquisitionTest(HoldTestCase):
                 self.assertRaises(RuntimeError, manager.__enter__)
                 write_output(held, str(epoch))
             self.assertEqual(self.file.read_text(), str(held.epoch))
+
+    def test_block_does_not_run_if_its_claim_is_never_stored(self):
+        run_empty_block(hold("job"))
+        self.rows("CREATE TRIGGER ignore BEFORE UPDATE ON lease BEGIN SELECT RAISE(IGNORE); END")
+        with self.assertRaises(TransactionConflict), hold("job"):
+            self.fail("the block ran without a lease")
+        self.assertEqual(self.rows("SELECT fence FROM sink"), [(1,)])
+
+    def test_block_does_not_run_if_its_lease_cannot_be_renewed(self):
+        no_threads = mock.patch("threading.Thread.start", side_effect=RuntimeError("no threads"))
+        with no_threads, self.assertRaisesRegex(RuntimeError, "no threads"), hold("job"):
+            self.fail("the block ran without renewal")
+        self.assert_released("job")
 
 
 class ArgumentsTest(HoldTestCase):

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import locale
 import sqlite3
-from contextlib import closing
+from contextlib import closing, contextmanager
+from functools import partial
+from unittest import mock
 
 from leases import FencedSink, LeaseTable, take_over
 from tests.support.commands import CommandTest
@@ -38,6 +40,19 @@ class DatabaseTestCase(CommandTest):
     def corrupt_index(self):
         """Make an index disagree with its table, which quick_check does not detect."""
         self.replace_bytes("sqlite_autoindex_sink_1", b"name0002", b"name0009")
+
+    @contextmanager
+    def failing_read(self, statement_part):
+        """Make the statements that contain `statement_part` fail as if the disk did."""
+
+        class FailingConnection(sqlite3.Connection):
+            def execute(self, statement, *parameters):
+                if statement_part in statement:
+                    raise sqlite3.OperationalError("disk I/O error")
+                return super().execute(statement, *parameters)
+
+        with mock.patch("sqlite3.connect", partial(sqlite3.connect, factory=FailingConnection)):
+            yield
 
     def assert_damaged(self, expected):
         before = self.files()

@@ -99,6 +99,11 @@ class HealthyTest(DatabaseTestCase):
 
 
 class UnavailableTest(DatabaseTestCase):
+    def test_read_error_during_the_integrity_check_does_not_pass(self):
+        self.populate()
+        with self.failing_read(f"integrity_check({integrity.MAX_EXAMPLES})"):
+            self.assert_refused("check", message="disk I/O error")
+
     def test_missing_database_is_not_created(self):
         self.assert_refused("check", message="no such database")
         self.assert_refused("salvage", "new.db", message="no such database")

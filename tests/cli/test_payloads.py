@@ -11,6 +11,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import add, work
+from leasekit.cli.execution import supervise_command
 from tests.cli.test_work import QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 
@@ -194,6 +195,30 @@ class CommandFilesTest(JobTestCase):
         status, stdout, _ = self.work('cat "$LEASE_PAYLOAD"')
         self.assertEqual((status, [*map(json.loads, stdout.splitlines())]), (0, [PAYLOAD, None]))
         self.assertIn("世界", stdout)
+
+    def test_payload_that_cannot_be_written_counts_no_attempt_and_leaves_no_file(self) -> None:
+        add("a", db=self.address)
+        full = OSError(errno.ENOSPC, "No space left on device")
+        with (
+            mock.patch("leasekit.jobs.values.to_utf8", side_effect=full),
+            mock.patch.object(tempfile, "tempdir", str(self.folder)),
+        ):
+            self.assertEqual(self.work("touch ran")[0], 125)
+        self.assertEqual(self.query("SELECT state, attempts FROM leases_queue"), [("open", 0)])
+        self.assertEqual([path for path in self.folder.iterdir() if "jobs.db" not in path.name], [])
+
+    def test_error_in_starting_a_command_fails_only_its_job(self) -> None:
+        add("a", "b", db=self.address)
+
+        def supervise(options, held, *arguments, supervise=supervise_command, **keywords):
+            if held.name == "a":
+                raise OSError(errno.EIO, "Input/output error")
+            return supervise(options, held, *arguments, **keywords)
+
+        with mock.patch("leasekit.cli.command_executor.supervise_command", supervise):
+            self.assertEqual(self.work("true", "--attempts", "1")[0], 123)
+        states = self.query("SELECT state FROM leases_queue ORDER BY name")
+        self.assertEqual(states, [("given up",), ("done",)])
 
     def test_concurrent_commands_have_their_own_files(self) -> None:
         payloads = {"a": PAYLOAD, "b": "\ud800", "c": "x" * (MIB - 2)}

@@ -16,6 +16,13 @@ class SalvageTest(DatabaseTestCase):
         self.assertEqual(self.query("PRAGMA integrity_check"), [("ok",)])
         return warnings
 
+    def damage_middle_page(self):
+        self.populate(2000)
+        data = bytearray(self.db.read_bytes())
+        page_start = data.rindex(b"name1000worker") // PAGE_SIZE * PAGE_SIZE
+        data[page_start] = 0  # an invalid page type
+        self.db.write_bytes(data)
+
     def test_latest_version_of_a_duplicate_row_is_kept(self):
         self.populate()
         self.execute("UPDATE lease SET epoch = 5 WHERE resource = 'name0001'")
@@ -53,12 +60,16 @@ class SalvageTest(DatabaseTestCase):
         self.assertIn("3 invalid rows", self.salvage())
         self.assertEqual(self.query("SELECT resource FROM lease"), [("name0003",)])
 
+    def test_read_error_is_not_taken_for_lost_rows(self):
+        self.damage_middle_page()
+        for statement_part in 'FROM "sink" NOT INDEXED', "ORDER BY resource DESC":
+            with self.failing_read(statement_part):
+                status, _, stderr = self.run_in_process("salvage", "-q", "new.db")
+            self.assertEqual((status, (self.folder / "new.db").exists()), (125, False))
+            self.assertIn("disk I/O error", stderr)
+
     def test_rows_around_an_unreadable_page_are_kept(self):
-        self.populate(2000)
-        data = bytearray(self.db.read_bytes())
-        page_start = data.rindex(b"name1000worker") // PAGE_SIZE * PAGE_SIZE
-        data[page_start] = 0  # an invalid page type
-        self.db.write_bytes(data)
+        self.damage_middle_page()
         self.assertIn("partly unreadable", self.salvage())
         self.assertGreater(len(self.query("SELECT * FROM lease")), 1700)
 

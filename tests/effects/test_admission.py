@@ -1,5 +1,6 @@
 """Only the current attempt can commit an intent, and database errors cause no needless unknown."""
 
+import asyncio
 import sqlite3
 from contextlib import contextmanager
 from unittest import mock
@@ -257,3 +258,21 @@ class DatabaseErrorTest(EffectTestCase):
             with mock.patch.object(protocol, "BUSY_TIMEOUT_SECONDS", 0):
                 self.assertRaises(OutcomeUnknown, held.effect, "mail", self.send)
         self.assertEqual(self.calls, ["try"] * 3)
+
+    def test_coroutine_waits_out_an_outage_without_blocking_the_event_loop(self):
+        def begin(session, call, begin=store.begin):
+            if not self.calls:
+                self.calls.append("outage")
+                raise OutcomeUnknown
+            return begin(session, call)
+
+        async def send(key):
+            self.calls.append("sent")
+
+        with (
+            self.hold() as held,
+            mock.patch.object(store, "begin", begin),
+            mock.patch("leasekit.effects.functions.time") as blocking_time,
+        ):
+            asyncio.run(held.effect("mail", send))
+        self.assertEqual((self.calls, blocking_time.mock_calls), (["outage", "sent"], []))

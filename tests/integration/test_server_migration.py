@@ -13,6 +13,7 @@ import psycopg
 from tests.integration.test_server_hold import PostgresMixin
 from tests.jobs import test_migration
 from tests.jobs.test_migration import SchemaTestCase
+from tests.project import test_released_database
 from tests.support.commands import TIMEOUT_SECONDS
 
 # Pauses this schema's migration after it has renamed and altered the old table.
@@ -59,6 +60,10 @@ class ThirdVersionTest(PostgresSchemaTestCase, test_migration.ThirdVersionTest):
 
 
 class SecondVersionTest(PostgresSchemaTestCase, test_migration.SecondVersionTest):
+    pass
+
+
+class ReleasedDatabaseTest(PostgresSchemaTestCase, test_released_database.ReleasedDatabaseTest):
     pass
 
 

@@ -423,6 +423,12 @@ class ReadOnlyTest(SchemaTestCase):
         self.assertEqual(status, 0)
         self.assertIn("z waiting", stdout)
 
+    def test_error_of_a_query_is_not_taken_for_a_migration(self) -> None:
+        self.write_new_queue()
+        read = mock.Mock(side_effect=[sqlite3.OperationalError("disk I/O error"), "other rows"])
+        with self.assertRaises(sqlite3.OperationalError):
+            schema.read_any_version(locate(self.address), read)
+
     def test_result_succeeds_during_the_migration(self) -> None:
         self.assertEqual(self.run_during_migration("result", "done"), (0, "null\n", ""))
 

@@ -7,6 +7,7 @@ from types import ModuleType
 
 import test_leases
 from tests.support.runner import Loader, ParallelSuite, discover, each_test
+from tests.support.slow import slow
 
 
 class DiscoveryTest(unittest.TestCase):
@@ -92,6 +93,23 @@ class SelectionTest(unittest.TestCase):
     def test_only_multiple_matches_run_in_parallel(self):
         self.assertIsInstance(self.load("cli"), ParallelSuite)
         self.assertNotIsInstance(self.load("ClientTest"), ParallelSuite)
+
+    def test_slow_tests_are_loaded_only_on_request(self):
+        _, run, nested, client = self.loader.modules
+        slow(run.SharedTest.test_two)
+        slow(nested.NotSharedTest)
+        self.loader.modules = [run, nested, client]
+
+        def whole_suite():
+            suite = self.loader.loadTestsFromModule(test_leases)
+            return [test.id() for test in each_test(suite)], suite.omitted_count
+
+        self.assertEqual(whole_suite(), ([RUN_ONE, RUN_TWO, NESTED, CLIENT], 0))
+        self.loader.omits_slow = True
+        self.assertEqual(whole_suite(), ([RUN_ONE, CLIENT], 2))
+        self.assert_selects("cli", [RUN_ONE, RUN_TWO, NESTED])
+        self.loader.testNamePatterns = ["*test_two*"]  # as -k sets it
+        self.assertEqual(whole_suite(), ([RUN_TWO], 0))
 
     def test_store_option_selects_only_the_contract_class(self):
         tests = list(each_test(Loader("leases").loadTestsFromName("ArgumentsTest")))

@@ -1,7 +1,9 @@
 """The exports of every release still exist, and accept the same calls."""
 
 import json
+import os
 import pickle
+import re
 import subprocess
 import sys
 import unittest
@@ -11,11 +13,12 @@ from pathlib import Path
 import leasekit
 import leases
 from tests.project.exports import describe
+from tests.support.commands import CommandTest
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
-from tests.support.releases import extract_release
+from tests.support.releases import LATEST_RELEASE, extract_release
 
-RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d"
+RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d", LATEST_RELEASE
 POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
 KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
 
@@ -23,6 +26,12 @@ KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
 def exports(root):
     command = [sys.executable, ROOT / "tests/project/exports.py", root]
     return json.loads(subprocess.check_output(command, timeout=TIMEOUT_SECONDS))
+
+
+def listed_options(help_text):
+    """Return the short and long options that start the entries of a subcommand's help."""
+    entries = re.findall(r"(?m)^  (-.*?)(?:  |$)", help_text)
+    return set(re.findall(r"(?<!\S)--?\w[\w-]*", " ".join(entries)))
 
 
 def incompatibilities(old, new):
@@ -48,7 +57,7 @@ def incompatibilities(old, new):
 
 
 class ReleasedExportsTest(unittest.TestCase):
-    """Modules that need psycopg are compared only if it is installed, as in `.ci/servers`."""
+    """Modules that need psycopg are compared only if it is installed, as in `.ci/run postgres`."""
 
     maxDiff = None
 
@@ -78,6 +87,19 @@ class ReleasedExportsTest(unittest.TestCase):
                     found = incompatibilities(parameters, current[name] or [])
                     problems += [f"{revision} {name}: {problem}" for problem in found]
         self.assertEqual(problems, [])
+        self.assertLessEqual({"leasekit.sql:fence", "leasekit.sql.coroutines:fence"}, set(old))
+
+
+@unittest.skipUnless(os.name == "posix", "some subcommands require POSIX")
+class ReleasedOptionsTest(CommandTest):
+    def test_every_subcommand_keeps_its_options(self):
+        page = (extract_release(LATEST_RELEASE) / "docs/reference/cli.md").read_text("utf-8")
+        helps = re.findall(r"(?s)### `leases (\w+)`\n\n```text\n(.*?)```", page)
+        self.assertEqual(len(helps), 17)
+        for subcommand, old_help in helps:
+            _, new_help, _ = self.run_in_process(subcommand, "--help")
+            self.assertIn("--help", listed_options(old_help))
+            self.assertLessEqual(listed_options(old_help), listed_options(new_help), subcommand)
 
 
 class PublicApiTest(QueueTestCase):

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from leases import FencedSink, Lease, LeaseTable, reconcile
-from tests.project.documentation import ExampleTest, code_blocks
+from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
 from tests.support.core import PROJECT_ROOT, DatabaseTest
-from tests.support.releases import extract_release
+from tests.support.releases import LATEST_RELEASE, extract_release
 from tests.support.spawned import TIMEOUT_SECONDS
 
 RELEASES = ("7e46e8c", "9fd2f36")
@@ -146,7 +146,7 @@ class MixedReleasesTest(DatabaseTest):
 
     def test_workers_of_all_releases_do_each_job_once(self) -> None:
         libraries = [
-            *(extract_release(revision) for revision in RELEASES),
+            *(extract_release(revision) for revision in (*RELEASES, LATEST_RELEASE)),
             PROJECT_ROOT,
             PROJECT_ROOT,
         ]
@@ -154,7 +154,8 @@ class MixedReleasesTest(DatabaseTest):
             self.connect().execute("CREATE TABLE done (name PRIMARY KEY, owner)")
         with ExitStack() as stack:
             workers = [
-                self.start(library, owner) for library, owner in zip(libraries, "ABCD", strict=True)
+                self.start(library, owner)
+                for library, owner in zip(libraries, "ABCDE", strict=True)
             ]
             for worker in workers:
                 stack.enter_context(worker)
@@ -241,3 +242,13 @@ class ReleasedManualTest(ExampleTest):
             self.check_program(queue)
             for name in "report.md", "report/sunday.md", "report/friday.md":
                 self.assertTrue((self.folder / name).read_text().startswith("All is well"), name)
+
+    @requires_leasekit_sql
+    def test_python_examples_of_the_latest_release(self):
+        root = extract_release(LATEST_RELEASE)
+        for page in "README.md", "docs/guides/python.md", "docs/guides/queue.md":
+            self.setUp()
+            self.check_program("".join(code_blocks(page, "python", root)))
+            if page == "README.md":  # its last example uses leasekit.sql
+                self.db = self.folder / "shop.db"
+                self.assertEqual(self.query("SELECT * FROM payment"), [("A-1", 100)])

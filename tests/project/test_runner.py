@@ -10,8 +10,11 @@ import weakref
 from typing import Any
 from unittest import mock
 
+from tests.support import runner
+from tests.support.core import ScriptTest
 from tests.support.platforms import NEED_SYMLINKS, POSIX_ONLY, resolve
 from tests.support.runner import run_in_worker
+from tests.support.slow import slow
 
 
 def run(method: Any, **attributes: Any) -> unittest.TestResult:
@@ -70,6 +73,40 @@ class RunnerTest(unittest.TestCase):
             weakref.finalize(set(), test.fail, "left open")
 
         self.assert_failed(run(method), "left open")
+
+
+class SummaryTest(ScriptTest):
+    def ending(self, *arguments):
+        """Run the command on a suite with three skips and a slow test; return the last lines."""
+
+        class Sample(unittest.TestCase):
+            def test_a(self):
+                self.skipTest("it requires Windows")
+
+            def test_b(self):
+                self.skipTest("it requires Windows")
+
+            def test_c(self):
+                self.skipTest("it requires gevent")
+
+            @slow
+            def test_d(self):
+                pass
+
+        with (
+            mock.patch.object(unittest.TestLoader, "loadTestsFromModule") as load,
+            mock.patch.object(runner, "discover", return_value=[]),
+            mock.patch.object(runner, "skip_unsupported"),
+            mock.patch.object(runner.ParallelSuite, "run", unittest.TestSuite.run),
+        ):
+            load.return_value = unittest.TestLoader().loadTestsFromTestCase(Sample)
+            _, _, stderr = self.run_script(*arguments)
+        return stderr.partition("OK (skipped=3)\n")[2].splitlines()
+
+    def test_report_ends_with_the_skipped_and_the_omitted_tests(self):
+        skipped = "Skipped: requires Windows (2); requires gevent (1)"
+        self.assertEqual(self.ending(), [skipped, "--all runs 1 more tests, which are slower."])
+        self.assertEqual(self.ending("--all"), [skipped])
 
 
 class SkipListTest(unittest.TestCase):

@@ -18,6 +18,7 @@ from leasekit import Done, Taken, hold
 from leasekit.backends.sqlite import render_sql
 from leasekit.jobs.sql import LOCK_NEXT_JOBS
 from leasekit.lease.client import acquire
+from leasekit.output.publish import StagedFile
 from leasekit.queue.api import add, cancel, retry
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.store import JobStore
@@ -555,6 +556,26 @@ class CancelTest(QueueTestCase):
 
         self.work(handler, output=self.folder / "{name}.md")
         self.assertEqual((observed, [*elsewhere.iterdir()]), ([True, False], []))
+
+    def test_job_cancelled_while_staging_behind_a_symlink_does_not_start(self):
+        add("a")
+        elsewhere = self.folder / "elsewhere"
+        elsewhere.mkdir()
+        (self.folder / "a.md").symlink_to(elsewhere / "real.md")
+
+        def stage_then_cancel(*arguments, stage=StagedFile.stage, **options):
+            stage(*arguments, **options)
+            cancel("a")  # it cannot find this staging directory yet
+
+        handler = mock.Mock()
+        with mock.patch.object(StagedFile, "stage", stage_then_cancel):
+            self.work(handler, output=self.folder / "{name}.md")
+        handler.assert_not_called()
+        self.assertEqual((self.jobs(), [*elsewhere.iterdir()]), ([("a", "cancelled", 0)], []))
+
+    def test_cancel_of_a_completed_hold_raises_done(self):
+        run_empty_block(hold("a", once=True))
+        self.assertRaises(Done, cancel, "a")
 
     def test_cancel_sets_the_lost_event(self):
         add("a")

@@ -111,6 +111,7 @@ NEED_SYMLINKS = """
     output.test_publish.OutputPathTest.test_all_paths_to_a_file_share_one_lease
     output.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
     queue.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
+    queue.test_worker.CancelTest.test_job_cancelled_while_staging_behind_a_symlink_does_not_start
     cli.test_status.ReadOnlyTest.test_wal_is_read_through_a_symlink
     core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink
 """
