@@ -3,7 +3,7 @@
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 bin="$work/venv/bin"
-BENCHMARK_PACKAGES=(diskcache 'filelock>=3.29' huey 'psycopg[binary]>=3.1' redis)
+unset PYTHONDONTWRITEBYTECODE # or each of the tests' processes would compile the project again
 
 heading() { printf '\n==== %s s: %s\n' "$SECONDS" "$*"; }
 
@@ -20,22 +20,23 @@ must_fail() {
 }
 
 apt_install() {
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" > /dev/null
+    apt-get update -qq &&
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" > /dev/null
 }
 
-pip_install() {
-    [ -x "$bin/pip" ] || python3 -m venv "$work/venv" || { apt_install python3-venv; python3 -m venv "$work/venv"; }
-    "$bin/pip" install --quiet --disable-pip-version-check "$@"
+pip_install() { "$bin/python" -m pip install --quiet --disable-pip-version-check "$@"; }
+
+# Create the virtual environment in $bin, with the group `dev` of pyproject.toml.
+install_dev() {
+    [ ! -x "$bin/pip" ] || return 0
+    python3 -m venv "$work/venv" || { apt_install python3-venv; python3 -m venv "$work/venv"; }
+    pip_install 'pip>=25.1' # for --group
+    pip_install --group dev
 }
 
-install_servers() {
-    local missing=()
-    has etcd && has etcdctl || missing+=(etcd-server etcd-client)
-    has redis-server || missing+=(redis-server)
-    has initdb || ls /usr/lib/postgresql/*/bin/initdb &> /dev/null || missing+=(postgresql)
-    [ ${#missing[@]} -eq 0 ] || apt_install "${missing[@]}"
-}
+install_postgres() { has initdb || ls /usr/lib/postgresql/*/bin/initdb &> /dev/null || apt_install postgresql; }
+
+install_etcd() { { has etcd && has etcdctl; } || apt_install etcd-server etcd-client; }
 
 # Print a Python's version, such as 3.11 or 3.14t; print nothing if it is missing or lacks sqlite3.
 version_of() {
