@@ -12,6 +12,7 @@ from leasekit import Taken, hold
 from leases import FencedSink, LeaseLost, LeaseTable
 from tests.support.core import DatabaseTest, run_with_mounts
 from tests.support.holds import HoldTestCase, clock_ahead, write_output
+from tests.support.slow import slow
 
 FILE_MOUNT_ERROR = "mounted as a single file.*; mount its directory instead .*leases.db"
 # One container mounts only the database file, and another mounts its directory.
@@ -39,6 +40,7 @@ for owner in sys.argv[1:]:
 class MountTest(DatabaseTest):
     """If only the database file is mounted, each container gets its own WAL, which is unsafe."""
 
+    @slow
     def test_file_mount_is_refused_and_directory_mount_is_shared(self):
         with LeaseTable(self.path) as table:
             table.claim("other", "A", now=0, ttl=1)

@@ -29,6 +29,7 @@ from leasekit.lease.client import LeaseClient
 from leasekit.queue.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
+from tests.support.slow import slow
 
 UNAVAILABLE = ServerBusy("the database system is starting up")
 LOCKED = sqlite3.OperationalError("database is locked")
@@ -152,6 +153,7 @@ class RetryTest(HoldTestCase):
             self.assertRaises(Taken, run_empty_block, hold("job", wait=0.625))
         self.assertEqual(self.time.now, 0.625)
 
+    @slow
     def test_each_caller_waits_for_its_documented_timeout(self):
         add("job")
         failing = mock.Mock(side_effect=UNAVAILABLE)
@@ -228,6 +230,7 @@ class RetryTest(HoldTestCase):
             manager = hold("job", once=True, ttl=90)
             self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, manager), 90)
 
+    @slow
     def test_only_patience_keeps_a_cancelled_hold_waiting(self):
         for patience in 0, 120:
             manager = hold(f"job {patience}", once=True, ttl=1)

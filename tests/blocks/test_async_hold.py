@@ -9,6 +9,7 @@ from contextlib import closing
 from leasekit.coroutines import HOLD_THREADS, Done, Taken, hold
 from leases import FencedSink, LeaseLost
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, write_output
+from tests.support.slow import slow
 
 HOLD_UNTIL_INTERRUPTED = """
 import asyncio, signal
@@ -60,6 +61,7 @@ class AsyncHoldTest(HoldTestCase):
         asyncio.run(main())
         self.assert_released("job")
 
+    @slow
     def test_more_waiters_than_threads_do_not_deadlock(self):
         epochs = []
 
@@ -101,6 +103,7 @@ class AsyncHoldTest(HoldTestCase):
         self.assertRaises(ValueError, asyncio.run, main())
 
 
+@slow
 class EventLoopTest(HoldTestCase):
     """Blocking and task cancellation."""
 

@@ -24,6 +24,7 @@ from tests.support.holds import (
     run_empty_block,
     write_output,
 )
+from tests.support.slow import slow
 
 EXAMPLE_PROGRAM = """
 from leasekit import Done, Taken, hold           # export LEASES_DB=$PWD/jobs.db
@@ -37,6 +38,7 @@ except (Taken, Done) as refused:
 
 
 class AcquisitionTest(HoldTestCase):
+    @slow
     def test_example_program_runs_only_once(self):
         for expected in ("", "'report/2026-12-02' is already done\n"):
             process = subprocess.run(
@@ -70,6 +72,7 @@ class AcquisitionTest(HoldTestCase):
         self.assertEqual(self.file.read_text(), "monday")
         self.assert_released("monday", "tuesday", self.file_resource)
 
+    @slow
     def test_waiter_acquires_the_lease_after_its_release(self):
         with ThreadPoolExecutor() as pool, hold("job") as first:
             waiter = pool.submit(run_empty_block, hold("job", wait=TIMEOUT_SECONDS))
@@ -87,6 +90,7 @@ class AcquisitionTest(HoldTestCase):
             leases.claim("job", "A", now=0, ttl=2**63 - 1)
         self.assertRaisesRegex(Taken, "until 9999-12-31", run_empty_block, hold("job"))
 
+    @slow
     def test_wait_raises_taken_on_timeout(self):
         with hold("job"):
             self.assertRaises(Taken, run_empty_block, hold("job", wait=0.1))

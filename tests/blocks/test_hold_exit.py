@@ -26,6 +26,7 @@ from tests.support.holds import (
     write_output,
 )
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 
 def error_in_forked_child(call):
@@ -127,6 +128,7 @@ class CompletionTest(HoldTestCase):
         self.assertEqual(self.file.read_text(), "new")
         self.assert_released("run")
 
+    @slow
     def test_transient_database_error_on_exit_is_retried(self):
         for cls, method in ((LeaseTable, "get"), (FencedSink, "write"), (intents, "complete_hold")):
             with self.subTest(method), ExitStack() as stack:
@@ -171,6 +173,7 @@ class CompletionTest(HoldTestCase):
         directory_sync = [] if os.name == "nt" else ["folder"]  # Windows cannot sync a directory
         self.assertEqual(steps, ["file", "replace", *directory_sync, "done"])
 
+    @slow
     def test_renewal_after_completion_reports_no_loss(self):
         with (manager := hold("run", output=self.file, once=True, ttl=SHORT_TTL_SECONDS)) as held:
             write_output(held, "new")

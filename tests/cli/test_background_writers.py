@@ -7,6 +7,7 @@ import sys
 import unittest
 
 from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest, Terminal, patched_leases
+from tests.support.slow import slow
 
 SHORT_WRITER_WAIT = patched_leases("child.WRITER_WAIT_SECONDS = 0.2")
 LONG_WRITER_WAIT = patched_leases("child.WRITER_WAIT_SECONDS = 1000")
@@ -25,6 +26,7 @@ def background(before_exit, after_exit, launcher=""):
     return "--", "sh", "-c", parent, script
 
 
+@slow
 @unittest.skipUnless(sys.platform == "linux", "it requires /proc")
 class BackgroundWriterTest(CommandTest):
     def setUp(self):

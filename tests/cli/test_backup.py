@@ -8,6 +8,7 @@ from contextlib import closing
 
 from leases import LeaseTable
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
+from tests.support.slow import slow
 
 
 class BackupTest(CommandTest):
@@ -16,6 +17,7 @@ class BackupTest(CommandTest):
         self.run_in_process("run", "a", "--once", "true")
         self.copy = self.folder / "copy.db"
 
+    @slow
     def test_backup_of_an_open_database_is_complete(self) -> None:
         self.db.chmod(0o640)
         with LeaseTable(self.db) as table:
@@ -50,6 +52,7 @@ class BackupTest(CommandTest):
         self.assertEqual(self.query("SELECT * FROM lease"), rows)
         self.assertEqual((self.folder / "report.md").read_text(), "All is well.")
 
+    @slow
     def test_stale_backup_does_not_replace_a_newer_one(self) -> None:
         pause_after_copy = """
 from leasekit.cli import backup

@@ -11,11 +11,13 @@ from unittest import mock
 from leasekit.cli import backup, integrity
 from leases import LARGEST, FencedSink, LeaseTable, take_over
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
+from tests.support.slow import slow
 
 OK = (0, "ok: no damage found\n", "")
 
 
 class HealthyTest(DatabaseTestCase):
+    @slow
     def test_passes_after_each_subcommand_and_changes_no_file(self):
         (self.folder / "plan").write_text("text")
         for command in (
@@ -149,6 +151,7 @@ class DamageTest(DatabaseTestCase):
         self.run_in_process("reconcile")
         self.assertEqual(self.run_in_process("check"), OK)
 
+    @slow
     def test_lost_attempt_is_repaired_by_reconcile(self):
         self.run_in_process("add", "job")
         self.run_in_process("work", "--attempts", "1", "false")
@@ -159,6 +162,7 @@ class DamageTest(DatabaseTestCase):
             self.run_in_process("reconcile")
             self.assertEqual(self.run_in_process("check"), OK)
 
+    @slow
     def test_output_is_bounded_and_escaped(self):
         self.populate(200)
         self.run_in_process("run", "\x1b[2J\n\u00e9" + "x" * 5000, "true")
@@ -205,8 +209,10 @@ class DamageTest(DatabaseTestCase):
         self.assertEqual(self.run_in_process("check"), OK)
         self.assertEqual(self.query("SELECT epoch FROM lease WHERE owner='worker'"), [(1001,)] * 3)
 
+    @slow
     def test_printed_steps_work_with_a_backup(self):
         self.recover(omit="salvage")
 
+    @slow
     def test_printed_steps_work_without_a_backup(self):
         self.recover(omit="BACKUP")

@@ -9,6 +9,7 @@ import sys
 from leasekit.__main__ import SUBCOMMANDS
 from leases import LeaseTable, __version__
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
+from tests.support.slow import slow
 
 INTERRUPT_RECONCILE = """
 import leases, signal
@@ -74,6 +75,7 @@ class ArgumentsTest(CommandTest):
         self.assertEqual(self.run_in_process("--version"), (0, f"leases {__version__}\n", ""))
         self.assertRegex(__version__, r"\A\d+\.\d+\.\d+\Z")
 
+    @slow
     def test_broken_stdout_pipe_exits_silently(self) -> None:
         self.environment.pop("PYTHONUNBUFFERED", None)
         for argv in ("--help",), ("run", "--help"):
@@ -127,6 +129,7 @@ class MessageTest(CommandTest):
         self.assertEqual(status, 127)
         self.assertIn(ascii("отчёт"), stderr)
 
+    @slow
     def test_broken_stderr_pipe_does_not_change_the_exit_status(self) -> None:
         read_fd, write_fd = os.pipe()
         os.close(read_fd)
@@ -172,6 +175,7 @@ class MessageTest(CommandTest):
         self.assertEqual((status, stderr.count("\n")), (125, 1))
         self.assertIn(str(self.db), stderr)
 
+    @slow
     def test_run_and_edit_report_that_they_require_posix(self) -> None:
         patch = "from types import SimpleNamespace; execution.os = SimpleNamespace(name='nt')"
         program = patched_leases(patch)
@@ -181,6 +185,7 @@ class MessageTest(CommandTest):
         stderr = self.leases("edit", "a", "true", program=program)[2]
         self.assertEqual(stderr, "leases: edit requires a POSIX system\n")
 
+    @slow
     def test_run_works_with_closed_standard_streams(self) -> None:
         for redirection in "<&-", ">&-", "2>&-":
             program = "sh", "-c", f'exec "$0" -m leasekit "$@" {redirection}', sys.executable

@@ -12,6 +12,7 @@ from leasekit.cli.durations import parse_duration
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest
 from tests.support.holds import run_empty_block, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 HOUR = timedelta(hours=1)
 INSTANT = timedelta(milliseconds=10)
@@ -35,6 +36,7 @@ class CommandLineDurationTest(CommandTest):
         for text in *invalid, "1M", "1 month", "1h30", "1:30", "1,5h", "1 5s":
             self.assertRaises(ArgumentTypeError, parse_duration, text)
 
+    @slow
     @unittest.skipUnless(os.name == "posix", "`leases run` requires POSIX")
     def test_wait_accepts_forever(self):
         with hold("a", db=self.db):

@@ -8,6 +8,7 @@ from unittest import mock
 
 from tests.cli.edits import OLD, EditCommandTestCase, quoted_paths
 from tests.support.commands import TIMEOUT_SECONDS
+from tests.support.slow import slow
 
 if os.name == "posix":
     from fcntl import LOCK_SH, flock
@@ -45,6 +46,7 @@ class EditCommandTest(EditCommandTestCase):
         self.edit("--", "true")
         self.assertEqual(self.file_names(), {"plan.md"})
 
+    @slow
     def test_second_identical_increment_exits_76_and_can_be_repeated(self) -> None:
         self.file.write_text("0\n")
         increment = 'echo $(($(cat "$LEASE_INPUT") + 1)) > "$LEASE_OUTPUT"'
@@ -68,6 +70,7 @@ class EditCommandTest(EditCommandTestCase):
         self.assertEqual((status, self.file.read_text()), (3, OLD))
         self.assertEqual(quoted_paths(stderr)[0].read_text(), "a\n")
 
+    @slow
     def test_editor_can_still_save_after_leases_is_killed(self) -> None:
         read_fd, write_fd = os.pipe()  # the editor blocks until the pipe is closed
         process = self.start("edit", "plan.md", "--", "sh", "-c", EDITOR, stdin=read_fd)

@@ -21,6 +21,7 @@ from leasekit.cli.exits import CommandError
 from leasekit.files import copies, swap
 from tests.cli.edits import OLD, EditCommandTestCase, quoted_paths
 from tests.support.commands import LIMIT_AFTER_START, TIMEOUT_SECONDS, patched_leases
+from tests.support.slow import slow
 
 
 @unittest.skipUnless(shutil.which("git"), "merging requires git")
@@ -358,6 +359,7 @@ class MergeResultTest(EditCommandTestCase):
         self.environment.update(GIT_CONFIG_COUNT="1", GIT_CONFIG_PARAMETERS="invalid")
         self.assert_default_merge()
 
+    @slow
     def test_working_directory_may_be_deleted(self) -> None:
         self.edit("--begin", "mine.md")
         copy = self.folder / "mine.md"
@@ -415,11 +417,13 @@ class MergeProcessTest(EditCommandTestCase):
                 self.assertIn("cannot be merged by git", stderr)
                 self.assert_nothing_changed()
 
+    @slow
     def test_limit_terminates_git(self):
         self.install_git(self.HANG)
         program = patched_leases(LIMIT_AFTER_START)
         self.assert_stopped(self.start(*self.END, "--limit", "0.1", program=program), 124)
 
+    @slow
     def test_cancel_terminates_git(self):
         self.install_git(self.HANG)
         process = self.start(*self.END, "--db", "jobs.db", "--ttl", "3")
@@ -427,6 +431,7 @@ class MergeProcessTest(EditCommandTestCase):
         self.assertEqual(self.run_in_process("cancel", "--db", "jobs.db", "plan.md")[0], 0)
         self.assertIn("cancelled", self.assert_stopped(process, 76))
 
+    @slow
     def test_signals_are_forwarded_to_git(self):
         for signum in signal.SIGINT, signal.SIGTERM, signal.SIGUSR1:
             self.install_git(self.HANG)
@@ -435,6 +440,7 @@ class MergeProcessTest(EditCommandTestCase):
             process.send_signal(signum)
             self.assert_stopped(process, -signum if signum == signal.SIGINT else 128 + signum)
 
+    @slow
     def test_sigterm_prevents_publishing_even_if_git_succeeds(self):
         self.install_git("trap 'exit 0' TERM; echo $$ > {pid_file}; while :; do sleep 0.1; done")
         process = self.start(*self.END)

@@ -8,6 +8,7 @@ import sys
 
 from leasekit.backends.urls import DB_VARIABLE
 from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest, patched_leases
+from tests.support.slow import slow
 
 EFFECT = shlex.join([*LEASES, "effect"])
 SEND = "sh -c 'echo $LEASE_KEY >> calls; echo receipt'"
@@ -29,6 +30,7 @@ class EffectCommandTestCase(CommandTest):
         return json.loads(self.run_in_process("status", "--json", "--done")[1])["jobs"]
 
 
+@slow
 class EffectCommandTest(EffectCommandTestCase):
     def test_output_is_replayed_byte_for_byte(self):
         content = bytes(range(256)) * 500 + "é\r\n".encode()  # more than a pipe holds
@@ -159,6 +161,7 @@ __main__.main(["effect", "mail", "echo", "ran"])"""
         self.assertFalse((self.folder / "typo.db").exists())
 
 
+@slow
 class UnknownJobTest(EffectCommandTestCase):
     def test_work_exits_77_only_if_it_made_a_job_unknown(self):
         self.run_in_process("add", "job", "broken")

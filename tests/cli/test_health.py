@@ -9,6 +9,7 @@ from importlib.util import find_spec
 from leasekit import add, cancel, hold, resolve, status
 from tests.events.support import HistoryTestCase, fail, succeed
 from tests.support.commands import CommandTest
+from tests.support.slow import slow
 
 QUEUE_NAMES = 'a"b', "a\\b", "a\nb", "a\\nb", "é\x1b[2J", "{x},y=1"
 
@@ -165,6 +166,7 @@ class PrometheusTest(HealthTestCase):
 
 
 class EncodingTest(CommandTest):
+    @slow
     def test_metrics_are_utf8_with_unix_line_ends_in_any_locale(self):
         add("a", queue="é", db=self.db)
         self.environment["PYTHONIOENCODING"] = "latin-1"

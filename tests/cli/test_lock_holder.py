@@ -19,6 +19,7 @@ from leasekit.backends.lock_holder import (
 )
 from tests.cli.processes import wait_until_stopped, write_lock
 from tests.support.commands import CommandTest
+from tests.support.slow import slow
 
 # Stops while it holds four write locks: three kinds of SQLite's own, and that of a LeaseTable.
 STOP_WITH_LOCKS: Final = """
@@ -42,6 +43,7 @@ with LeaseTable("jobs.db") as table, table.together():
 
 @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
 class LockHolderTest(CommandTest):
+    @slow
     def test_stopped_lock_holder_is_identified(self) -> None:
         invalid_utf8 = "\udcff"
         process = self.start(invalid_utf8, program=(sys.executable, "-c", STOP_WITH_LOCKS))

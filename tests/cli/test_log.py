@@ -14,6 +14,7 @@ from leasekit.events.model import format_seconds
 from leasekit.events.reader import HistoryReader
 from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest
 from tests.support.holds import clock_ahead, run_empty_block
+from tests.support.slow import slow
 
 HOSTILE = "a\x1b[2J\n\x7f\x9b\u202eb"
 
@@ -118,6 +119,7 @@ class LogTest(LogTestCase):
         self.assertEqual((status, "history" in stderr), (0, True))
 
 
+@slow
 @unittest.skipUnless(os.name == "posix", "`leases run` and `leases work` require POSIX")
 class CommandEventsTest(LogTestCase):
     def test_run_records_how_its_command_ended(self):

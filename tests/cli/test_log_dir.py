@@ -5,8 +5,10 @@ import unittest
 
 from leasekit import add, history, status
 from tests.support.commands import LIMIT_AFTER_START, CommandTest, patched_leases
+from tests.support.slow import slow
 
 
+@slow
 @unittest.skipUnless(os.name == "posix", "`leases work` requires POSIX")
 class LogDirTest(CommandTest):
     def work(self, script, *options, **process_options):

@@ -14,6 +14,7 @@ from leasekit import add, work
 from leasekit.cli.execution import supervise_command
 from tests.cli.test_work import QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
+from tests.support.slow import slow
 
 MIB: Final = 1024 * 1024
 PAYLOAD: Final = {"text": "Grüße, 世界 🙂", "list": [1, 2.5, True, None], "quote": "'\"%s\\\0"}
@@ -82,6 +83,7 @@ class AddTest(JobTestCase):
     def test_standard_input_cannot_provide_both_the_payload_and_the_names(self) -> None:
         self.assertEqual(self.run_in_process("add", "--payload", "@-", stdin_text="1\n")[0], 2)
 
+    @slow
     def test_payload_is_limited_to_one_mib_of_compact_utf8(self) -> None:
         largest = "é" * (MIB // 2 - 1)
         path = self.folder / "payload.json"
@@ -175,6 +177,7 @@ class ResultTest(JobTestCase):
         for name, status in ("missing", 2), ("unstorable", 65), ("failed", 123), ("cancelled", 123):
             self.assertIn(name, self.assert_fails(status, "result", name, "--wait", "forever"))
 
+    @slow
     def test_wait_returns_when_the_job_is_done(self) -> None:
         add("a", db=self.address)
         process = self.start("result", "a", "--wait", "1h", program=patched_leases(REPORT_WAITING))
@@ -242,6 +245,7 @@ class CommandFilesTest(JobTestCase):
             self.assertEqual(self.work(script), (0, "", ""))
             self.assertEqual(self.assert_succeeds("result", f"job{number}"), "null\n")
 
+    @slow
     def test_unusable_result_is_reported_and_the_job_still_succeeds(self) -> None:
         (self.folder / "large").write_text(json.dumps("x" * MIB))
         (self.folder / "padded").write_text(" " * (8 * MIB + 1) + "1")

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, patched_leases
+from tests.support.slow import slow
 
 PRINT_ARGV: Final = (sys.executable, "-c", "import json, sys; print(json.dumps(sys.argv[1:]))")
 SPECIAL_NAMES: Final = 'it\'s "odd"\n$(id) {name} ', "-rf", "--once", "отчёт 报告"
@@ -27,6 +28,7 @@ StagedFile.replace = replace_then_cancel"""
 
 
 class LateLossTest(CommandTest):
+    @slow
     def test_loss_between_publishing_and_completion_reports_the_published_file(self):
         program = patched_leases(CANCEL_AFTER_RENAME)
         command = "sh", "-c", 'echo new > "$LEASE_OUTPUT"'
@@ -55,6 +57,7 @@ class InvocationTest(CommandTest):
             self.assertNotEqual(path.parent, (self.folder / report).parent)
             self.assertEqual((self.folder / report).read_text(), f"a b {epoch}\n")
 
+    @slow
     def test_arguments_are_passed_verbatim(self) -> None:
         for name in SPECIAL_NAMES:
             status, stdout, stderr = self.run_in_process(
@@ -171,6 +174,7 @@ class OutcomeTest(CommandTest):
         self.assertEqual(self.run_in_process("reconcile", "-q"), (0, "", ""))
 
 
+@slow
 class ContentionTest(CommandTest):
     """Two processes compete for one name or output file."""
 

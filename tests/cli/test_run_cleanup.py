@@ -12,6 +12,7 @@ from tests.support.commands import (
     TIMEOUT_SECONDS,
     patched_leases,
 )
+from tests.support.slow import slow
 
 UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
 SHORT_GRACE: Final = patched_leases("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
@@ -30,6 +31,7 @@ def deny(pid, signum):
 os.kill = os.killpg = deny"""
 
 
+@slow
 class CleanupTest(ScriptTestCase):
     def test_background_processes_are_terminated(self) -> None:
         trap = """trap 'echo ended > report.md; exit' TERM"""

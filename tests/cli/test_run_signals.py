@@ -16,6 +16,7 @@ from tests.support.commands import (
     TIMEOUT_SECONDS,
     patched_leases,
 )
+from tests.support.slow import slow
 
 # On a signal, prints its name and exits with status 7.
 REPORT_SIGNAL: Final = """
@@ -25,6 +26,7 @@ MACOS: Final = patched_leases("sys.platform = 'darwin'")
 
 
 class SignalTest(ScriptTestCase):
+    @slow
     def test_signals_are_forwarded(self) -> None:
         for name in "TERM", "HUP", "USR1":
             process = self.start_script(REPORT_SIGNAL)
@@ -32,6 +34,7 @@ class SignalTest(ScriptTestCase):
             self.assertEqual(process.communicate(timeout=TIMEOUT_SECONDS)[0], f"{name}\n")
             self.assertEqual(process.returncode, 7)
 
+    @slow
     def test_sigint_that_kills_the_command_also_kills_leases(self) -> None:
         process = self.start_script("echo > begun; exec sleep 60")
         process.send_signal(signal.SIGINT)
@@ -39,6 +42,7 @@ class SignalTest(ScriptTestCase):
         self.assertEqual(process.returncode, -signal.SIGINT)
         self.assertEqual(self.leases("run", "a", "true"), (0, "", ""))
 
+    @slow
     def test_signal_interrupts_the_wait_for_a_lease(self) -> None:
         self.start_script(REPORT_SIGNAL)
         for signum in signal.SIGTERM, signal.SIGINT:
@@ -48,6 +52,7 @@ class SignalTest(ScriptTestCase):
             self.assertEqual(waiter.communicate(timeout=TIMEOUT_SECONDS), ("", ""))
             self.assertEqual(waiter.returncode, -signum)
 
+    @slow
     def test_signal_ignored_at_startup_stays_ignored(self) -> None:
         command = "trap '' HUP; exec \"$@\""
         shell = ("sh", "-c", command, "sh", *LEASES)
@@ -59,6 +64,7 @@ class SignalTest(ScriptTestCase):
         (self.folder / "go").write_text("\n")
         self.assertEqual(process.wait(TIMEOUT_SECONDS), 0)
 
+    @slow
     @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
     def test_command_inherits_the_original_signal_mask(self) -> None:
         before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
@@ -110,6 +116,7 @@ os.execv(sys.executable, [sys.executable, "-m", "leasekit", *sys.argv[1:]])"""
             self.assertEqual((signals.poll(), signals.shutdown_signal()), (0, 0))
             signals.sleep(0.01)  # would raise Interrupted
 
+    @slow
     def test_signals_are_forwarded_on_macos(self) -> None:
         process = self.start_script(REPORT_SIGNAL, program=MACOS)
         process.send_signal(signal.SIGTERM)

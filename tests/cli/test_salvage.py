@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
+from tests.support.slow import slow
 
 
 class SalvageTest(DatabaseTestCase):
@@ -60,6 +61,7 @@ class SalvageTest(DatabaseTestCase):
         self.assertIn("3 invalid rows", self.salvage())
         self.assertEqual(self.query("SELECT resource FROM lease"), [("name0003",)])
 
+    @slow
     def test_read_error_is_not_taken_for_lost_rows(self):
         self.damage_middle_page()
         for statement_part in 'FROM "sink" NOT INDEXED', "ORDER BY resource DESC":

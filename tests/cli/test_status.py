@@ -20,6 +20,7 @@ from leasekit.queue.status import STATES
 from tests.support.commands import CommandTest
 from tests.support.holds import write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 NOBODY_UID = 65534
 
@@ -262,6 +263,7 @@ class TableTest(CommandTest):
         self.assertIn("报告报告报告...告报告报告/2026", stdout)
         self.assertIn("\\x1b[2J", stdout)
 
+    @slow
     def test_unencodable_names_are_escaped(self) -> None:
         self.environment["PYTHONIOENCODING"] = "ascii"
         self.run_in_process("add", "报")

@@ -6,6 +6,7 @@ import os
 
 from tests.cli.test_work import QueueCommandTestCase
 from tests.support.commands import LEASES
+from tests.support.slow import slow
 
 RUN = "run", "a", "--output", "out/a", "--stdout", "--"
 WORK = "work", "--output", "out/{name}", "--stdout", "--attempts", "1"
@@ -47,6 +48,7 @@ class StdoutTest(QueueCommandTestCase):
             self.assertEqual(self.run_in_process(*RUN, *command)[:2], (expected, ""))
             self.assertEqual(self.files(), {"a": b"old"})
 
+    @slow
     def test_output_of_a_background_process_is_included(self) -> None:
         self.run_in_process(*RUN, "sh", "-c", "echo first; (sleep 0.1; echo second) &")
         self.assertEqual(self.files(), {"a": b"first\nsecond\n"})
@@ -64,6 +66,7 @@ class StdoutTest(QueueCommandTestCase):
         self.assertEqual(self.run_in_process(*WORK, "-j3", "sh", "-c", script)[:2], (123, ""))
         self.assertEqual(self.files(), {"a": b"a\n", "c": b"c\n"})
 
+    @slow
     def test_worker_needs_no_standard_streams_of_its_own(self) -> None:
         self.run_in_process("add", "a")
         program = "sh", "-c", 'exec "$@" <&- >&-', "sh", *LEASES

@@ -11,6 +11,7 @@ from unittest import mock
 from leasekit import add, hold
 from tests.cli.processes import wait_until_stopped, write_lock
 from tests.support.commands import LEASES, CommandTest, Process, patched_leases, terminate_process
+from tests.support.slow import slow
 
 # The renewal thread creates a marker file in each transaction, and pauses there.
 SLOW_TRANSACTIONS: Final = """
@@ -43,6 +44,7 @@ def wait_for_exit(signals):
 child.Signals.poll = wait_for_exit"""
 
 
+@slow
 class SuspensionTest(CommandTest):
     def start_as_shell_job(
         self, *argv: str, program: tuple[str, ...] = LEASES, stdout: int | None = None

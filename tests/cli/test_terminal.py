@@ -12,6 +12,7 @@ from typing import Final
 
 from tests.project.documentation import ExampleTest, code_blocks
 from tests.support.commands import LIMIT_AFTER_START, PATCHED_MAIN, CommandTest, Terminal
+from tests.support.slow import slow
 
 RUN: Final = f"{sys.executable} -m leasekit run"
 # Counts SIGINTs, and waits long enough to notice a duplicate.
@@ -35,6 +36,7 @@ def send_after_delay(process, signum, send=child.Child.send_signal):
 child.Child.send_signal = send_after_delay"""
 
 
+@slow
 class TerminalTest(CommandTest):
     def setUp(self) -> None:
         super().setUp()
@@ -121,6 +123,7 @@ class TerminalTest(CommandTest):
 class GuideDemonstrationTest(ExampleTest):
     """The stale-worker demonstration in docs/guides/files.md."""
 
+    @slow
     def test_resumed_stale_worker_does_not_publish(self) -> None:
         (example,) = code_blocks("docs/guides/files.md", "bash")
         suspend_first, run_second, resume_first, show_file = example.splitlines()

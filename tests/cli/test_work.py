@@ -10,6 +10,7 @@ from typing import Final
 from unittest import mock
 
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, Terminal
+from tests.support.slow import slow
 
 ADD: Final = f"{sys.executable} -m leasekit add"
 WORK: Final = f"{sys.executable} -m leasekit work"
@@ -103,6 +104,7 @@ class WorkTest(QueueCommandTestCase):
         self.assertEqual(self.run_in_process("work", "cat", stdin_text="a\nb\n"), (0, "", ""))
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
+    @slow
     def test_command_can_read_from_a_terminal(self) -> None:
         self.run_in_process("add", "a")
         terminal = Terminal(self)
@@ -133,6 +135,7 @@ class WorkTest(QueueCommandTestCase):
         message = f"leases: no jobs have been added to {str(self.db)!r}\n"
         self.assertEqual(self.run_in_process("work", "false"), (0, "", message))
 
+    @slow
     def test_failed_attempt_is_logged_with_its_retry_delay(self):
         self.run_in_process("add", "a")
         result = self.run_in_process("work", "sh", "-c", 'test "$LEASE_EPOCH" = 2')
@@ -153,6 +156,7 @@ class WorkTest(QueueCommandTestCase):
         self.assertEqual(self.run_in_process("retry", "a"), (0, "", ""))
         self.assertEqual(self.run_in_process("work", "true"), (0, "", ""))
 
+    @slow
     def test_command_that_interrupts_itself_does_not_block_the_queue(self):
         self.run_in_process("add", "a", "b")
         argv = "work", "--attempts", "1", "sh", "-c", '[ "$LEASE_NAME" = b ] || kill -INT $$'
@@ -179,6 +183,7 @@ class WorkTest(QueueCommandTestCase):
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
 
+@slow
 class SignalTest(QueueCommandTestCase):
     def test_shutdown_signal_requeues_the_job_without_counting_the_attempt(self) -> None:
         self.run_in_process("add", "a", "b")
@@ -221,6 +226,7 @@ class SignalTest(QueueCommandTestCase):
 
 
 class CancelTest(QueueCommandTestCase):
+    @slow
     def test_cancelled_run_frees_its_name_immediately(self) -> None:
         argv = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
         holder = self.start(*argv)
@@ -231,6 +237,7 @@ class CancelTest(QueueCommandTestCase):
         self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)
         self.assertEqual(self.run_in_process("cancel", "a")[0], 2)  # no longer held
 
+    @slow
     def test_cancelled_run_reports_the_cancellation(self) -> None:
         argv = "run", "a", "--ttl", "0.5", "--", "sh", "-c", "echo > begun; exec sleep 60"
         holder = self.start(*argv)
@@ -240,6 +247,7 @@ class CancelTest(QueueCommandTestCase):
         self.assertEqual(holder.communicate(timeout=TIMEOUT_SECONDS), ("", message))
         self.assertEqual(holder.returncode, 76)
 
+    @slow
     def test_command_of_a_cancelled_job_is_terminated(self) -> None:
         self.run_in_process("add", "a", "b")
         script = 'echo > begun; [ "$LEASE_NAME" = b ] || exec sleep 60; : > "$LEASE_OUTPUT"'

@@ -9,6 +9,7 @@ from typing import Final
 
 from tests.cli.workers import EXIT_ON_SIGTERM, SURVIVE_SIGTERM, WAIT, WorkerTestCase
 from tests.support.commands import PATCHED_MAIN, Terminal, patched_leases
+from tests.support.slow import slow
 
 # A job's --limit expires only once the file NAME.expire exists.
 LIMIT_ON_REQUEST: Final = """
@@ -35,6 +36,7 @@ os.posix_spawnp = report_then_spawn"""
 FAST_PROGRESS: Final = "from leasekit.cli import progress; progress.INTERVAL_SECONDS = 0"
 
 
+@slow
 class ConcurrencyTest(WorkerTestCase):
     def test_job_is_claimed_only_when_a_slot_is_free(self) -> None:
         self.add(*"abcde")
@@ -130,6 +132,7 @@ class ConcurrencyTest(WorkerTestCase):
         self.assertEqual(self.jobs(), [(name, "open", 0) for name in "abc"])
 
 
+@slow
 class ForeverTest(WorkerTestCase):
     def test_worker_waits_for_new_jobs_until_it_is_stopped(self) -> None:
         self.create("go")
@@ -148,6 +151,7 @@ class ForeverTest(WorkerTestCase):
         self.wait_for_commands("a")
 
 
+@slow
 class GraceTest(WorkerTestCase):
     def start_draining(self, grace: str, prefix: str = EXIT_ON_SIGTERM) -> None:
         """Send SIGTERM to a worker that runs jobs a and b, while c waits."""
@@ -223,6 +227,7 @@ class GraceTest(WorkerTestCase):
             self.assert_exits(worker, -signal.SIGTERM)
 
 
+@slow
 class TerminalTest(WorkerTestCase):
     def type_work(self, arguments: str) -> Terminal:
         """Start a worker in a terminal. `sh wait.sh` runs WAIT there."""

@@ -29,11 +29,13 @@ from tests.conformance.broken_stores import (
     patch_target,
 )
 from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 RESULTS = PROJECT_ROOT / "results.json"
 
 
+@slow
 class BrokenStoreTest(unittest.TestCase):
     """Each mutant fails a specific contract test and both model-based tests."""
 

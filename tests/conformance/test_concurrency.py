@@ -16,6 +16,7 @@ from leases import Lease, LeaseTable, SinkRow
 from run_experiment import to_json_types
 from tests.conformance.oracle import Oracle
 from tests.support.core import ContractTest, DatabaseTest, use_store_command
+from tests.support.slow import slow
 from tests.support.spawned import (
     CRASH_EXIT_STATUS,
     FAST_CONTEXT,
@@ -31,6 +32,7 @@ from tests.support.spawned import (
 class KilledTest(ContractTest):
     """A store stays consistent and usable after a worker is killed."""
 
+    @slow
     def test_killed_worker_keeps_acknowledged_writes_and_rolls_back_its_block(self) -> None:
         worker = SPAWN.Process(
             target=write_and_crash, args=(self.name or self.store.__name__, self.sink_location)
@@ -92,6 +94,7 @@ def receive_all(clients: Iterable[ProtocolClient]) -> list[Any]:
     return responses
 
 
+@slow
 class OverlapTest(ContractTest):
     """Additional requirements for `--process`: calls are atomic, durable and linearizable."""
 
@@ -175,6 +178,7 @@ class OverlapTest(ContractTest):
 
 
 class FreshFileTest(DatabaseTest):
+    @slow
     def test_eight_processes_can_create_the_same_database(self) -> None:
         arguments = [(str(self.folder), owner) for owner in "ABCDEFGH"]
         with FAST_CONTEXT.Pool(8, set_barrier, (FAST_CONTEXT.Barrier(8),)) as pool:

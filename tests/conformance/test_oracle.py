@@ -9,8 +9,10 @@ from tests.conformance.comparison import StoreHarness, evaluate, first_differenc
 from tests.conformance.sequences import enumerate_calls, random_program
 from tests.conformance.soak import supported_calls
 from tests.support.core import ContractTest
+from tests.support.slow import slow
 
 
+@slow
 class StepsTest(ContractTest):
     """Every call on every reachable row matches the oracle.
 
@@ -59,6 +61,7 @@ class StepsTest(ContractTest):
 class ProgramsTest(ContractTest):
     """Random programs match the oracle, each on a fresh store. `--soak` runs more of them."""
 
+    @slow
     def test_random_programs_agree_with_the_oracle(self) -> None:
         for seed in range(10):
             with StoreHarness(self.store) as harness:

@@ -45,6 +45,7 @@ from tests.conformance.sequences import (
 from tests.conformance.soak import format_reproducer, supported_calls
 from tests.support import main, runner
 from tests.support.core import PROJECT_ROOT, ScriptTest
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 SWAP_WORKERS = {"A": "B", "B": "A"}
@@ -54,6 +55,7 @@ WRITING_CALLS = (
 )
 
 
+@slow
 class AllSequencesTest(unittest.TestCase):
     """Every call in every reachable state matches the oracle.
 
@@ -172,6 +174,7 @@ class RandomProgramsTest(unittest.TestCase):
         "rows": (r"epoch=.*epoch=.*fence=.*fence=",),
     }
 
+    @slow
     def test_random_programs_match_and_cover_every_outcome(self) -> None:
         seen: dict[str, set[str]] = {call: set() for call in CALLS}
 
@@ -220,6 +223,7 @@ SEEDS = 42, 102, 38, 79, 87, 117, 36, 34, 10, *range(100)
 class MutantDetectionTest(unittest.TestCase):
     """A bug in the library is detected and reported as a short, runnable counterexample."""
 
+    @slow
     def test_each_mutant_is_detected_and_minimized_to_three_calls(self) -> None:
         for mutant in itertools.chain(*broken_stores.MUTANTS.values()):
             if mutant in TESTED_SEPARATELY:
@@ -253,6 +257,7 @@ class MutantDetectionTest(unittest.TestCase):
                 found = first_difference([Step("claim"), step], harness)
                 self.assertTrue(found and found.results[-1].startswith(outcome), found)
 
+    @slow
     def test_stateful_mutants_are_detected(self) -> None:
         """The bug depends on cached state, so each attempt needs a fresh store."""
         for mutant in STATEFUL_MUTANTS:
@@ -284,6 +289,7 @@ class MutantDetectionTest(unittest.TestCase):
                 self.assertEqual(evaluate(call, names), outcome.partition(", with stored rows ")[0])
         self.assertNotEqual(outcome, expected.removeprefix("# expected: "))
 
+    @slow
     def test_exhaustive_pairs_detect_two_call_bugs(self) -> None:
         for mutant, call in (
             (broken_stores.RenewShortens, "renew"),
@@ -342,6 +348,7 @@ class SoakTest(ScriptTest):
             status = soak.soak(store, seconds, seed, clock=itertools.count().__next__)
         return status, printed.getvalue()
 
+    @slow
     def test_progress_and_throughput_are_reported(self) -> None:
         status, printed = self.run_soak("", 70, 5)
         self.assertEqual(status, 0)
@@ -352,6 +359,7 @@ class SoakTest(ScriptTest):
             r"1.0 sequences and \d+ calls per second: passed\n\Z",
         )
 
+    @slow
     def test_printed_seed_reproduces_the_failure(self) -> None:
         with patch_library(broken_stores.RenewShortens):
             status, printed = self.run_soak("", 100, 35)
@@ -433,6 +441,7 @@ class SoakTest(ScriptTest):
             self.assertEqual((status, printed, len(error.splitlines())), (2, "", 1), arguments)
             self.assertIn(cause, error)
 
+    @slow
     def test_soak_runs_from_the_command_line(self) -> None:
         command = [sys.executable, str(PROJECT_ROOT / "test_leases.py"), "--soak", "0.1"]
         result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)

@@ -6,6 +6,7 @@ import itertools
 
 from leases import outcome_of
 from tests.support.core import ContractTest
+from tests.support.slow import slow
 
 
 class ValuesTest(ContractTest):
@@ -35,6 +36,7 @@ class ValuesTest(ContractTest):
         self.assertEqual(sink.write("r", 1, value), "replay")
         self.assertEqual(self.sink_rows(), [("r", 1, 1, 0, value)])
 
+    @slow
     def test_outcome_of_agrees_with_the_sink(self) -> None:
         """On SQLite, `outcome_of` only explains a rejection; other stores use it to decide."""
         sink = self.sink()

@@ -16,6 +16,7 @@ from tests.conformance import soak
 from tests.conformance.sequences import CALLS
 from tests.support import main
 from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, ScriptTest, use_store_command
+from tests.support.slow import slow
 
 
 def clean_up_aborted_run() -> None:
@@ -32,6 +33,7 @@ class StoreOptionsTest(ScriptTest):
         """Run test_leases.py against jsonl_store.py, which gets `variant` as its arguments."""
         return self.run_script("--process", f"{JSONL_STORE_COMMAND} {variant}", *arguments)
 
+    @slow
     def test_single_test_can_be_selected(self) -> None:
         name = "SealTest.test_seal_returns_sealed_only_if_it_raised_the_fence"
         status, _, stderr = self.run_against("none", name)
@@ -44,6 +46,7 @@ class StoreOptionsTest(ScriptTest):
         self.assertEqual(status, 2, stderr)  # no test remains to run
         self.assertRegex(stdout, r"\Askipped: ArgumentsTest \(applies only to Python stores\)\n\Z")
 
+    @slow
     def test_careless_example_fails_the_sink_tests(self) -> None:
         example = PROJECT_ROOT / "examples" / "careless_store.py"
         command = shlex.join([sys.executable, str(example)])
@@ -55,6 +58,7 @@ class StoreOptionsTest(ScriptTest):
         self.assertEqual(status, 0, stderr)
         self.assertNotIn("'written' != 'stale'", stderr)
 
+    @slow
     def test_protocol_violation_aborts_the_run(self) -> None:
         gc.disable()  # only the cleanup may finalize what the aborted runs leave behind
         self.addCleanup(gc.enable)
@@ -66,6 +70,7 @@ class StoreOptionsTest(ScriptTest):
                 stderr, r"\ntest_leases.py: .*sent .*, got a log line: |\Atest_leases.py: "
             )
 
+    @slow
     def test_soak_uses_only_supported_calls(self) -> None:
         with use_store_command(f"{JSONL_STORE_COMMAND} none sink.seal"):
             skipped = {*CALLS} - {*soak.supported_calls(process)}

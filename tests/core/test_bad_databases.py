@@ -12,6 +12,7 @@ from itertools import islice
 
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, SinkRow
 from tests.support.core import DatabaseTest, mounted_tmpfs, write_calls
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 ROW_COUNT = 300
@@ -92,6 +93,7 @@ class BadDatabaseTest(DatabaseTest):
                     self.assert_fails(call, "database is locked")
             self.assert_data_intact()
 
+    @slow
     def test_truncated_or_overwritten_file_is_reported_as_malformed(self):
         intact = self.fill()
         pages = len(intact) // PAGE_SIZE

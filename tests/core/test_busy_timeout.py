@@ -7,6 +7,7 @@ from unittest import mock
 import leases
 from leases import FencedSink, LeaseRow, LeaseTable
 from tests.support.core import DatabaseTest, FakeTime, patch_time, two_threads, write_calls
+from tests.support.slow import slow
 
 
 class BusyTimeoutTest(DatabaseTest):
@@ -111,6 +112,7 @@ class BusyTimeoutTest(DatabaseTest):
         self.assertEqual([row[0] for row in self.stored()], ["r", "s"])
         self.assertEqual(self.stored_sink_rows(), [("r", 1, 0, 0, None)])
 
+    @slow
     def test_timeout_restarts_for_each_call(self):
         with self.rollback_journal():
             table = self.table(timeout=2)

@@ -16,6 +16,7 @@ from tests.core.helpers import (
     requires_linux,
 )
 from tests.support.core import run_in_thread
+from tests.support.slow import slow
 
 
 @requires_linux
@@ -28,6 +29,7 @@ class DescriptorTest(MultiprocessTestCase):
     def has_wal(self):
         return os.path.exists(f"{self.path}-wal")
 
+    @slow
     def test_closing_keeps_the_locks_of_the_programs_own_connection(self):
         for threads in 1, 2:
             with mock.patch("threading.active_count", return_value=threads):
@@ -38,6 +40,7 @@ class DescriptorTest(MultiprocessTestCase):
                 self.table().close()
             self.assertEqual(self.descriptors(), 0)
 
+    @slow
     def test_descriptors_do_not_accumulate_while_another_process_uses_the_database(self):
         for threads, kept in (1, 0), (2, 2):
             with mock.patch("threading.active_count", return_value=threads):

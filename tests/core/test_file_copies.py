@@ -18,6 +18,7 @@ from tests.core.helpers import (
     requires_linux,
 )
 from tests.support.core import two_threads
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 
@@ -25,6 +26,7 @@ from tests.support.spawned import TIMEOUT_SECONDS
 class FileCopyTest(MultiprocessTestCase):
     """Closing any descriptor of a file drops all of the process's POSIX locks on that file."""
 
+    @slow
     def test_reading_or_copying_the_file_loses_no_commits(self):
         link = self.folder / "link.db"
         link.symlink_to(self.path)
@@ -43,6 +45,7 @@ class FileCopyTest(MultiprocessTestCase):
             (len(self.resources()), self.stored_sink_rows()), (10, [("r", 5, 5, 0, "v")])
         )
 
+    @slow
     def test_closing_one_connection_keeps_the_others_protected(self):
         with self.table() as table:
             for close in (self.table().close, self.sink().close, sqlite3.connect(self.path).close):
@@ -52,6 +55,7 @@ class FileCopyTest(MultiprocessTestCase):
             self.assertIsNotNone(table.claim("r", "A", now=0, ttl=10))
         self.assertEqual(self.resources(), ["r"])
 
+    @slow
     def test_failed_close_from_another_thread_keeps_the_locks(self):
         with two_threads() as threads:
             for name, (in_owner_thread, in_other_thread) in zip("ab", threads, strict=True):
@@ -76,6 +80,7 @@ class FileCopyTest(MultiprocessTestCase):
             self.assertIsNotNone(other.claim("r", "A", now=0, ttl=10))
         self.assertEqual(self.resources(), ["r"])
 
+    @slow
     def test_last_close_deletes_the_wal(self):
         wal = self.path.with_name("leases.db-wal")
         for ending in ("table.close()", "del table", "pass", "sink = FencedSink(table); del sink"):
@@ -119,6 +124,7 @@ thread.join()  # no other thread can close that table
             self.assertIsNotNone(table.claim("s", "A", now=0, ttl=10))
         self.assertEqual(self.resources(), ["r", "s"])
 
+    @slow
     def test_copy_inside_a_block_keeps_the_write_lock(self):
         claim_script = (
             "LeaseTable(sys.argv[1], timeout=0).claim(sys.stdin.read(), 'B', now=0, ttl=9)"

@@ -27,6 +27,7 @@ from tests.core.helpers import (
     requires_linux,
 )
 from tests.support.core import FakeTime, patch_time
+from tests.support.slow import slow
 
 # A plain SQLite client, which ignores the gate. If it gets the lock, it commits when stdin closes.
 PLAIN_WRITER_SCRIPT = """
@@ -99,6 +100,7 @@ def clock_that_rolls_back(connection, after_seconds):
 
 @requires_linux
 class HandoverTest(MultiprocessTestCase):
+    @slow
     def test_the_write_lock_is_never_released_during_a_transaction(self):
         outcomes = []
 
@@ -151,6 +153,7 @@ class HandoverTest(MultiprocessTestCase):
         self.assertEqual(owners, [("q", "A"), ("r", winner), ("s", "A")])
         return winner
 
+    @slow
     def test_concurrent_commit_during_lock_handover_is_kept(self):
         for mode, commits_late in itertools.product(JOURNAL_MODES, (False, True)):
             with self.subTest(mode, commits_late=commits_late):
@@ -265,11 +268,13 @@ os.pwrite(os.open(sys.argv[1], os.O_RDWR), bytes([2, 2]), 18)
 os._exit(0)""")
         self.assert_usable(self.table(timeout=0))
 
+    @slow
     def test_reads_and_commits_exclude_other_processes_only_with_a_rollback_journal(self):
         for prefix in "SELECT epoch", "COMMIT":
             self.assertIn("locked", self.open_during(prefix, "DELETE"))
             self.assertEqual(self.open_during(prefix, "WAL"), "")
 
+    @slow
     def test_a_workers_queue_queries_observe_the_gate(self):
         errors = []
 
@@ -298,6 +303,7 @@ os._exit(0)""")
         self.assertEqual(self.stored("PRAGMA journal_mode"), [("delete",)])
         self.assert_usable(table)
 
+    @slow
     def test_a_queue_query_waits_longer_than_a_short_session_timeout(self):
         self.create_database("DELETE")
         writer = self.connect()
@@ -409,6 +415,7 @@ connection.close()"""
             sink._db.connection.text_factory = after_first_row
             self.assertEqual([row.seq for row in sink.rows()], [1] * 5)
 
+    @slow
     def test_a_deleted_wal_that_the_programs_own_connection_still_uses_is_refused(self):
         self.create_database("WAL")
         self.connect().execute("SELECT * FROM lease").fetchall()

@@ -17,6 +17,7 @@ from tests.core.helpers import (
     requires_posix,
 )
 from tests.support.core import DatabaseTest
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 
@@ -72,6 +73,7 @@ class ForkTest(MultiprocessTestCase):
         self.assertEqual(self.claim_in_forked_children(), Lease("pool", "worker", 1, 10))
         self.assertEqual(self.resources(), ["pool", "process"])
 
+    @slow
     def test_spawned_child_can_open_the_database(self):
         self.table()
         for method in ("spawn", "forkserver"):
@@ -99,6 +101,7 @@ class ForkTest(MultiprocessTestCase):
         self.assertEqual(wait_for_child(child), 0)
         self.assertEqual(self.resources(), [])
 
+    @slow
     def test_child_never_closes_an_inherited_connection(self):
         """Neither garbage collection nor exit may close it: the parent may have been killed."""
         for name, end in (

@@ -12,6 +12,7 @@ import leases
 from leases import FencedSink
 from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
+from tests.support.slow import slow
 
 UNINTERRUPTIBLE = {dis.opmap[name] for name in dis.opmap if name.startswith(("LOAD_", "RETURN_"))}
 
@@ -47,6 +48,7 @@ class InterruptTest(DatabaseTest):
             sys.settrace(previous_trace)
         return next(steps) > step
 
+    @slow
     @mock.patch("threading.active_count", lambda: 1)  # independent of other tests' threads
     def test_interrupt_at_any_step_leaves_no_partial_transaction(self):
         """Raise at each opcode, line and call of the library and of contextlib, in turn."""

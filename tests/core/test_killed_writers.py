@@ -6,10 +6,12 @@ import signal
 
 from leases import LeaseRow, SinkRow
 from tests.support.core import DatabaseTest
+from tests.support.slow import slow
 from tests.support.spawned import FAST_CONTEXT, TIMEOUT_SECONDS, work_until_killed
 
 
 class KilledWriterTest(DatabaseTest):
+    @slow
     def test_acknowledged_writes_survive_fifty_kills(self):
         rng = random.Random(20)
         epochs = {"hot": 0}

@@ -25,6 +25,7 @@ from tests.core.helpers import (
     requires_posix,
 )
 from tests.support.core import DatabaseTest, FakeTime, patch_time, run_in_thread
+from tests.support.slow import slow
 
 
 class WindowsModelTest(DatabaseTest):
@@ -57,6 +58,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
         patched.start()
         self.addCleanup(patched.stop)
 
+    @slow
     def test_writes_fail_after_the_wal_was_deleted(self):
         for drop_locks in LOCK_DROPPING_ACTIONS:
             with self.subTest(drop_locks.__name__):
@@ -83,6 +85,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
         with block(*args, **kwargs):
             pass
 
+    @slow
     def test_wal_recreated_by_another_process_is_detected(self):
         """All connections of a process share one WAL index, even those that are opened later."""
         with self.table():
@@ -91,6 +94,7 @@ class NoOfdLocksTest(MultiprocessTestCase):
             with self.background_script(KEEP_OPEN_SCRIPT):
                 self.assertRaisesRegex(sqlite3.OperationalError, "reopen.*leases", self.table)
 
+    @slow
     def test_block_rolls_back_after_a_concurrent_commit(self):
         """No WAL is deleted in this case, so only the new commit reveals the lost lock."""
         errors = None, LookupError(), sqlite3.OperationalError("caused by an outdated snapshot")

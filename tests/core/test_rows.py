@@ -5,6 +5,7 @@ import tracemalloc
 from contextlib import closing
 
 from tests.support.core import DatabaseTest
+from tests.support.slow import slow
 
 
 class RowReadingTest(DatabaseTest):
@@ -44,6 +45,7 @@ class RowReadingTest(DatabaseTest):
                 table.claim(name, "A", now=0, ttl=1)
             self.assertEqual([row.resource for row in table.rows()], names)
 
+    @slow
     def test_iteration_uses_bounded_memory(self):
         table = self.table()
         sink = self.sink()
@@ -60,6 +62,7 @@ class RowReadingTest(DatabaseTest):
             self.assertLess(tracemalloc.get_traced_memory()[1], 500_000)
             tracemalloc.stop()
 
+    @slow
     def test_multi_megabyte_names_and_values_round_trip(self):
         size = 3_000_000
         name = "n" * size

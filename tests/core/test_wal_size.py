@@ -7,6 +7,7 @@ from unittest import mock
 
 import leases
 from tests.support.core import DatabaseTest
+from tests.support.slow import slow
 
 LIMIT_BYTES = 16 * 2**20
 
@@ -24,6 +25,7 @@ class AutomaticCheckpointWalTest(DatabaseTest):
         self.assertEqual(sink.write(next(self.names), 1, "v" * size), "written")
         return os.path.getsize(f"{self.path}-wal")
 
+    @slow
     def test_wal_shrinks_after_a_long_reader_finishes(self):
         sink = self.sink()
         reader = self.connect()

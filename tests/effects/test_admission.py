@@ -24,6 +24,7 @@ from leasekit.effects.transitions import Call, Caller
 from leasekit.queue.store import JobStore
 from leases import reconcile
 from tests.effects.support import EffectTestCase
+from tests.support.slow import slow
 
 
 class AdmissionTest(EffectTestCase):
@@ -221,6 +222,7 @@ class DatabaseErrorTest(EffectTestCase):
                 self.assertRaises(TimeoutError, held.effect, "mail", self.send_and_time_out)
         self.assertEqual(self.job().effects, (("mail", *self.calls, 2),))
 
+    @slow
     def test_lost_reply_to_the_completion_of_a_hold(self):
         options = {"after_commit": True, "meanwhile": self.expire_leases}
         with self.fail_once(intents, "complete_hold", OutcomeUnknown(), **options):

@@ -20,6 +20,7 @@ from tests.effects.model import EffectBounds, explore
 from tests.effects.model import EffectViolation as Violation
 from tests.effects.model import EffectWitness as Witness
 from tests.effects.model_database import NAME, STEPS
+from tests.support.slow import slow
 
 TAKEOVERS: Final = EffectBounds(intents=3, has_check=True, can_resolve=True)
 ONE_ATTEMPT: Final = EffectBounds(max_attempts=1, can_resolve=True, can_retry=True, cancels=1)
@@ -48,6 +49,7 @@ ORPHAN_WITNESSES: Final = {
 }
 
 
+@slow
 class EffectModelTest(unittest.TestCase):
     maxDiff = None
 
@@ -128,6 +130,7 @@ class EffectModelControlTest(unittest.TestCase):
         self.assertIn(violation, violations)
         return violations[violation]
 
+    @slow
     def test_without_the_fence_a_stale_attempt_repeats_a_forgotten_step(self):
         for bounds in ORPHANS, HOLD_ORPHANS:
             with self.subTest(is_job=bounds.is_job):
@@ -136,6 +139,7 @@ class EffectModelControlTest(unittest.TestCase):
     def test_without_the_fence_a_superseded_worker_commits_an_intent(self):
         self.find(TAKEOVERS, mutants.no_fence, Violation.STALE_ADMITTED)
 
+    @slow
     def test_with_only_the_fence_a_stale_attempt_repeats_a_forgotten_step(self):
         for bounds in ORPHANS, HOLD_ORPHANS:
             with self.subTest(is_job=bounds.is_job):
@@ -150,9 +154,11 @@ class EffectModelControlTest(unittest.TestCase):
     def test_clearing_after_any_exception_causes_a_duplicate(self):
         self.find(TAKEOVERS, mutants.any_exception_clears)
 
+    @slow
     def test_clearing_the_intent_of_another_attempt_causes_a_duplicate(self):
         self.find(TAKEOVERS, mutants.clears_intent_of_other_call)
 
+    @slow
     def test_clearing_while_another_call_is_open_causes_a_duplicate(self):
         self.find(MIXED_REPEAT, mutants.clears_while_other_call_is_open)
 
@@ -160,6 +166,7 @@ class EffectModelControlTest(unittest.TestCase):
         trace = self.find(TAKEOVERS, mutants.not_found_permits_call)
         self.assertIn("B checks and finds nothing", trace)
 
+    @slow
     def test_resolve_without_an_attempt_number_causes_a_duplicate(self):
         trace = self.find(TAKEOVERS, mutants.resolves_any_attempt)
         self.assertIn("resolve mail --attempt 1 --again is replayed", trace)
@@ -190,6 +197,7 @@ class EffectModelControlTest(unittest.TestCase):
 class ModelledSqlTest(unittest.TestCase):
     """The model restates some SQL in Python. Compare the two on states that it reaches."""
 
+    @slow
     def test_reading_a_step_and_forget_agree_with_sqlite(self):
         searches = (
             EffectBounds(steps=2, intents=1, workers=1, max_attempts=1, cancels=1),

@@ -25,6 +25,7 @@ from leasekit.jobs.operations import read_scope
 from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.slow import slow
 
 
 class ReplayTest(EffectTestCase):
@@ -286,6 +287,7 @@ class ConcurrencyTest(EffectTestCase):
         await asyncio.sleep(0)
         return self.send(key) + suffix
 
+    @slow
     def test_threads_of_a_worker(self):
         names = [str(number) for number in range(20)]
         add(*names)

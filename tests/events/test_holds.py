@@ -27,6 +27,7 @@ from leasekit.lease.renewal import RenewalScheduler
 from tests.effects.support import LONG_TTL_SECONDS
 from tests.events.support import HistoryTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
+from tests.support.slow import slow
 
 
 class HoldHistoryTest(HistoryTestCase):
@@ -134,6 +135,7 @@ class HoldHistoryTest(HistoryTestCase):
         with hold("a", ttl=LONG_TTL_SECONDS), self.session().transaction():
             self.assertRaises(Taken, run_empty_block, hold("a", ttl=0.2, db=self.db))
 
+    @slow
     def test_known_loss_takes_precedence_over_the_exception_that_it_causes(self):
         with self.assertRaises(OSError), hold("a", ttl=0.3) as held:
             cancel("a")
@@ -174,6 +176,7 @@ class HoldHistoryTest(HistoryTestCase):
         self.assertEqual(self.kinds(), ["started"])
         self.assertRaises(Taken, run_empty_block, hold("a"))
 
+    @slow
     def test_completion_whose_reply_was_lost_is_the_only_ending(self):
         with self.losing_reply("succeeded"):
             run_empty_block(hold("retried", once=True))

@@ -9,6 +9,7 @@ from leasekit.backends.urls import locate
 from leasekit.events import reader, sql
 from leasekit.events.reader import HistoryReader
 from tests.events.support import HistoryTestCase
+from tests.support.slow import slow
 
 
 def names_of(events):
@@ -150,6 +151,7 @@ class FollowTest(HistoryTestCase):
         commit()
         self.assertEqual(read_new(), [])
 
+    @slow
     def test_error_in_any_query_neither_repeats_nor_skips_events(self):
         names = [str(index) for index in range(2300)]
         self.record(*names)

@@ -9,6 +9,7 @@ from leasekit.backends.urls import locate
 from leasekit.events.recorder import PRUNING_INTERVAL
 from tests.events.support import HistoryTestCase, succeed
 from tests.support.holds import run_empty_block
+from tests.support.slow import slow
 
 DAY_SECONDS = 86400
 
@@ -45,6 +46,7 @@ class RetentionTest(HistoryTestCase):
         retention(max_events=3)
         self.assertEqual(self.names(), ["3498", "3499", ""])
 
+    @slow
     def test_long_running_worker_keeps_the_history_bounded(self):
         retention(max_events=10)
         add(*map(str, range(800)))

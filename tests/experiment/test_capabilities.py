@@ -10,10 +10,12 @@ import run_experiment
 from experiment.adapters import process, sink_only
 from experiment.checker.capabilities import skipped_results
 from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
+from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
 
 
+@slow
 class PartialStoreTest(unittest.TestCase):
     """A store with only a lock or only a sink gets the results that apply to it."""
 

@@ -34,6 +34,7 @@ from experiment.report.terminal import (
 from run_experiment import DESCRIPTIONS, ExperimentError, write_atomically
 from tests.experiment.test_printed_output import printed
 from tests.support.core import PROJECT_ROOT, mounted_tmpfs
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 RESULTS = PROJECT_ROOT / "results.json"
@@ -70,6 +71,7 @@ class ExperimentCommandTest(unittest.TestCase):
             self.assertIn(word, completed.stderr)
         self.assertNotIn("REPRODUCED", completed.stdout)
 
+    @slow
     def test_results_are_reproduced_byte_for_byte(self) -> None:
         output = self.directory / "reproduced.json"
         options = {
@@ -90,6 +92,7 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertNotIn("\x1b", completed.stdout)
         self.assertEqual([path.name for path in self.directory.iterdir()], ["reproduced.json"])
 
+    @slow
     @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "this platform has no SIGSTOP")
     def test_sigstop_gives_the_same_results(self) -> None:
         names = list(DESCRIPTIONS)
@@ -107,6 +110,7 @@ class ExperimentCommandTest(unittest.TestCase):
             self.assertEqual(self.call_main("--output", output).returncode, 0)
         self.assertEqual(output.read_bytes(), RESULTS.read_bytes())
 
+    @slow
     def test_invalid_results_file_is_rejected(self) -> None:
         full_text = RESULTS.read_text(encoding="utf-8")
         oversized = b'{"more": [' + b"1," * 2**19
@@ -148,6 +152,7 @@ class ExperimentCommandTest(unittest.TestCase):
         if os.name == "posix":
             self.assert_refused(self.call_main("unfenced", "--check", "/dev/zero"), "bytes")
 
+    @slow
     def test_unusual_values_are_escaped_in_differences(self) -> None:
         full_text = RESULTS.read_text(encoding="utf-8")
         for old, new, expected in (
@@ -168,6 +173,7 @@ class ExperimentCommandTest(unittest.TestCase):
             self.assertIn(expected, completed.stdout.splitlines()[-1])
             self.assertNotIn("\x1b", completed.stdout)
 
+    @slow
     def test_invalid_output_path_is_rejected(self) -> None:
         same = self.directory / "same.json"
         same.write_bytes(RESULTS.read_bytes())
@@ -190,6 +196,7 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertFalse(os.path.isfile(os.devnull))
         self.assertEqual(sorted(self.directory.iterdir()), before)
 
+    @slow
     @unittest.skipUnless(os.name == "posix", "this platform has no /dev/stdout")
     def test_output_cannot_be_stdout_or_stderr(self) -> None:
         logs = [self.directory / "shown", self.directory / "errors"]
@@ -236,6 +243,7 @@ class ExperimentCommandTest(unittest.TestCase):
             completed = self.call_main("--output", read_only / "out.json")
             self.assert_refused(completed, "can't write", "Read-only")
 
+    @slow
     def test_invalid_options_are_rejected_in_one_line(self) -> None:
         for arguments, word in (
             (["--nonsense"], "--nonsense"),
@@ -267,12 +275,14 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assert_refused(self.run_script("--nonsense", cwd=self.directory), "--nonsense")
         self.assertEqual(list(self.directory.iterdir()), [])
 
+    @slow
     def test_running_from_stdin_is_rejected(self) -> None:
         source = (PROJECT_ROOT / "run_experiment.py").read_text(encoding="utf-8")
         completed = self.run_script("-", script=None, input=source, cwd=PROJECT_ROOT)
         self.assert_refused(completed, "must be run from a file")
         self.assertEqual(completed.stdout, "")
 
+    @slow
     def test_runs_as_optimized_module_and_from_another_directory(self) -> None:
         unusual_path = self.directory / "a b#c \u00e9"
         unusual_path.mkdir()
@@ -314,6 +324,7 @@ class ExperimentCommandTest(unittest.TestCase):
         ):
             yield recorded
 
+    @slow
     def test_run_prints_traces_tables_and_verdict(self) -> None:
         versions = f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}"
         ending = f" in 2.5 s ({versions}, {sys.platform})\n"
@@ -397,6 +408,7 @@ class ExperimentCommandTest(unittest.TestCase):
             self.assertIs(" two_files " in completed.stdout, runs_scenarios)
         self.assert_refused(self.call_main("--workers", "1"), "--workers")
 
+    @slow
     def test_verbose_prints_every_scenario_and_counterexample(self) -> None:
         with self.replay_recorded_results() as recorded:
             completed = self.call_main("--verbose", "--check", RESULTS)
@@ -413,6 +425,7 @@ class ExperimentCommandTest(unittest.TestCase):
                 self.call_main("fenced")
             self.assert_refused(self.call_main("fenced", "--store", "leases"), "odd")
 
+    @slow
     def test_check_detects_differences_under_optimization(self) -> None:
         tampered = self.directory / "tampered.json"
         tampered.write_text(
@@ -422,6 +435,7 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertEqual(completed.returncode, 1)
         self.assertIn("answer: 1 became true", completed.stdout)
 
+    @slow
     def test_broken_pipe_produces_no_traceback(self) -> None:
         reader, writer = os.pipe()
         os.close(reader)
@@ -431,6 +445,7 @@ class ExperimentCommandTest(unittest.TestCase):
         )
         self.assertEqual((completed.returncode, completed.stderr), (2, ""))
 
+    @slow
     def test_output_after_a_broken_pipe_is_discarded(self) -> None:
         class BrokenPipe(io.TextIOWrapper):
             def write(self, _: str) -> int:
@@ -461,6 +476,7 @@ sys.exit(run_experiment.main(["unfenced", *sys.argv[1:]]))
         command = [sys.executable, "-c", self.HANGING_PROGRAM, *arguments]
         return subprocess.Popen(command, env=environment, text=True, **streams)
 
+    @slow
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_interrupted_or_killed_run_leaves_no_children(self) -> None:
         for pause, ending in itertools.product(

@@ -33,6 +33,7 @@ from experiment.web.recording import record, record_entry
 from experiment.web.story import WALKTHROUGH_STRATEGIES, record_walkthrough, run_schedule
 from run_experiment import STRATEGIES, ExperimentError
 from tests.support.core import PROJECT_ROOT
+from tests.support.slow import slow
 
 RESULTS = json.loads((PROJECT_ROOT / "results.json").read_text(encoding="utf-8"))
 PAGE = PROJECT_ROOT / "docs" / "schedules.html"
@@ -82,6 +83,7 @@ class PageTest(unittest.TestCase):
             self.assertEqual(cells, expected, name)
         self.assertEqual(embedded_data()["cells"].keys(), configs_by_name().keys())
 
+    @slow
     def test_lookup_tables_match_the_model_checker(self) -> None:
         for name in ("unfenced", "guarded", "fenced.lease", "fenced.lease_reconciled"):
             *_, entries = record(configs_by_name()[name])
@@ -147,6 +149,7 @@ class DiagramTest(unittest.TestCase):
 
 
 class PageBuildTest(unittest.TestCase):
+    @slow
     def test_build_fails_if_verdicts_differ_from_results(self) -> None:
         with (
             mock.patch.object(
@@ -200,6 +203,7 @@ class PageCommandTest(unittest.TestCase):
         self.assertIn(f"open {path.as_uri()} in a browser", output)
         self.assertEqual(path.read_text(encoding="utf-8"), draw_diagram(RESULTS))
 
+    @slow
     def test_page_embeds_the_recording(self) -> None:
         path = self.directory / "page.html"
         with mock.patch.object(

@@ -37,6 +37,7 @@ from experiment.report.terminal import (
 from experiment.report.traces import WIDTH, format_table, trace_table
 from run_experiment import DESCRIPTIONS, STRATEGIES, variants_of
 from tests.support.core import PROJECT_ROOT
+from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
 
@@ -316,6 +317,7 @@ class ExplainTest(unittest.TestCase):
         self.assertEqual(search.call_args.args[0], row)
         return output
 
+    @slow
     def test_broken_property_prints_its_counterexample(self) -> None:
         cell = recorded()["guarantees"]["fenced"]["window"]
         output = printed(run_experiment.main, ["--explain", "fenced", "window"])

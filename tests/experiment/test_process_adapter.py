@@ -27,6 +27,7 @@ from experiment.adapters.process import FencedSink, LeaseTable, fresh
 from leases import Lease, OutcomeUnknown
 from run_experiment import ExperimentError
 from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 RESULTS = PROJECT_ROOT / "results.json"
@@ -64,6 +65,7 @@ class ProtocolTest(unittest.TestCase):
         with fresh():  # each test starts with an empty log
             self.assertFalse(RECENT_EXCHANGES)
 
+    @slow
     def test_invalid_response_error_quotes_request_and_response(self) -> None:
         sent = r'^sent \{"id": 1, "store": "leases", "call": "claim", "arguments": \{.*\}\}, got '
         replies: Any = (
@@ -124,6 +126,7 @@ class ProtocolTest(unittest.TestCase):
             with self.assertRaisesRegex(ProtocolError, "one of written, replay, conflict"):
                 fenced.write("r", 1, "v")
 
+    @slow
     def test_missing_response_is_diagnosed(self) -> None:
         for then_run, message, timeout_seconds in (
             ("exit 3", "got nothing: the program exited with status 3", TIMEOUT_SECONDS),
@@ -176,6 +179,7 @@ class ProtocolTest(unittest.TestCase):
                 self.assertRaisesRegex(TypeError, "value", fenced.write, "r", 1, None)
             self.assertEqual(table.client.last_request, {"id": 0})
 
+    @slow
     def test_errors_are_raised_and_transient_failures_retried(self) -> None:
         template = '{"id": 1, "error": "%s", "message": "busy"}'
         for error, error_type in (("unknown", OutcomeUnknown), ("OverflowError", OverflowError)):
@@ -201,6 +205,7 @@ class ProtocolTest(unittest.TestCase):
         with self.assertRaisesRegex(Skipped, "^leases.claim: not here$"):
             self.claim('{"id": 1, "skipped": "not here"}')
 
+    @slow
     def test_program_must_exit_silently_at_end_of_input(self) -> None:
         skips = """n=0; while read request; do
             n=$((n + 1)); echo "{\\"id\\": $n, \\"skipped\\": \\"no\\"}"
@@ -218,6 +223,7 @@ class ProtocolTest(unittest.TestCase):
                 with mock.patch.object(ProtocolClient, "timed_out", exit_timed_out):
                     self.assertRaisesRegex(ProtocolError, message, process.lacking)
 
+    @slow
     def test_failing_test_prints_recent_exchanges(self) -> None:
         argv = [sys.executable, str(PROJECT_ROOT / "test_leases.py"), "SinkTest", "--process"]
         command = f"{JSONL_STORE_COMMAND} AcceptsStaleEpoch leases sink.rows"
@@ -251,6 +257,7 @@ class ProtocolTest(unittest.TestCase):
                             self.assertEqual(run_experiment.main(["--process", "cat"]), 2)
             self.assertEqual(output.getvalue().removeprefix("run_experiment.py: "), expected)
 
+    @slow
     def test_both_scripts_report_a_protocol_error_in_one_line(self) -> None:
         for script in ("test_leases.py", "run_experiment.py"):
             argv = [

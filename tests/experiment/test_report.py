@@ -11,6 +11,7 @@ from experiment.checker.search import explore
 from experiment.checker.world import ModelConfig
 from experiment.report.summary import BROKEN_AS_EXPECTED, compare_counterexample, report_lines
 from tests.support.core import JSONL_STORE_COMMAND, PROJECT_ROOT, use_store_command
+from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
 
@@ -27,6 +28,7 @@ class ReportTest(unittest.TestCase):
         self.verdict = output[0]
         return [row.strip("| ").split(" | ") for row in rows]
 
+    @slow
     def test_violations_shared_with_leases_py_are_distinguished(self) -> None:
         tables = json.loads(RESULTS.read_text())
         reference_rows = self.rows(tables, {})

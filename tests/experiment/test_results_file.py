@@ -23,6 +23,7 @@ from run_experiment import (
     write_atomically,
 )
 from tests.support.core import PROJECT_ROOT
+from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
 
@@ -78,6 +79,7 @@ class FlattenTest(unittest.TestCase):
             else:
                 yield path, {key: child}
 
+    @slow
     def test_every_changed_leaf_is_detected_at_its_path(self) -> None:
         changed = 0
         seen = []
@@ -141,6 +143,7 @@ class CheckResultsTest(unittest.TestCase):
             )
         return status, output.getvalue().replace(str(self.path), "archive").splitlines()
 
+    @slow
     def test_any_change_fails_the_check(self) -> None:
         all_paths = [*paths(self.actual)]
         for path in all_paths[:: len(all_paths) // 5]:
@@ -175,6 +178,7 @@ class CheckResultsTest(unittest.TestCase):
             ),
         )
 
+    @slow
     def test_differences_are_limited_unless_verbose(self) -> None:
         many = {**self.actual, "more": [*range(100)]}
         for verbose, shown in ((False, 40), (True, 100)):
@@ -185,6 +189,7 @@ class CheckResultsTest(unittest.TestCase):
         self.assertEqual(len(output[0]), 109)
         self.assertIn(f'first at more: "{"x" * 59} became nothing', output[-1])
 
+    @slow
     def test_different_formatting_passes_with_a_note(self) -> None:
         self.assertEqual(self.check(self.actual), (0, ["REPRODUCED: archive (all results)"]))
         reordered = {**self.actual, "scenarios": dict(reversed(self.actual["scenarios"].items()))}
@@ -194,6 +199,7 @@ class CheckResultsTest(unittest.TestCase):
             self.assertIn("different formatting or encoding", output[0])
             self.assertEqual(output[1], "REPRODUCED: archive (all results)")
 
+    @slow
     def test_only_named_scenarios_are_compared(self) -> None:
         self.actual["scenarios"]["window"]["events"].clear()
         original = RESULTS.read_text(encoding="utf-8")
@@ -203,6 +209,7 @@ class CheckResultsTest(unittest.TestCase):
         self.assertEqual(self.check(original, "fenced", "window")[0], 1)
         self.assertEqual(self.check({}, "fenced")[0], 1)
 
+    @slow
     def test_skipped_parts_are_listed_and_not_compared(self) -> None:
         scenarios_only = {"scenarios": self.actual["scenarios"]}
         skipped = ("guarantees", "restores")

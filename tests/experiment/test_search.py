@@ -24,6 +24,7 @@ from run_experiment import ExperimentError
 from tests.conformance import broken_stores
 from tests.conformance.broken_stores import patch_target
 from tests.support.core import PROJECT_ROOT
+from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
 
@@ -120,6 +121,7 @@ class SearchTest(unittest.TestCase):
         (broken_stores.skips_seal, "overwrite", ("fenced", "sink", True), "put_back"),
     )
 
+    @slow
     def test_each_mutant_violates_its_property(self) -> None:
         for bug, property_name, row, expected_text in self.MUTANTS:
             name = patch_target(bug)
@@ -160,6 +162,7 @@ class SearchTest(unittest.TestCase):
         self.assertEqual(cells["window"]["broken"], sum(broken for _, broken in counts))
         self.assertGreater(cells["window"]["schedules"], states)
 
+    @slow
     def test_symmetry_reduction_does_not_change_the_results(self) -> None:
         """Compare with a search that uses only the identity permutation."""
         for row in ModelConfig("sealed", "both", True), ModelConfig("fenced", "both", workers=3):

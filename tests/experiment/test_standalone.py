@@ -29,6 +29,7 @@ from run_experiment import (
     trace_lines,
 )
 from tests.support.core import PROJECT_ROOT
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 STANDALONE_FILES = ("leases.py", "run_experiment.py", "test_leases.py", "results.json", "README.md")
@@ -138,6 +139,7 @@ class StandaloneOutputTest(unittest.TestCase):
         )
 
 
+@slow
 class StandaloneScriptsTest(unittest.TestCase):
     def setUp(self) -> None:
         directory = tempfile.TemporaryDirectory(prefix="leases-test-")

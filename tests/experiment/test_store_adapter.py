@@ -14,6 +14,7 @@ import run_experiment
 from experiment.adapters.stores import fresh, load_store
 from experiment.checker.capabilities import skipped_results
 from tests.support.core import PROJECT_ROOT
+from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
 # One store that provides its own locations, and one without transactions.
@@ -49,6 +50,7 @@ class FencedSink(Bare):
 }
 
 
+@slow
 class StoreAdapterTest(unittest.TestCase):
     def setUp(self) -> None:
         directory = tempfile.TemporaryDirectory(prefix="leases-test-")

@@ -31,6 +31,7 @@ from run_experiment import (
     call_when_allowed,
     serve,
 )
+from tests.support.slow import slow
 
 KILLED = 1 if os.name == "nt" else -9  # the return code after Popen.kill()
 
@@ -57,6 +58,7 @@ class ParentSideTest(unittest.TestCase):
         # It pauses before the second clock read, because it always takes at least one step.
         self.assertEqual(self.resume("clock", steps=["clock", "claim", "clock"]), ["claim"])
 
+    @slow
     def test_dead_worker_is_reported_with_its_exit_status(self) -> None:
         self.resume("write")
         self.worker.process.kill()
@@ -104,6 +106,7 @@ class ParentSideTest(unittest.TestCase):
         ):
             self.worker.close()
 
+    @slow
     def test_all_workers_are_killed_when_a_run_fails(self) -> None:
         started = list[Any]()
 
@@ -233,6 +236,7 @@ class ChildSideTest(unittest.TestCase):
         self.assertEqual(self.messages[-1], ("rollback", {}, "rolled back"))
 
 
+@slow
 class ParallelSearchTest(unittest.TestCase):
     """Test running the model checker in two processes."""
 

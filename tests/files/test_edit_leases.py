@@ -23,6 +23,7 @@ from tests.support.holds import (
     run_empty_block,
     write_output,
 )
+from tests.support.slow import slow
 
 
 class EditLeaseTest(EditTestCase):
@@ -65,6 +66,7 @@ class EditLeaseTest(EditTestCase):
                 write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
+    @slow
     def test_superseded_edit_publishes_if_the_file_is_unchanged(self) -> None:
         before = set(threading.enumerate())
         with edit(self.file, ttl=SHORT_TTL_SECONDS) as held:
@@ -75,6 +77,7 @@ class EditLeaseTest(EditTestCase):
             write_output(held, "ours")
         self.assertEqual(self.file.read_text(), "ours")
 
+    @slow
     def test_edit_is_listed_and_cancelled_by_its_path(self) -> None:
         with self.assertRaises(Cancelled), edit(self.file, ttl=SHORT_TTL_SECONDS) as held:
             write_output(held, "ours")

@@ -20,6 +20,7 @@ from unittest import mock
 
 from leasekit.files import swap
 from leasekit.files.swap import OPEN_FOR_WRITING
+from tests.support.slow import slow
 
 FILE: Final = "FILE"
 EDITORS: Final = "A", "B"  # each name is also the editor's word and the path of its copy
@@ -266,6 +267,7 @@ def external_writer_steps(state: SwapState, max_writes: int) -> Iterator[SwapSta
 class SwapInterleavingTest(unittest.TestCase):
     """Every completed write ends up in the file, or in a copy that an error names."""
 
+    @slow
     def test_no_write_is_lost_silently(self) -> None:
         checker = SwapChecker(max_external_writes=2)
         self.assertEqual(checker.find_lost_words("old"), set())
@@ -282,5 +284,6 @@ class SwapInterleavingTest(unittest.TestCase):
     def test_skipping_the_second_comparison_loses_concurrent_writes(self) -> None:
         self.assertLessEqual({"A", "1"}, SwapChecker(compares_again=False).find_lost_words("old"))
 
+    @slow
     def test_undetected_open_writer_loses_its_write(self) -> None:
         self.assertEqual(SwapChecker(detects_writers=False).find_lost_words("old"), {"1"})

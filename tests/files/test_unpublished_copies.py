@@ -15,6 +15,7 @@ from leasekit.files import copies
 from leasekit.output.publish import staging_path
 from tests.files.fixtures import EditTestCase
 from tests.support.holds import run_empty_block, write_output
+from tests.support.slow import slow
 
 if os.name == "posix":
     from fcntl import LOCK_NB, LOCK_SH, flock
@@ -56,6 +57,7 @@ class UnpublishedCopyTest(EditTestCase):
         self.assertEqual([path.exists() for path in (first, other, newest)], [False, True, True])
         self.assertIn(f"{str(newest)!r}, {str(other)!r}", self.warnings[-1])
 
+    @slow
     def test_copies_beyond_the_newest_ten_are_pruned_once_old(self) -> None:
         kept = [self.abandon_edit(f"{number}") for number in range(12)]
         self.assertEqual(self.warnings[-1].count(", "), 9)  # a warning lists at most ten

@@ -20,6 +20,7 @@ from leasekit.jobs import schema
 from leasekit.jobs.operations import read_installation
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, patched_leases
 from tests.support.releases import extract_release
+from tests.support.slow import slow
 
 OLD_COLUMNS: Final = "number, name, state, due, attempts, epoch, owner, place, reason"
 # Leaves a job in every state. It exits during an attempt, as a worker that is killed does.
@@ -157,6 +158,7 @@ class SchemaTestCase(CommandTest):
         self.assertEqual(actions, [], "the version was never read")
 
 
+@slow
 class ReleaseTest(SchemaTestCase):
     """The tests that depend on which release wrote the queue."""
 
@@ -241,10 +243,12 @@ class ReleaseTest(SchemaTestCase):
         self.interrupt_old_worker("handler", "fail\n")
 
 
+@slow
 class EarlierReleaseTest(ReleaseTest):
     release = "9fd2f36"
 
 
+@slow
 class SecondVersionTest(SchemaTestCase):
     """Release 0.12.0 wrote version 2 of the queue, which has no operation IDs."""
 
@@ -282,6 +286,7 @@ class SecondVersionTest(SchemaTestCase):
         self.assertEqual([self.dump()], dumps)
 
 
+@slow
 class ThirdVersionTest(SecondVersionTest):
     """Release 0.13.0 wrote version 3 of the queue, which has no effects."""
 
@@ -300,6 +305,7 @@ class ThirdVersionTest(SecondVersionTest):
         self.assertEqual(after["leases_effect"], [])
 
 
+@slow
 class AtomicityTest(SchemaTestCase):
     def test_failed_migration_leaves_the_old_queue_whole(self) -> None:
         self.write_old_queue()
@@ -358,6 +364,7 @@ class ReadOnlyTest(SchemaTestCase):
         self.assertEqual(set(self.tables()), {*tables, *HISTORY_TABLES})
         self.assertEqual(self.dump()[table], jobs)
 
+    @slow
     def test_commands_do_not_migrate_an_old_queue(self) -> None:
         self.write_old_queue()
         self.assert_commands_keep_the_queue("leases_job", None)
@@ -388,6 +395,7 @@ class ReadOnlyTest(SchemaTestCase):
             events = before.get("leases_event", [])
             self.assertEqual(copy.get("leases_event", [])[: len(events)], events)
 
+    @slow
     def test_backup_and_salvage_keep_an_old_queue_unmigrated(self) -> None:
         self.write_old_queue()
         self.assert_copies_are_equal(self.db)
@@ -418,6 +426,7 @@ class ReadOnlyTest(SchemaTestCase):
         with self.after_version_check(self.migrate):
             return self.run_in_process(*argv)
 
+    @slow
     def test_status_succeeds_during_the_migration(self) -> None:
         status, stdout, _ = self.run_during_migration("status")
         self.assertEqual(status, 0)
@@ -429,6 +438,7 @@ class ReadOnlyTest(SchemaTestCase):
         with self.assertRaises(sqlite3.OperationalError):
             schema.read_any_version(locate(self.address), read)
 
+    @slow
     def test_result_succeeds_during_the_migration(self) -> None:
         self.assertEqual(self.run_during_migration("result", "done"), (0, "null\n", ""))
 
@@ -449,6 +459,7 @@ class NewerSchemaTest(SchemaTestCase):
                 self.assert_fails_in_one_line(*command.split(), expected="schema version")
                 self.assertEqual(self.dump(), before)
 
+    @slow
     def test_commands_are_refused(self) -> None:
         self.assert_commands_are_refused(
             "add new",
@@ -514,6 +525,7 @@ class UnknownStateTest(SchemaTestCase):
         with self.assertRaisesRegex(Exception, "(?i)check constraint"):
             self.execute("UPDATE leases_queue SET state = 'misspelled'")
 
+    @slow
     def test_migrated_queue_allows_it(self) -> None:
         self.write_old_queue()
         self.migrate()

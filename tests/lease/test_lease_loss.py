@@ -17,9 +17,11 @@ from tests.support.holds import (
     run_empty_block,
     write_output,
 )
+from tests.support.slow import slow
 
 
 class LossTest(HoldTestCase):
+    @slow
     @mock.patch("leasekit.backends.base.time")
     def test_expired_lease_is_reacquired_if_no_rival_claimed_it(self, clock):
         clock.time_ns.return_value = 10**18  # frozen, so that the lease expires exactly once
@@ -55,6 +57,7 @@ class LossTest(HoldTestCase):
             cancellation.cancel(reason)
         self.assertIs(cancellation.reason, first)
 
+    @slow
     def test_concurrent_confirmations_reacquire_only_once(self):
         with (
             (manager := hold("job")),
@@ -145,12 +148,14 @@ class LossTest(HoldTestCase):
         self.assertEqual(self.file.read_text(), "new")
         self.assert_released("monday", self.file_resource)
 
+    @slow
     def test_takeover_sets_the_lost_event(self):
         with self.assertRaises(LeaseLost), hold("job", ttl=SHORT_TTL_SECONDS) as held:
             with LeaseTable(self.db) as leases:
                 leases.advance("job", 9)
             self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
 
+    @slow
     def test_exceeding_the_limit_frees_the_lease_and_publishes_nothing(self):
         with self.assertRaisesRegex(TimeoutError, "'job' has taken longer than 0.1 s"):
             with hold("job", output=self.file, limit=0.1, ttl=SHORT_TTL_SECONDS) as held:

@@ -18,10 +18,12 @@ from leasekit.queue.api import add, cancel
 from leases import LeaseTable
 from tests.support.commands import CommandTest
 from tests.support.holds import SHORT_TTL_SECONDS, TIMEOUT_SECONDS, HoldTestCase, run_empty_block
+from tests.support.slow import slow
 
 LOCKED = sqlite3.OperationalError("database is locked")
 
 
+@slow
 class LockedDatabaseTest(HoldTestCase):
     """Another connection holds the write lock."""
 
@@ -131,6 +133,7 @@ class OutageReportTest(HoldTestCase):
         self.assertEqual(reported, [LOCKED, LOCKED])
 
 
+@slow
 class WaitingCommandTest(CommandTest):
     def test_success_is_recorded_after_an_outage_longer_than_the_ttl(self):
         script = "echo > started; until [ -e go ]; do sleep 0.02; done"

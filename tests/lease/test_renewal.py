@@ -24,6 +24,7 @@ from tests.support.holds import (
     clock_ahead,
     write_output,
 )
+from tests.support.slow import slow
 
 LOCKED = sqlite3.OperationalError("database is locked")
 
@@ -51,6 +52,7 @@ class RenewalTestCase(HoldTestCase):
             yield clients
 
 
+@slow
 class RenewalThreadTest(RenewalTestCase):
     def test_hold_renews_its_name_and_its_file_in_one_thread(self):
         before = set(threading.enumerate())
@@ -159,6 +161,7 @@ class ReclaimTest(RenewalTestCase):
         individual_call.assert_not_called()
 
 
+@slow
 class LeaseIndependenceTest(RenewalTestCase):
     def test_losing_one_lease_does_not_affect_the_others(self):
         with self.renewing("revoked", "healthy") as (revoked, healthy):
@@ -200,6 +203,7 @@ class LeaseIndependenceTest(RenewalTestCase):
                 self.assertRaises(Cancelled, blocked.confirm)
 
 
+@slow
 class RenewalFailureTest(RenewalTestCase):
     def test_death_of_the_thread_cancels_all_work(self):
         for error in MemoryError(), SystemExit():

@@ -8,6 +8,7 @@ import unittest
 
 from leasekit import hold
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase, clock_ahead, write_output
+from tests.support.slow import slow
 
 MONDAY_RUN = """
 import logging, os, sys
@@ -41,6 +42,7 @@ except LeaseLost:
 """
 
 
+@slow
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
 class StalledProcessTest(HoldTestCase):
     """Monday's process stalls, Tuesday's run replaces the file, and Monday's process resumes."""

@@ -21,6 +21,7 @@ from leasekit.output.listing import StagingIndex
 from leasekit.output.publish import StagedFile, new_token, staging_path
 from leases import LeaseLost
 from tests.output.test_publish_interleavings import FakeLeaseClient
+from tests.support.slow import slow
 
 MIN_ENTRIES: Final = 10
 STALE: Final = ".report.md.leases-stale"
@@ -162,6 +163,7 @@ class WatchedFolderTest(WatchTestCase):
             current.publish()
             self.assertEqual((self.folder / name).read_text(), "indexed")
 
+    @slow
     def test_random_changes_by_two_processes_match_a_listing(self) -> None:
         rng = random.Random(1)
         names = [f".{file}.leases-{token}" for file in "ab" for token in ("x", "x-", "y")]
@@ -290,6 +292,7 @@ class FallbackTest(WatchTestCase):
             ):
                 self.assertEqual(self.look_up(), 1)
 
+    @slow
     def test_directory_created_during_a_queue_overflow_is_found(self) -> None:
         limit = int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())
         if limit > 100_000:

@@ -15,6 +15,7 @@ from leasekit.lease.client import LeaseClient
 from leasekit.output.listing import StagingIndex
 from leasekit.output.publish import STAGING_STEPS, StagedFile
 from leases import Lease, LeaseLost
+from tests.support.slow import slow
 
 HOLDERS: Final = 3
 NEWER_DIR_REMOVED: Final = "the staging directory of a newer holder is removed"
@@ -140,6 +141,7 @@ def order_without(name: str) -> tuple[str, ...]:
 class StagingOrderTest(unittest.TestCase):
     """Any holder can be killed or lose its lease at any step."""
 
+    @slow
     def test_implemented_order_is_safe(self) -> None:
         visited = set()
         self.assertEqual(list(violations(ORDER, visited)), [])
@@ -192,6 +194,7 @@ class FakeLeaseClient(LeaseClient):
         return LeaseLost("file", self._epoch, FakeLeaseClient.latest_epoch)
 
 
+@slow
 class ModelFidelityTest(unittest.TestCase):
     """The model agrees with `StagedFile` on a real file system."""
 

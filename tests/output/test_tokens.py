@@ -6,6 +6,7 @@ from unittest import mock
 
 from leasekit.output.publish import StagedFile, new_token
 from tests.support.holds import HoldTestCase
+from tests.support.slow import slow
 
 YEAR_NS = 365 * 24 * 60 * 60 * 10**9
 NOW_NS = 57 * YEAR_NS  # December 2026
@@ -17,6 +18,7 @@ def token_at(time_ns):
 
 
 class StagingNameTest(HoldTestCase):
+    @slow
     def test_holders_that_read_the_same_time_never_reuse_a_name(self):
         names = []
         with (
@@ -32,6 +34,7 @@ class StagingNameTest(HoldTestCase):
 
 
 class TokenTest(unittest.TestCase):
+    @slow
     def test_tokens_sort_by_creation_time(self):
         one_second = range(NOW_NS, NOW_NS + 10**9, 2 * 10**6)
         two_centuries = range(0, 200 * YEAR_NS, YEAR_NS)

@@ -6,6 +6,7 @@ import sys
 import unittest
 from graphlib import TopologicalSorter
 
+from tests.support.slow import slow
 from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 
 # The packages and top-level modules of `leasekit`, from the bottom.
@@ -49,6 +50,7 @@ class ImportTest(unittest.TestCase):
         self.assertTrue(any(graph.values()))
         self.assertCountEqual(TopologicalSorter(graph).static_order(), graph)
 
+    @slow
     def test_leasekit_imports_no_higher_layer_and_has_no_cycles(self):
         graph = import_graph("leasekit")
         self.assert_no_cycles(graph)
@@ -56,6 +58,7 @@ class ImportTest(unittest.TestCase):
             for dependency in dependencies:
                 self.assertLessEqual(layer_of(dependency), layer_of(module), (module, dependency))
 
+    @slow
     def test_experiment_has_no_cycles(self):
         self.assert_no_cycles(import_graph("experiment"))
 
@@ -64,6 +67,7 @@ class ImportTest(unittest.TestCase):
         for script in "run_experiment", "test_leases":  # each imports itself by name
             self.assert_imports_only(PROJECT_ROOT / f"{script}.py", "leases", script)
 
+    @slow
     def test_packages_need_no_third_party_code_except_the_drivers(self):
         for path in source_files("leasekit"):
             frameworks = ("django", "sqlalchemy") if path.parent.name == "adapters" else ()
@@ -78,6 +82,7 @@ class ImportTest(unittest.TestCase):
 
 
 class SourceRulesTest(unittest.TestCase):
+    @slow
     def test_runtime_checks_survive_python_optimization(self):
         scripts = PROJECT_ROOT / "leases.py", PROJECT_ROOT / "run_experiment.py"
         for path in *scripts, *source_files("leasekit"), *source_files("experiment"):

@@ -17,6 +17,7 @@ import leases
 import run_experiment
 from experiment.report import markdown
 from tests.support.core import PROJECT_ROOT
+from tests.support.slow import slow
 
 SOURCE_DIRECTORIES = (
     "",
@@ -94,6 +95,7 @@ def anchors(text: str) -> set[str]:
 
 
 class DocumentedCommandsTest(unittest.TestCase):
+    @slow
     def test_documented_commands_use_existing_scripts_and_options(self) -> None:
         seen = set()
         for file, text in documents():
@@ -185,6 +187,7 @@ class CrossReferencesTest(unittest.TestCase):
         for path in PROJECT_ROOT.glob("docs/*/*.md"):
             self.assertIn(f"({path.parent.name}/{path.name})", index)
 
+    @slow
     def test_link_anchors_match_headings(self) -> None:
         seen = 0
         for path, text in pages():

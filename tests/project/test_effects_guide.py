@@ -8,6 +8,7 @@ from unittest import mock
 
 from leasekit import EffectUnknown, add, hold, result, retry, status, work
 from tests.project.documentation import ExampleTest, blocks_by_heading, code_blocks
+from tests.support.slow import slow
 
 PAGE = "docs/guides/effects.md"
 PROGRAMS = "Call a function", "With asyncio"
@@ -47,6 +48,7 @@ class EffectsGuideTest(ExampleTest):
         headings = [*PROGRAMS, CHECK, REPEAT, NOT_PERFORMED]
         self.assertEqual(list(blocks_by_heading(PAGE, "python")), headings)
 
+    @slow
     def test_programs_print_what_their_comments_say(self):
         for heading in PROGRAMS:
             self.check_program(blocks_by_heading(PAGE, "python")[heading])
@@ -84,6 +86,7 @@ class EffectsGuideTest(ExampleTest):
         self.mail.send.side_effect = TimeoutError("timed out")
         self.assertEqual(self.fail_once(send_invoice, "timed out"), "unknown")
 
+    @slow
     @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
     def test_status_prints_the_documented_explanation(self):
         # test_manual.py checks the `console` blocks, which cannot show a random key.

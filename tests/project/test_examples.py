@@ -14,10 +14,12 @@ from examples import asyncio_queue, cron_job, fenced_import
 from leasekit import add, cancel, hold, status
 from tests.project.documentation import code_blocks, requires_leasekit_sql
 from tests.support.commands import ROOT, CommandTest
+from tests.support.slow import slow
 
 README = "examples/README.md"
 
 
+@slow
 class ExampleProgramTest(CommandTest):
     """Runs documented commands in a copy of the examples, with no packages installed."""
 
@@ -177,6 +179,7 @@ class ReleasedPathsTest(CommandTest):
     def python(self, *arguments, **options):
         return self.leases(*arguments, program=(sys.executable, "-ESB"), **options)
 
+    @slow
     def test_launchers_run_the_chaos_harnesses(self):
         short_job = "--seed=13"  # the seed determines how long the job takes
         for name, options in (
@@ -210,6 +213,7 @@ class ReleasedPathsTest(CommandTest):
         result = self.python("-c", program, *names.split(), cwd=ROOT / "examples")
         self.assertEqual(result, (0, "", ""))
 
+    @slow
     def test_both_server_commands_report_a_missing_program(self):
         self.environment["PATH"] = str(self.folder)
         message = "redis-server is not installed (Debian package: redis-server)\n"

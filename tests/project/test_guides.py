@@ -19,6 +19,7 @@ from run_experiment import DESCRIPTIONS
 from tests.conformance.contract import contract
 from tests.project.documentation import code_blocks
 from tests.support.core import PROJECT_ROOT, DatabaseTest, lease
+from tests.support.slow import slow
 from tools.regenerate import experiment_blocks, survey_blocks
 
 
@@ -42,6 +43,7 @@ class GuideCodeTest(DatabaseTest):
             exec(compile(block, page, "exec"), namespace)
         return namespace
 
+    @slow
     def test_generated_blocks_are_up_to_date(self) -> None:
         outdated = update_blocks(experiment_blocks() | survey_blocks(), write=False)
         self.assertEqual(outdated, [], "run python3 -m tools.regenerate")

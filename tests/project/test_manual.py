@@ -48,6 +48,7 @@ class PythonExamplesTest(ExampleTest):
     def test_concepts(self):
         self.check_page("docs/concepts/leases-and-fencing.md")
 
+    @slow
     def test_hold_guide(self):
         self.check_page("docs/guides/python.md")
         self.assertEqual(self.query("SELECT * FROM total"), [("2026-12-02", 42)])
@@ -58,13 +59,16 @@ class PythonExamplesTest(ExampleTest):
             with sink.transaction(held.name, held.epoch):
                 self.fail("the transaction was admitted")
 
+    @slow
     def test_history_and_logging_pages(self):
         self.check_page("docs/operations/history.md")
         self.check_page("docs/operations/logging.md")
 
+    @slow
     def test_queue_guide(self):
         self.check_page("docs/guides/queue.md")
 
+    @slow
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_services_guide(self):
         worker_program, client_program = code_blocks("docs/guides/services.md", "python")
@@ -79,6 +83,7 @@ class PythonExamplesTest(ExampleTest):
         self.check_page("docs/guides/shared-edits.md")
 
 
+@slow
 @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
 class ShellExamplesTest(ExampleTest):
     def test_every_console_session_prints_the_documented_output(self):

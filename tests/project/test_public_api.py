@@ -17,6 +17,7 @@ from tests.support.commands import CommandTest
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 from tests.support.releases import LATEST_RELEASE, extract_release
+from tests.support.slow import slow
 
 RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d", LATEST_RELEASE
 POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
@@ -74,6 +75,7 @@ class ReleasedExportsTest(unittest.TestCase):
         ):
             self.assertEqual(any(incompatibilities(old, describe(new))), breaks, describe(new))
 
+    @slow
     def test_every_release_is_compatible(self):
         current = exports(ROOT)
         problems = []

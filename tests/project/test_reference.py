@@ -12,6 +12,7 @@ from leasekit.events.reader import Event
 from leasekit.sql import DDL
 from tests.project.documentation import code_blocks
 from tests.support.commands import ROOT, CommandTest
+from tests.support.slow import slow
 
 
 def read_page(name):
@@ -76,12 +77,14 @@ class ReferenceTest(CommandTest):
         section = read_page("reference/events.md").partition("## JSON format")[2]
         self.assertEqual(first_column(section), [*Event._fields])
 
+    @slow
     def test_every_exit_status_and_variable_is_listed(self):
         page = read_page("reference/cli.md")
         self.assertEqual({*map(int, re.findall(r"(?m)^\| (\d+) \|", page))}, {0, 1, *ExitStatus})
         variables = {text for text in string_literals() if re.fullmatch(r"LEASES?_[A-Z]+", text)}
         self.assertEqual({name for name in first_column(page) if "LEASE" in name}, variables)
 
+    @slow
     def test_troubleshooting_quotes_real_messages(self):
         page = read_page("operations/troubleshooting.md").partition("## Messages from SQLite")[0]
         source = "\n".join(string_literals())

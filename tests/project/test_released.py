@@ -16,6 +16,7 @@ from leases import FencedSink, Lease, LeaseTable, reconcile
 from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
 from tests.support.core import PROJECT_ROOT, DatabaseTest
 from tests.support.releases import LATEST_RELEASE, extract_release
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 RELEASES = ("7e46e8c", "9fd2f36")
@@ -127,6 +128,7 @@ class ReleasedFormatTest(DatabaseTest):
         self.assertEqual(store._deadline(3, 10), 13)
 
 
+@slow
 class MixedReleasesTest(DatabaseTest):
     """Workers of different releases share a database, as they do during a rolling upgrade."""
 
@@ -216,6 +218,7 @@ class ReleasedProgramsTest(DatabaseTest):
         self.assertEqual(self.stored("SELECT * FROM payment"), [("operation", 7)])
 
 
+@slow
 class ReleasedManualTest(ExampleTest):
     """The examples in the released manuals still work."""
 

@@ -10,6 +10,7 @@ import unittest
 from tests.support.core import PROJECT_ROOT
 from tests.support.lifetime import SHARED_DIRECTORY_VARIABLE
 from tests.support.releases import LATEST_RELEASE, extract_release
+from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 # Prints a shared release's location, and whether it still exists after a forked child has ended.
@@ -24,6 +25,7 @@ print(release, (release / "leases.py").exists(), sep="\\n")"""
 
 
 class SharedFixtureTest(unittest.TestCase):
+    @slow
     @unittest.skipUnless(hasattr(os, "fork"), "needs os.fork")
     def test_release_survives_a_forked_child_and_is_removed_at_exit(self) -> None:
         extract_release(LATEST_RELEASE)  # skips the test without the Git history

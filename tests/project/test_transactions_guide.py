@@ -8,6 +8,7 @@ from contextlib import closing
 
 from leasekit import forget
 from tests.project.documentation import ExampleTest, blocks_by_heading, requires_leasekit_sql
+from tests.support.slow import slow
 
 PAGE = "docs/guides/transactions.md"
 SQLITE_SECTIONS = "Set up", "Fence a transaction", "In a queue job", "Delete old operations"
@@ -15,6 +16,7 @@ JOB = "import/2026-12-25"
 JOB_ROWS = [("B-1", 70), ("B-2", 30)]
 
 
+@slow
 @requires_leasekit_sql
 class TransactionsGuideTest(ExampleTest):
     def run_sections(self, *headings):

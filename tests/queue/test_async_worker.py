@@ -16,6 +16,7 @@ from leasekit.queue.settings import MAX_CONCURRENCY
 from leasekit.queue.store import JobStore
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 WORK_UNTIL_INTERRUPTED = """
 import asyncio, signal
@@ -42,6 +43,7 @@ class AsyncWorkerTestCase(QueueTestCase):
 
 
 class ConcurrencyTest(AsyncWorkerTestCase):
+    @slow
     def test_together_sets_the_number_of_concurrent_jobs(self):
         add(*"abcde")
         running = set()
@@ -72,6 +74,7 @@ class ConcurrencyTest(AsyncWorkerTestCase):
         self.assertEqual("".join(started), "abcdefghij")
         self.assertEqual([*self.folder.glob("*-wal")], [])  # the last connection removes the WAL
 
+    @slow
     def test_failing_job_is_retried_and_then_given_up(self):
         add("bad", "good")
         attempted = []
@@ -109,6 +112,7 @@ class ConcurrencyTest(AsyncWorkerTestCase):
         self.assertEqual(self.jobs(), [("a", "open", 0)])
 
 
+@slow
 class LockedDatabaseTest(AsyncWorkerTestCase):
     """Another connection holds the write lock for longer than the busy timeout."""
 
@@ -314,6 +318,7 @@ class ShutdownTest(AsyncWorkerTestCase):
         self.assertEqual((thread.is_alive(), worker.done()), (False, False))
         self.assert_all_requeued()
 
+    @slow
     def test_cancellation_stops_the_wait_for_a_held_job(self):
         add("a")
 
@@ -346,6 +351,7 @@ class ShutdownTest(AsyncWorkerTestCase):
         self.assertEqual(self.jobs(), [("a", "open", 1), ("b", "open", 0)])
         self.assert_released("a", "b")
 
+    @slow
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_ctrl_c_does_not_count_as_an_attempt(self):
         add(*"abc")

@@ -18,6 +18,7 @@ from leasekit.queue.store import ClaimRequest, JobStore, Success
 from leasekit.queue.worker import FILE_POLL_SECONDS, MAX_BATCH_SIZE
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 CLAIM = partial(transitions.claim, worker="host:1", max_attempts=5, ttl_ms=600_000)
 
@@ -59,6 +60,7 @@ class ThreadTest(QueueTestCase):
         self.work(handler, concurrency=2, attempts=1)
         self.assertEqual(result("slow"), ["quick", "later"])
 
+    @slow
     @unittest.skipUnless(hasattr(signal, "pthread_kill"), "it requires POSIX")
     def test_worker_claims_new_jobs_after_a_pause_that_outlasts_its_wait(self):
         def pause(signum, frame):
@@ -114,6 +116,7 @@ class ThreadTest(QueueTestCase):
             self.assertEqual(self.work(handler, concurrency=2, ttl=600, attempts=1), [])
         self.assertEqual(self.jobs(), [("paused", "done", 1), ("next", "done", 1)])
 
+    @slow
     def test_limit_that_passes_after_the_handler_has_returned_does_not_fail_it(self):
         events = []
 
@@ -163,6 +166,7 @@ class ThreadTest(QueueTestCase):
             self.work(lambda held: "ran", forever=True, concurrency=2)
         self.assertEqual(result("late"), "ran")
 
+    @slow
     def test_stopping_worker_releases_a_job_only_after_its_handler_returns(self):
         seen = []
 
@@ -350,6 +354,7 @@ class BatchTest(QueueTestCase):
 
 
 class BlockedJobTest(QueueTestCase):
+    @slow
     def test_job_whose_rows_are_locked_does_not_block_the_rest_of_its_batch(self):
         def refuse_locked(method):
             def call(store, successes, *arguments):

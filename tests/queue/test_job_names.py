@@ -12,6 +12,7 @@ from leasekit import add
 from leasekit.cli.name_lists import read_exact, read_lines
 from tests.cli import test_work
 from tests.support.commands import TIMEOUT_SECONDS
+from tests.support.slow import slow
 
 NAMES = ["report/1", "café, 报告", 'a 5" disk']
 PLAIN_LIST = "\n".join(NAMES) + "\n"
@@ -80,6 +81,7 @@ class NameListTest(test_work.QueueCommandTestCase):
         ):
             self.assertRaisesRegex(ValueError, expected, read_lines, io.BytesIO(data), "utf-8")
 
+    @slow
     def test_null_separated_names_are_exact(self):
         names = ["\ufeffa ", " b\r\nc", '"d"']
         self.environment["PYTHONIOENCODING"] = "utf-8"
@@ -149,6 +151,7 @@ class DirectoryTreeTest(test_work.QueueCommandTestCase):
         self.assertEqual([state for _, state, _ in self.jobs()], ["given up"] * 3)
 
 
+@slow
 @posix_only
 class UnstartableJobTest(test_work.QueueCommandTestCase):
     def assert_first_job_fails_alone(self, *command):

@@ -27,6 +27,7 @@ from leasekit.backends.urls import locate
 from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 VALUES = (
     None,
@@ -60,6 +61,7 @@ class PayloadTest(QueueTestCase):
         # `repr` tells False from 0, and shows the order of keys.
         self.assertEqual([repr(result(str(n))) for n in range(len(VALUES))], [*map(repr, VALUES)])
 
+    @slow
     def test_size_limit_counts_utf8_bytes(self):
         largest = "я" * (MAX_JSON_BYTES // 2 - 1)  # and two quotes
         self.assertRaisesRegex(ValueError, "1 MiB", add, "a", payload=largest + "x")
@@ -69,6 +71,7 @@ class PayloadTest(QueueTestCase):
         self.assertEqual(result("a"), largest)
         self.assertRaisesRegex(ResultUnavailable, "1 MiB", result, "b")
 
+    @slow
     def test_invalid_options_add_nothing(self):
         add("first")
         circular = []
@@ -183,6 +186,7 @@ class ResultTest(QueueTestCase):
         run_empty_block(hold("a"))
         self.assertRaises(JobNotFound, result, "a")
 
+    @slow
     def test_job_succeeds_whatever_its_handler_returns(self):
         class Broken(dict):
             def items(self):
@@ -267,6 +271,7 @@ class ResultTest(QueueTestCase):
         ):
             self.assertEqual((result("a", wait=TIMEOUT_SECONDS), steps), (1, []))
 
+    @slow
     def test_coroutines_submit_and_wait_for_results(self):
         async def double(held):
             return held.payload * 2

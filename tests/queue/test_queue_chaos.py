@@ -17,6 +17,7 @@ from tests.stress.rounds import StressFailure, run_rounds
 from tests.stress.tally import Tally
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 from tests.support.releases import extract_release
+from tests.support.slow import slow
 
 JOBS = 100
 EVENTS = 10
@@ -70,6 +71,7 @@ class ServiceTestCase(unittest.TestCase):
             raise self.failureException("\n".join(report)) from None
 
 
+@slow
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
 class ChaosTest(HoldTestCase):
     """Every job completes, and its output file comes from its latest attempt."""

@@ -19,6 +19,7 @@ from leasekit.queue.store import ClaimRequest, JobStore
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 LOCKED = sqlite3.OperationalError("database is locked (database: jobs.db)")
 FULL = sqlite3.OperationalError("database or disk is full (database: jobs.db)")
@@ -101,6 +102,7 @@ class OutagePolicyTest(QueueTestCase):
 class LongOutageTest(QueueTestCase):
     """The database is unavailable for longer than the TTL."""
 
+    @slow
     def test_outage_cancels_the_handler_and_does_not_count_as_an_attempt(self):
         add("a")
         lost = []
@@ -168,6 +170,7 @@ class BriefOutageTest(QueueTestCase):
 
 
 class BusyTimeoutTest(QueueTestCase):
+    @slow
     def test_completion_waits_for_a_lock_that_outlasts_the_busy_timeout(self):
         add("a", "b")
 
@@ -182,6 +185,7 @@ class BusyTimeoutTest(QueueTestCase):
 
 
 class SignalTest(CommandTest):
+    @slow
     def test_sigterm_stops_a_worker_that_is_waiting_to_record_completion(self):
         self.run_in_process("add", "a")
         script = "echo > started; until [ -e go ]; do sleep 0.02; done"

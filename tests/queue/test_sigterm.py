@@ -10,6 +10,7 @@ import unittest
 from leasekit import JobUnfinished, add, result
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 # A handler runs until the file `go` exists. Unless it is stubborn, it also stops on `held.lost`.
 PRELUDE = """
@@ -51,6 +52,7 @@ CALLS = (
 )
 
 
+@slow
 @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
 class SigtermTest(QueueTestCase):
     def start(self, program, started=0):

@@ -10,6 +10,7 @@ from contextlib import closing
 
 from leasekit import add, hold, status, work
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase, write_output
+from tests.support.slow import slow
 
 # It pauses just before it creates its staging directory, and dies at the step after that.
 WORKER_PROGRAM = """
@@ -29,6 +30,7 @@ work(lambda held: held.output.write_text("stale"), output="{name}.md", ttl=30)
 
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
 class PausedAndKilledWorkerTest(HoldTestCase):
+    @slow
     def test_only_an_empty_directory_remains_until_the_next_holder_of_the_file(self):
         add("a")
         target = self.folder / "a.md"

@@ -13,6 +13,7 @@ from leases import OutcomeUnknown
 from tests.cli import test_work
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 WorkerExit = namedtuple("WorkerExit", ["status", "errors"])
 
@@ -169,6 +170,7 @@ class StalledWorkerTest(QueueTestCase):
         self.assertEqual(self.jobs("state"), [("done",)] * 2)
 
 
+@slow
 @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
 class StoppedProcessTest(test_work.QueueCommandTestCase):
     def stall(self, *options):

@@ -25,6 +25,7 @@ from leasekit.queue.store import JobStore
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 CRASHING_WORKER = """
 import os
@@ -88,6 +89,7 @@ class WorkTest(QueueTestCase):
         self.work(succeed)
         self.assertEqual((self.jobs(), self.clock.offset_ns), ([("a", "done", 1)], 0))
 
+    @slow
     def test_claim_cost_does_not_grow_with_completed_delayed_or_other_jobs(self):
         add("a")
         self.work(succeed)
@@ -239,6 +241,7 @@ class AttemptsTest(QueueTestCase):
         self.assertEqual(self.work(handler), [])
         self.assertEqual(self.jobs("state, attempts, reason"), [("done", 2, None)])
 
+    @slow
     def test_worker_crash_counts_as_an_attempt(self):
         add("a")
         for attempts in (1, 2):
@@ -391,6 +394,7 @@ class AttemptsTest(QueueTestCase):
         self.assertEqual(self.work(handler, attempts=1), [])
         self.assertEqual((epochs, self.jobs()), ([1, 1002], [("a", "done", 1)]))
 
+    @slow
     def test_crashed_attempt_ended_by_reconcile_does_not_count(self):
         add("a")
         self.run_crashing_worker()
@@ -418,6 +422,7 @@ class AttemptsTest(QueueTestCase):
         self.assertEqual(self.work(mock.Mock(side_effect=ValueError("\udcff")), attempts=1), ["a"])
         self.assertEqual(self.jobs("reason"), [("ValueError: \\udcff",)])
 
+    @slow
     def test_exceeding_the_limit_fails_the_attempt(self):
         add("a")
         self.assertEqual(
@@ -482,6 +487,7 @@ class CancelTest(QueueTestCase):
         self.work(succeed)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
+    @slow
     def test_cancel_notifies_a_hold_outside_the_queue(self):
         with self.assertRaisesRegex(LeaseLost, "'a' was cancelled"):
             with hold("a", ttl=0.5) as held:
@@ -577,6 +583,7 @@ class CancelTest(QueueTestCase):
         run_empty_block(hold("a", once=True))
         self.assertRaises(Done, cancel, "a")
 
+    @slow
     def test_cancel_sets_the_lost_event(self):
         add("a")
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from tests.sql.model import ModelSettings, Violation, Witness, explore
 from tests.sql.model_holder import Defect, HolderProgram
+from tests.support.slow import slow
 
 ONLY_TAKEOVERS: Final = ModelSettings()
 READ_COMMITTED: Final = ModelSettings(expiries=1, cancels=1)
@@ -28,6 +29,7 @@ RECOVERY_WITNESSES: Final = {Witness.ADMITTED_AFTER_RECLAIM, Witness.ADMITTED_AF
 REVIVED_HOLDER: Final = {Violation.STALE_ADMITTED, Violation.OUT_OF_ORDER}
 
 
+@slow
 class FenceModelTest(unittest.TestCase):
     def check(self, settings, *, witnesses=frozenset(), limits=frozenset()):
         """Search all states. The violations in `limits` must occur, and no others."""
@@ -63,6 +65,7 @@ class FenceModelControlTest(unittest.TestCase):
         settings = settings._replace(program=settings.program._replace(defect=defect))
         self.assertIn(violation, explore(settings, until=violation).violations)
 
+    @slow
     def test_without_the_lock_a_stale_holder_commits_last(self):
         self.check(ONLY_TAKEOVERS, Defect.NO_LOCK, Violation.OUT_OF_ORDER)
 
@@ -72,8 +75,10 @@ class FenceModelControlTest(unittest.TestCase):
     def test_with_the_confirmation_before_the_lock_a_stale_holder_commits_last(self):
         self.check(ONLY_TAKEOVERS, Defect.EARLY_CONFIRMATION, Violation.OUT_OF_ORDER)
 
+    @slow
     def test_without_the_token_check_a_restore_interleaves_holders(self):
         self.check(RESTORED, Defect.NO_TOKEN_CHECK, Violation.INTERLEAVED)
 
+    @slow
     def test_advisory_lock_admits_an_old_snapshot(self):
         self.check(REPEATABLE_READ, Defect.ADVISORY_LOCK, Violation.STALE_SNAPSHOT)

@@ -8,6 +8,7 @@ from leasekit import LeaseLost, add, cancel, forget, retry
 from leasekit.jobs.operations import OperationScope
 from leasekit.sql import statements
 from tests.sql.support import SqlTestCase
+from tests.support.slow import slow
 
 
 class OperationTestCase(SqlTestCase):
@@ -104,6 +105,7 @@ class PruneTest(OperationTestCase):
     def recorded_names(self):
         return sorted(name for (name,) in self.committed("SELECT name FROM leases_operation"))
 
+    @slow
     def test_only_rows_of_work_that_cannot_run_again_are_deleted(self):
         for name in "given up", "cancelled", "waiting", "added again", "forgotten job":
             add(name)
