@@ -42,12 +42,12 @@ class DatabaseTestCase(CommandTest):
         self.replace_bytes("sqlite_autoindex_sink_1", b"name0002", b"name0009")
 
     @contextmanager
-    def failing_read(self, statement_part):
-        """Make the statements that contain `statement_part` fail as if the disk did."""
+    def failing_read(self, ending):
+        """Make the statements that end with `ending` fail as if the disk did."""
 
         class FailingConnection(sqlite3.Connection):
             def execute(self, statement, *parameters):
-                if statement_part in statement:
+                if statement.endswith(ending):
                     raise sqlite3.OperationalError("disk I/O error")
                 return super().execute(statement, *parameters)
 

@@ -1,4 +1,4 @@
-"""`leases status --check` and `--prometheus`. `.ci/run` installs Prometheus's client."""
+"""`leases status --check` and `--prometheus`. `.ci/run examples` has the official parser."""
 
 import json
 import math

@@ -64,8 +64,8 @@ class SalvageTest(DatabaseTestCase):
     @slow
     def test_read_error_is_not_taken_for_lost_rows(self):
         self.damage_middle_page()
-        for statement_part in 'FROM "sink" NOT INDEXED', "ORDER BY resource DESC":
-            with self.failing_read(statement_part):
+        for ending in 'FROM "sink" NOT INDEXED', "ORDER BY resource DESC":
+            with self.failing_read(ending):
                 status, _, stderr = self.run_in_process("salvage", "-q", "new.db")
             self.assertEqual((status, (self.folder / "new.db").exists()), (125, False))
             self.assertIn("disk I/O error", stderr)

@@ -120,7 +120,8 @@ class DocumentedCommandsTest(unittest.TestCase):
             path for folder in SOURCE_DIRECTORIES for path in (PROJECT_ROOT / folder).glob("*.py")
         ]
         etcd_options = {"--auto-compaction-retention", "--max-request-bytes"}
-        known = etcd_options.union(*map(options, programs))
+        ci_options = {"--full", "--group"}  # of .ci/run and pip
+        known = etcd_options.union(ci_options, *map(options, programs))
         for path, text in pages():
             quoted = re.findall(r"`(.*?)`", re.sub(r"(?s)```.*?```", "", text))
             named = set(re.findall(r"(--[a-z][\w-]*)", " ".join(quoted)))
