@@ -57,10 +57,6 @@ TIME_DEPENDENT_KEYS = {"due_seconds"}
 class ReleasedDatabaseTest(SchemaTestCase):
     release = LATEST_RELEASE
 
-    def setUp(self):
-        super().setUp()
-        self.run_old(POPULATE)
-
     def assert_includes(self, new, old):
         """Assert that two JSON values are equal, except that objects may have gained keys."""
         if isinstance(old, dict):
@@ -74,6 +70,7 @@ class ReleasedDatabaseTest(SchemaTestCase):
             self.assertEqual(new, old)
 
     def test_both_releases_report_the_same_jobs_results_and_history(self):
+        self.run_old(POPULATE)
         before = self.dump()
         status, log, result, limits, _ = self.run_old(PRINT_REPORTS).split("\0")
         new_status, new_log, *others = (self.assert_succeeds(*argv) for argv in REPORTS)
@@ -88,6 +85,7 @@ class ReleasedDatabaseTest(SchemaTestCase):
         self.assertLessEqual({"succeeded", "effect_done", "given_up", "unknown"}, kinds)
 
     def test_unfinished_jobs_resume_without_repeating_a_step(self):
+        self.run_old(POPULATE)
         db = self.address
         old_events = leasekit.history(db=db)
         shop = sqlite3.connect(self.folder / "shop.db")
