@@ -29,10 +29,14 @@ from pathlib import Path
 import leasekit
 from leasekit import coroutines
 from leasekit.backends.retry import is_transient
-from leasekit.jobs import transitions
 from tests.stress.config import FILE_QUEUE, QUEUES, SERVICE_TTL_SECONDS, SLOTS
 from tests.stress.records import BUSY, EVENT, WRITE, Log, LogFollower, facts_of
 from tests.stress.workloads import Workload
+
+try:
+    from leasekit.jobs import transitions
+except ImportError:  # `--library` has selected version 0.15.0 or earlier
+    from leasekit.queue import transitions
 
 MAX_ATTEMPTS = 1000  # no job is given up
 MAX_BACKOFF_MS = 100
