@@ -37,6 +37,7 @@ from leasekit.blocks.hold import hold as blocking_hold
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
 from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.lease.write_gate import WriteGate
 from leasekit.queue import api
 from leasekit.queue.async_executor import AsyncExecutor
 from leasekit.queue.results import ResultPoller
@@ -102,6 +103,7 @@ class _AsyncHold(Generic[_Held]):
     def __init__(self, create: Callable[[], _BlockingHold[_Held]]) -> None:
         self._create = create
         self._entered: _BlockingHold[_Held] | None = None
+        self._gate: WriteGate | None = None
         self._in_use = False
 
     async def __aenter__(self) -> _Held:
@@ -122,7 +124,7 @@ class _AsyncHold(Generic[_Held]):
     async def _try_enter(self, thread: ThreadPoolExecutor, manager: _BlockingHold[_Held]) -> _Held:
         def enter() -> _Held:
             held = manager.enter(wait_seconds=0)
-            self._entered = manager
+            self._entered, self._gate = manager, held._gate
             return held
 
         if self._in_use:
@@ -145,6 +147,8 @@ class _AsyncHold(Generic[_Held]):
         entered, self._entered = self._entered, None
         try:
             if entered:
+                if self._gate:
+                    self._gate.end()  # on the loop, whose connections and tasks it examines
                 await _run_in(self._thread, partial(entered.__exit__, kind, error, traceback))
         finally:
             self._in_use = False

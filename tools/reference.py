@@ -35,6 +35,7 @@ EXTRA_NAMES = {
         "check_seconds",
         "check_text",
         "deadline_after",
+        "next_epoch",
         "outcome_of",
         "to_seconds",
     ],

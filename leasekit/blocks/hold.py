@@ -112,7 +112,8 @@ def hold(
             `output` cannot be replaced, for example because it is a directory. On leaving, if
             `held.output` is not a regular file.
         RuntimeError: On entering, if this context manager is already in use. On leaving, in a child
-            process that was forked inside the block.
+            process that was forked inside the block, or with `once=True` if a transaction that the
+            block has fenced is still open. Nothing is published or recorded.
     """
     check_name("name", name)
     if name.startswith(FILE_SCHEME):
@@ -278,8 +279,11 @@ class HoldContextManager:
             return
         self._error = error
         with self._cleanup:
-            self._user_code.end()
+            unfinished = self._user_code.end()
             if error is None:
+                if unfinished and self._client:
+                    _check_intents(self._client)  # EffectUnknown says more about a call in flight
+                    self._cancellation.cancel(unfinished)
                 self.finish()
             elif isinstance(error, FileNotFoundError) and self.output:
                 # A newer holder may have removed the staging directory.

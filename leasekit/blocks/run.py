@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import time
@@ -37,6 +38,7 @@ class UserCodeRun:
         self._cancellation = cancellation
         self._limit_seconds = limit_seconds
         self._created_at = time.monotonic()
+        self._limit_at = math.inf
 
     def stage_output(
         self, output: StagedFile, file_client: LeaseClient | None, cleanup: ExitStack
@@ -49,8 +51,9 @@ class UserCodeRun:
     def start(self, cleanup: ExitStack) -> Held:
         """Start the time limit, and return what the user's code receives."""
         if self._limit_seconds is not None:
+            self._limit_at = time.monotonic() + self._limit_seconds
             # The timer has its own thread, so that it fires even while a renewal is blocked.
-            timer = threading.Timer(min(self._limit_seconds, threading.TIMEOUT_MAX), self._expire)
+            timer = threading.Timer(min(self._limit_seconds, threading.TIMEOUT_MAX), self.expire)
             timer.daemon = True
             cleanup.callback(timer.cancel)
             start_with_signals_blocked(timer)
@@ -60,10 +63,21 @@ class UserCodeRun:
         held._gate = self._gate
         return held
 
-    def end(self) -> None:
-        """Record that the user's code has ended."""
-        if self._gate:
-            self._gate.end()
+    def end(self) -> Exception | None:
+        """Record that the user's code has ended. Return an error if it left work unfinished."""
+        if self._gate is None:
+            return None
+        self._gate.end()
+        return self._gate.unfinished
+
+    def seconds_past_limit(self) -> float:
+        """Return the time since `limit` passed. It is negative until then."""
+        return time.monotonic() - self._limit_at
+
+    def expire(self) -> None:
+        """Cancel the work because `limit` has passed."""
+        message = f"{self._name!r} has taken longer than {self._limit_seconds:g} s"
+        self._cancellation.cancel(TimeoutError(message))
 
     def published_name(self) -> str:
         """Return the name of the output file if it has been replaced, and otherwise nothing."""
@@ -89,10 +103,6 @@ class UserCodeRun:
         self._cancellation.raise_if_cancelled()
         if self._gate:
             self._gate.client.confirm()
-
-    def _expire(self) -> None:
-        message = f"{self._name!r} has taken longer than {self._limit_seconds:g} s"
-        self._cancellation.cancel(TimeoutError(message))
 
 
 def open_output(path: str | os.PathLike[str], backend: Backend, *, token: str = "") -> StagedFile:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import time
@@ -47,6 +48,7 @@ class CommandExecutor:
         self._running: dict[Attempt, Supervision[HandlerOutcome]] = {}
         worker.sleep = self._sleep
         worker.is_draining = self._is_draining
+        worker.stop_seconds = math.inf  # a command that ignores SIGTERM is killed
 
     def submit(self, attempt: Attempt) -> None:
         """Start COMMAND, unless the worker has been told to stop since it claimed the job."""
@@ -63,6 +65,10 @@ class CommandExecutor:
         self.progress.update(count)
         while self._running and len(self._running) == count and time.monotonic() < deadline:
             self._supervise()
+
+    def detach(self, attempt: Attempt) -> bool:
+        """Return False, because no command gets stuck."""
+        return False
 
     def stop(self) -> None:
         """Have the commands terminated."""

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterator, Sequence
-from contextlib import closing
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from functools import cache, partial
 from typing import Any, Final
 
 from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE
@@ -20,8 +22,9 @@ from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import is_corruption
 from leasekit.cli.messages import print_message
 from leasekit.cli.options import Options, create_parser
+from leasekit.cli.sqlite_pages import PageReader
 from leasekit.jobs.schema import EFFECT_TABLE, GET_VERSION, check_version
-from leasekit.jobs.sql import EFFECT_VERSION, ROW_VERSION
+from leasekit.jobs.sql import EFFECT_VERSION, LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS, ROW_VERSION
 from leasekit.output.permissions import copy_permissions
 from leases import FULL_FSYNC
 
@@ -40,6 +43,7 @@ example:
   leases salvage --db jobs.db new.db"""
 
 SCHEMA: Final = "SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
+GET_ROOT_PAGE: Final = "SELECT rootpage FROM sqlite_master WHERE type = 'table' AND name = ?"
 # A corrupt table can contain several versions of a row. For each of our tables: its key, and an
 # expression that is greatest for the latest version.
 ROW_VERSIONS: Final = {
@@ -75,8 +79,11 @@ def salvage(argv: Sequence[str]) -> int:
         raise CommandError(ExitStatus.FAILED, f"{database!r} is empty; restore a backup")
     os.close(os.open(file, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
     try:
-        with connect(database, "mode=ro") as source, closing(sqlite3.connect(file)) as target:
-            _copy_database(source, target, options)
+        with ExitStack() as cleanup:
+            source = cleanup.enter_context(connect(database, "mode=ro"))
+            target = cleanup.enter_context(closing(sqlite3.connect(file)))
+            read_pages = cache(partial(_open_pages, source, os.path.dirname(file), cleanup))
+            _copy_database(source, target, read_pages, options)
         copy_permissions(file, database)
     except BaseException as error:
         os.unlink(file)
@@ -89,7 +96,10 @@ def salvage(argv: Sequence[str]) -> int:
 
 
 def _copy_database(
-    source: sqlite3.Connection, target: sqlite3.Connection, options: Options
+    source: sqlite3.Connection,
+    target: sqlite3.Connection,
+    read_pages: Callable[[], PageReader],
+    options: Options,
 ) -> None:
     target.execute(FULL_FSYNC)
     source.execute("PRAGMA writable_schema = ON")  # also makes SQLite accept a truncated file
@@ -106,7 +116,11 @@ def _copy_database(
     if target.execute("SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'").fetchall():
         tables.insert(0, "sqlite_sequence")  # AUTOINCREMENT must not reuse the keys of lost rows
     for table in tables:
-        options.note(f"table {table!r}: {_copy_table(source, target, table):,} rows copied")
+        count = _copy_table(source, target, table, read_pages)
+        options.note(f"table {table!r}: {count:,} rows copied")
+    if {"lease", QUEUE_TABLE} <= {*tables} and target.execute(LIST_DONE_WITHOUT_JOB).fetchone():
+        for statement in MARK_LOST_RESULTS:
+            target.execute(statement)
     _create_objects(target, schema, "view")
     _create_objects(target, schema, "trigger")  # last, so that copying fires none
     target.commit()
@@ -142,7 +156,12 @@ def _create_objects(
     return created
 
 
-def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: str) -> int:
+def _copy_table(
+    source: sqlite3.Connection,
+    target: sqlite3.Connection,
+    table: str,
+    read_pages: Callable[[], PageReader],
+) -> int:
     """Copy the valid, readable rows of a table, and return the number of rows in the copy."""
     names = [name for (name,) in target.execute("SELECT name FROM pragma_table_info(?)", (table,))]
     if table == OLD_QUEUE_TABLE and "name" not in names:
@@ -158,7 +177,7 @@ def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: s
         insert += f" ON CONFLICT ({key}) DO UPDATE SET {assignments}"
         insert += f" WHERE {version.format('excluded')} > {version.format(table)}"
     skipped = 0
-    for row in _readable_rows(source, table, columns):
+    for row in _readable_rows(source, table, names, read_pages):
         if INVALID_TEXT in row or (table in ROW_VERSIONS and not _is_name(row[0])):
             skipped += 1
             continue
@@ -172,27 +191,56 @@ def _copy_table(source: sqlite3.Connection, target: sqlite3.Connection, table: s
 
 
 def _readable_rows(
-    source: sqlite3.Connection, table: str, columns: str
+    source: sqlite3.Connection, table: str, names: list[str], read_pages: Callable[[], PageReader]
 ) -> Iterator[tuple[Any, ...]]:
-    """Yield the rows before the first unreadable page and, in our tables, after the last one."""
-    select = f"SELECT {columns} FROM {_quote(table)} NOT INDEXED"
+    """Yield the rows before the first damaged page, and then those on the other intact pages."""
+    rowid = _rowid_column(source, table)
+    select = f"SELECT {rowid or 'NULL'}, {', '.join(map(_quote, names))} FROM {_quote(table)}"
+    copied = set()
     try:
-        yield from source.execute(select)
+        for key, *values in source.execute(f"{select} NOT INDEXED"):
+            copied.add(key)
+            yield tuple(values)
         return
     except sqlite3.DatabaseError as error:
         if not is_corruption(error):
             raise
     print_message(f"table {table!r} is partly unreadable; an unknown number of rows is lost")
-    if table in ROW_VERSIONS:
-        order = "resource" if table == "lease" else "rowid"
-        tail = []
-        try:
-            for row in source.execute(f"{select} ORDER BY {order} DESC"):
-                tail.append(row)
-        except sqlite3.DatabaseError as error:
-            if not is_corruption(error):
-                raise
-        yield from reversed(tail)
+    (root_page,) = source.execute(GET_ROOT_PAGE, (table,)).fetchone()
+    if table == "lease":  # it has no rowids, and a row that is copied twice changes nothing
+        yield from (row for row in read_pages().list_records(root_page) if len(row) == len(names))
+    elif rowid:
+        for key in read_pages().list_rowids(root_page):
+            if key in copied:
+                continue
+            copied.add(key)
+            try:
+                rows = source.execute(f"{select} WHERE {rowid} = ?", (key,)).fetchall()
+            except sqlite3.DatabaseError as error:  # a long value continues on a damaged page
+                if not is_corruption(error):
+                    raise
+                continue
+            yield from (row[1:] for row in rows)
+
+
+def _rowid_column(source: sqlite3.Connection, table: str) -> str | None:
+    """Return how to select a table's rowid, or None if it has none."""
+    try:
+        source.execute(f"SELECT _rowid_ FROM {_quote(table)} LIMIT 0")
+    except sqlite3.OperationalError as error:
+        if not str(error).startswith("no such column"):
+            raise
+        return None
+    return "_rowid_"
+
+
+def _open_pages(source: sqlite3.Connection, directory: str, cleanup: ExitStack) -> PageReader:
+    """Copy the database's pages, including those in its WAL, to a temporary file and open that."""
+    scratch = cleanup.enter_context(tempfile.TemporaryDirectory(dir=directory))
+    path = os.path.join(scratch, "pages.db")
+    with closing(sqlite3.connect(path)) as copy:
+        source.backup(copy)
+    return PageReader(cleanup.enter_context(open(path, "rb")))
 
 
 def _decode(data: bytes) -> object:

@@ -53,17 +53,18 @@ def perform_function(
         raise TypeError(f"repeat must be a bool, not {type(repeat).__name__}")
     gate.check_can_have_steps("effect")
     coroutine = _FunctionCall(gate, step, is_async=is_async).perform(function, check, repeat=repeat)
-    if not is_async:
-        return run_synchronously(coroutine)
-    gate.end_checks.append(partial(_check_was_awaited, step, coroutine))
-    return coroutine
+    gate.end_checks.append(partial(_check_has_finished, step, coroutine))
+    return coroutine if is_async else run_synchronously(coroutine)
 
 
-def _check_was_awaited(step: str, coroutine: Coroutine[Any, Any, Any]) -> TypeError | None:
+def _check_has_finished(step: str, coroutine: Coroutine[Any, Any, Any]) -> Exception | None:
     """Keep work that has skipped a step by mistake from being recorded as done."""
-    if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
+    state = inspect.getcoroutinestate(coroutine)
+    if state == inspect.CORO_CLOSED:
         return None
-    return TypeError(f"step {step!r} was never awaited, so its function was not called")
+    if state == inspect.CORO_CREATED:
+        return TypeError(f"step {step!r} was never awaited, so its function was not called")
+    return RuntimeError(f"step {step!r} was still running; wait for its task or thread")
 
 
 def _is_coroutine_function(function: UserFunction) -> bool:

@@ -11,7 +11,6 @@ from typing import Final, Generic, TypeVar
 
 from leasekit.etcd.client import Client, Doubt, EtcdError
 from leases import (
-    LARGEST,
     Lease,
     LeaseRow,
     Outcome,
@@ -22,6 +21,7 @@ from leases import (
     check_name,
     check_text,
     deadline_after,
+    next_epoch,
     outcome_of,
 )
 
@@ -189,9 +189,7 @@ class LeaseTable(_EtcdTable[LeaseRow]):
         def decide(row: LeaseRow | None) -> tuple[Lease | None, LeaseRow | None]:
             if row is not None and (row.result is not None or row.deadline > now):
                 return None, None
-            epoch = max(above, row.epoch if row is not None else 0) + 1
-            if epoch > LARGEST:
-                raise OverflowError(f"cannot claim {resource!r}: its epoch would exceed 2**63 - 1")
+            epoch = next_epoch(resource, row.epoch if row is not None else 0, above)
             lease = Lease(resource, owner, epoch, deadline)
             return lease, LeaseRow(*lease, result=None)
 

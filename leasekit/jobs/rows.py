@@ -86,12 +86,12 @@ class Changes:
         self._events: list[NewEvent] = []
         self._jobs: list[Values] = []
         self._attempts: list[Values] = []
-        self._intents: list[Values] = []
+        self._unchanged: list[Values] = []
         self._sinks: list[Values] = []
         self._leases: list[Values] = []
 
     def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
-        """Update the rows that differ, provided that they still match `old`.
+        """Update the rows that differ, provided that the job and its lease still match `old`.
 
         Only the update that completes a job has a result. No later update changes that row.
         """
@@ -105,8 +105,11 @@ class Changes:
             self._attempts.append(attempt + expected)
         else:
             self._jobs.append(indexed + result + attempt + expected)
-        if new.state in ("given up", "unknown"):
-            self._intents.append((new.name, int(new.open_intent)))
+        # Replacing the lease compares it, and a completion also compares the intents.
+        if new.lease == old.lease or new.state in ("given up", "unknown"):
+            self._unchanged.append(
+                (old.name, old.lease.epoch, old.lease.deadline, int(old.open_intent))
+            )
         if new.sink != old.sink:
             self.replace_sink(old.sink, new.sink)
         if new.lease != old.lease:
@@ -131,7 +134,7 @@ class Changes:
         for update, rows in (
             (sql.UPDATE_JOB, self._jobs),
             (sql.UPDATE_ATTEMPT, self._attempts),
-            (sql.REQUIRE_OPEN_INTENT, self._intents),
+            (sql.REQUIRE_UNCHANGED, self._unchanged),
             (sql.SWAP_SINK, self._sinks),
             (sql.SWAP_LEASE, self._leases),
         ):

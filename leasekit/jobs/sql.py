@@ -13,6 +13,7 @@ from leasekit.backends.base import RowUpdate
 from leasekit.events.model import NO_EPOCH
 from leasekit.events.sql import INSERT_EVENT
 from leasekit.jobs.schema import EFFECT_TABLE, VERSION
+from leasekit.jobs.transitions import WORKER_DIED_REASON
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 
@@ -43,7 +44,8 @@ SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('ope
 """
 IS_LATEST_ATTEMPT: Final = "SELECT 1 FROM leases_queue WHERE name = {name} AND epoch = {epoch}"
 GET_RESULT: Final = """
-SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error
+SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error,
+    job.epoch
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
 
@@ -89,15 +91,22 @@ FROM (VALUES {{rows}}) AS new (state, due, ready_at, result, result_error, {_ATT
 {_WHERE_JOBS_MATCH}
 """,
 )
-# On PostgreSQL, a statement that locks a job's row can miss an intent that was committed after the
-# statement began. Later statements see it, so those that end a job check its intents again.
-REQUIRE_OPEN_INTENT: Final = RowUpdate(
+# On PostgreSQL, a statement that locks a job's row returns the latest version of that row, but
+# joins it to the lease and the intents as they were when the statement began. A later statement
+# sees the current ones, so it compares them again.
+_LEASE_AND_INTENT: Final = f"""(
+    coalesce((SELECT lease.epoch FROM lease WHERE resource = job.name), 0),
+    coalesce((SELECT lease.deadline FROM lease WHERE resource = job.name), 0),
+    ({_OPEN_INTENT_OF} job.name)
+)"""
+REQUIRE_UNCHANGED: Final = RowUpdate(
     one=f"""
-UPDATE leases_queue AS job SET reason = reason WHERE name = ? AND ({_OPEN_INTENT_OF} job.name) = ?
+UPDATE leases_queue AS job SET reason = reason WHERE name = ? AND {_LEASE_AND_INTENT} = (?, ?, ?)
 """,
     many=f"""
-UPDATE leases_queue AS job SET reason = reason FROM (VALUES {{rows}}) AS old (name, open_intent)
-WHERE job.name = old.name AND ({_OPEN_INTENT_OF} job.name) = open_intent
+UPDATE leases_queue AS job SET reason = reason
+FROM (VALUES {{rows}}) AS old (name, old_epoch, old_deadline, open_intent)
+WHERE job.name = old.name AND {_LEASE_AND_INTENT} = (old_epoch, old_deadline, open_intent)
 """,
 )
 _OR_UPDATE_LEASE: Final = f"""
@@ -146,8 +155,13 @@ _IS_FREE: Final = """coalesce((
     SELECT deadline <= {now} - {grace_ms} OR lease.result IS NOT NULL
     FROM lease WHERE resource = name
 ), TRUE)"""
+# The parameters are those of an `Admission`. A job without attempts left is claimed to give it up.
+_IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR attempts < CASE
+    WHEN owner IS NOT NULL OR reason = '{WORKER_DIED_REASON}' THEN {{crashed_attempts_below}}
+    ELSE {{attempts_below}}
+END)"""
 HAS_CLAIMABLE_JOB: Final = f"""
-SELECT 1 {_FROM_OPEN} AND due <= {{now}} AND {_IS_FREE} ORDER BY due DESC LIMIT 1
+SELECT 1 {_FROM_OPEN} AND due <= {{now}} AND {_IS_ADMITTED} AND {_IS_FREE} ORDER BY due DESC LIMIT 1
 """
 PROMOTE: Final = f"""
 UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
@@ -159,7 +173,7 @@ LOCK_NEXT_JOBS: Final = f"""
 SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name)
 FROM (
     SELECT -priority AS rank, ready_at AS since, number, payload, {_JOB_COLUMNS}
-    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_FREE}
+    {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_ADMITTED} AND {_IS_FREE}
     ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job
 LEFT JOIN lease ON lease.resource = name
@@ -333,6 +347,21 @@ WHERE state <> 'done' AND lease.result IS NULL
 LIST_UNFINISHED_WITH_EFFECTS: Final = """
 SELECT DISTINCT name FROM leases_effect LEFT JOIN lease ON resource = name
 WHERE state <> 'forgotten' AND lease.result IS NULL
+"""
+# A name that is done but has no job may have lost its row. If the job is added again, it does not
+# run, so its result is unknown. Only a salvaged database has this table.
+LIST_DONE_WITHOUT_JOB: Final = """
+SELECT resource, epoch FROM lease
+WHERE result IS NOT NULL AND resource NOT IN (SELECT name FROM leases_queue)
+"""
+MARK_LOST_RESULTS: Final = (
+    "CREATE TABLE IF NOT EXISTS leases_salvaged (name TEXT NOT NULL PRIMARY KEY, epoch INTEGER)",
+    f"INSERT OR REPLACE INTO leases_salvaged {LIST_DONE_WITHOUT_JOB}",
+)
+WAS_SALVAGED: Final = "SELECT 1 FROM {tables} WHERE name = 'leases_salvaged'"
+HAS_LOST_RESULT: Final = """
+SELECT 1 FROM leases_salvaged AS lost JOIN lease ON resource = name AND lease.epoch = lost.epoch
+WHERE name = {name}
 """
 ROW_IS_VALID: Final = """
 state IN ('open', 'done', 'given up', 'cancelled', 'unknown') AND attempts >= 0

@@ -11,13 +11,15 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from leasekit.lease.client import CANCEL_OWNER, is_same_grant, result_of
-from leases import Lease, LeaseRow, SinkRow
+from leases import LARGEST, Lease, LeaseRow, SinkRow, next_epoch
 
 FIRST_BACKOFF_MS: Final = 1000
 BACKOFF_FACTOR: Final = 4
 MAX_BACKOFF_MS: Final = 3_600_000
 MAX_BACKOFF_EXPONENT: Final = 8  # already exceeds the maximum; avoids computing a huge power
 OPEN_INTENT_REASON: Final = "it returned while the outcome of an effect was unknown"
+FENCED_REASON: Final = "another client raised its fence in the sink"
+WORKER_DIED_REASON: Final = "its worker died"
 
 
 class OpenIntent(IntEnum):
@@ -52,6 +54,15 @@ class JobRecord(NamedTuple):
         """Return whether the attempt that holds `lease` is current and has no recorded outcome."""
         return self.worker is not None and self.is_open() and self.is_held_by(lease)
 
+    def was_presumed_dead(self, lease: Lease) -> bool:
+        """Return whether a claim gave the job up because `lease` had expired."""
+        is_given_up = self.state == "given up" and not self.is_done()
+        return is_given_up and self.is_held_by(lease) and self.lease.deadline != 0
+
+    def was_released_by(self, lease: Lease) -> bool:
+        """Return whether the attempt that holds `lease` has recorded a failure or a requeue."""
+        return self.is_held_by(lease) and self.lease.deadline == 0
+
     def has_orphaned_lease(self, lease: Lease) -> bool:
         """Return whether the attempt claimed `lease` again, but the reply was lost.
 
@@ -72,7 +83,14 @@ class JobRecord(NamedTuple):
         published its file before it stalled, and only "done" agrees with that.
         """
         was_started = self.epoch > 0  # not so if the job was forgotten and added again
-        return was_started and self.is_held_by(lease) and not self.is_done()
+        is_unreleased = self.is_held_by(lease) and self.lease.deadline != 0
+        return was_started and is_unreleased and not self.is_done()
+
+    def obstacle(self) -> str:
+        """Return why the latest attempt cannot succeed, or the empty string if it can."""
+        if self.open_intent:
+            return OPEN_INTENT_REASON
+        return FENCED_REASON if self.sink.fence > self.lease.epoch else ""
 
     def is_done(self) -> bool:
         """Return whether the job is completed. `hold` records that in the lease table only."""
@@ -98,12 +116,18 @@ def claim(
     """Count an attempt, lease the job and seal the sink, unless it is done or out of attempts."""
     if job.is_done():
         return _set_state(job, "done")
+    reason = job.reason
     if _was_ended_by_reconcile(job):
         job = _uncount_attempt(job)
+    elif job.worker is not None and job.attempts:
+        reason = WORKER_DIED_REASON
     if job.attempts >= max_attempts:
         # The worker may only be stalled, so `cancel` still needs to find its staging directory.
-        return _give_up(job, now, "its worker died")._replace(staging_dir=job.staging_dir)
-    epoch = _next_epoch(job.lease, job.sink)
+        return _give_up(job, now, WORKER_DIED_REASON)._replace(staging_dir=job.staging_dir)
+    try:
+        epoch = next_epoch(job.name, job.lease.epoch, job.sink.fence)
+    except OverflowError as error:
+        return _give_up(job, now, str(error))
     attempts = job.attempts + 1
     # Store the backoff now, in case the job kills its worker. The lease itself covers a short one.
     delay_ms = backoff_ms(attempts)
@@ -116,7 +140,7 @@ def claim(
         epoch=epoch,
         worker=worker,
         staging_dir=staging_dir,
-        reason=job.reason,
+        reason=reason,
         lease=LeaseRow(job.name, worker, epoch, now + ttl_ms, None),
         sink=SinkRow(job.name, epoch, sink.epoch, sink.seq, sink.value),
         ready_at=job.ready_at,
@@ -124,20 +148,33 @@ def claim(
     )
 
 
+def end_attempt(lease: Lease, ending: Transition, full_count: int | None = None) -> Transition:
+    """Return a transition that applies `ending` unless the attempt with `lease` is superseded."""
+
+    def apply(job: JobRecord, now: int) -> JobRecord:
+        if job.has_orphaned_lease(lease):
+            return requeue(recount(job, full_count), now)
+        if job.is_running_under(lease) or job.was_presumed_dead(lease):
+            return ending(recount(revive(job), full_count), now)
+        return job
+
+    return apply
+
+
 def succeed(job: JobRecord, now: int, *, max_attempts: int) -> JobRecord:
-    """Record that the handler returned. With an open intent, that is a failure."""
-    if not job.open_intent:
+    """Record that the handler returned. With an obstacle, that is a failure."""
+    if not (reason := job.obstacle()):
         return complete(job, now)
     if job.worker is None:  # the outcome of this attempt is already recorded
         return job
-    return fail(job, now, reason=OPEN_INTENT_REASON, max_attempts=max_attempts)
+    return fail(job, now, reason=reason, max_attempts=max_attempts)
 
 
 def complete(job: JobRecord, now: int) -> JobRecord:
     """Record the job as done, with the value that its handler wrote to the sink, if any."""
     name, owner, epoch, deadline, _ = job.lease
     if deadline <= now:  # only a held lease can be completed, so claim it again
-        epoch, deadline = epoch + 1, now + 1
+        epoch, deadline = _next_or_last_epoch(job.lease, job.sink), now + 1
     value = result_of(job.sink, job.epoch)
     return JobRecord(
         name=name,
@@ -223,9 +260,21 @@ def reopen(job: JobRecord, now: int) -> JobRecord:
     return job._replace(state="open", due=0, ready_at=now)
 
 
+def revive(job: JobRecord) -> JobRecord:
+    """Reopen a job that was given up, because the worker that was presumed dead is alive."""
+    if job.state == "open":
+        return job
+    return job._replace(state="open", due=0, worker=job.lease.owner, reason=None)
+
+
+def recount(job: JobRecord, full_count: int | None) -> JobRecord:
+    """Restore the count from before the running attempt was uncounted, unless it was reset."""
+    return job._replace(attempts=job.attempts + 1) if job.attempts + 1 == full_count else job
+
+
 def revoke(lease: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:
     """Return the rows that fence off the current holder and leave the name free."""
-    epoch = _next_epoch(lease, sink)
+    epoch = _next_or_last_epoch(lease, sink)
     revoked = LeaseRow(lease.resource, CANCEL_OWNER, epoch, deadline=0, result=None)
     return revoked, sink._replace(fence=epoch)
 
@@ -241,8 +290,12 @@ def _was_ended_by_reconcile(job: JobRecord) -> bool:
     return job.worker == job.lease.owner and job.lease.deadline == 0
 
 
-def _next_epoch(lease: LeaseRow, sink: SinkRow) -> int:
-    return max(lease.epoch, sink.fence) + 1
+def _next_or_last_epoch(lease: LeaseRow, sink: SinkRow) -> int:
+    """Return an epoch with which to end a lease. The last one is safe, because none can follow."""
+    try:
+        return next_epoch(lease.resource, lease.epoch, sink.fence)
+    except OverflowError:
+        return LARGEST
 
 
 def _uncount_attempt(job: JobRecord) -> JobRecord:

@@ -14,7 +14,7 @@ from leasekit.backends.base import MAX_CONFLICTS, Query, Row, RowUpdate, Session
 from leasekit.errors import Done, Taken, TransactionConflict
 from leasekit.events.model import NewEvent, start_event
 from leasekit.events.recorder import recorder_for
-from leases import LARGEST, Lease, LeaseRow
+from leases import Lease, LeaseRow, next_epoch
 
 GET_LEASE_AND_FENCE: Final = """
 SELECT coalesce(owner, ''), coalesce(lease.epoch, 0), coalesce(deadline, 0), result,
@@ -56,10 +56,7 @@ def claim(
             with session.transaction(query) as transaction:
                 now, ((row,),) = transaction.now, transaction.results
                 old, fence = _require_free(session, resource, row, now)
-                epoch = max(old.epoch, fence) + 1
-                if epoch > LARGEST:
-                    message = f"cannot claim {resource!r}: its epoch would exceed 2**63 - 1"
-                    raise OverflowError(message)
+                epoch = next_epoch(resource, old.epoch, fence)
                 new = LeaseRow(resource, owner, epoch, now + ttl_ms, None)
                 # The queue updates the rows in the same order, which prevents deadlocks.
                 transaction.update_rows(SEAL, [(resource, epoch)])

@@ -27,7 +27,7 @@ from leasekit.backends.suspension import prevent_suspension
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.lazy_session import LazySession
 from leasekit.lease.threads import start_with_signals_blocked
-from leases import Lease, LeaseLost
+from leases import LARGEST, Lease, LeaseLost
 
 # Durations, as fractions of the TTL.
 RENEWAL_FRACTION: Final = 1 / 3
@@ -76,7 +76,9 @@ class _Renewal:
             # machine that resumes from a long pause may not have its network back yet.
             if self._retry_after_expiry is None:
                 self._retry_after_expiry = RetryPolicy(self._ttl_seconds)
-            self.client.cancellation.is_database_unavailable = is_transient(error)
+            cancellation = self.client.cancellation
+            cancellation.is_database_unavailable = is_transient(error)
+            cancellation.has_expired_in_outage |= is_transient(error)
             if self._retry_after_expiry.should_retry(error):
                 self.postpone()
             else:
@@ -202,7 +204,9 @@ class RenewalScheduler:
             expired = {
                 renewal.client.lease.resource: renewal
                 for renewal in pending
-                if renewal.has_expired() and locks.enter_context(renewal.client.try_lock())
+                if renewal.has_expired()
+                and renewal.client.lease.epoch < LARGEST  # its error must not affect the others
+                and locks.enter_context(renewal.client.try_lock())
             }
             if not expired:
                 return

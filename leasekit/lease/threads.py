@@ -12,11 +12,14 @@ from typing import Final
 _all_signals: Final = cache(signal.valid_signals)  # as slow as starting a thread
 
 
+def are_threads_greenlets() -> bool:
+    """Return whether gevent or eventlet has replaced threads. Greenlets share their signals."""
+    return not isinstance(threading.get_ident, BuiltinFunctionType)
+
+
 def start_with_signals_blocked(thread: threading.Thread) -> None:
     """Start `thread` with all signals blocked, so that the main thread receives them."""
-    # gevent and eventlet replace threads with greenlets, which all share one signal mask.
-    is_greenlet = not isinstance(threading.get_ident, BuiltinFunctionType)
-    if os.name != "posix" or is_greenlet:
+    if os.name != "posix" or are_threads_greenlets():
         thread.start()
         return
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _all_signals())

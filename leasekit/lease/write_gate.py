@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Literal, TypeVar
 
@@ -30,6 +30,8 @@ class WriteGate:
         has_ended: Whether the block or the handler has ended. The lease can be held for longer.
         outage: The latest transient error of the lease database that the user's code received.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
+        unfinished: The first of those exceptions.
+        rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
     """
 
     def __init__(self, client: LeaseClient, session: SharedSession, kind: WorkKind) -> None:
@@ -40,13 +42,19 @@ class WriteGate:
         self.has_ended = False
         self.outage: Exception | None = None
         self.end_checks: list[Callable[[], Exception | None]] = []
+        self.unfinished: Exception | None = None
+        self.rollbacks: list[Callable[[], Awaitable[None]]] = []
 
     def end(self) -> None:
-        """Record that the user's code has ended, so that its `Held` permits no more writes."""
+        """Record that the user's code has ended, so that its `Held` permits no more writes.
+
+        Make the first call on the thread that ran the code, because the checks use its connections.
+        """
         self.has_ended = True
-        for check in self.end_checks:
-            if error := check():
-                self.client.cancellation.cancel(error)
+        checks, self.end_checks = self.end_checks, []
+        for check in checks:
+            error = check()
+            self.unfinished = self.unfinished or error
 
     def check_is_running(self) -> None:
         """Raise an exception if this process already knows that the work must not write."""

@@ -37,6 +37,11 @@ MIN_STATEMENT_TIMEOUT_SECONDS: Final = 1.0  # on a busy machine, even unblocked 
 RESPONSE_MARGIN_SECONDS: Final = 1.0  # lets the server report its own timeout first
 # Lowering the server's timeouts costs a round trip, so it waits until only this fraction remains.
 TIMEOUT_UPDATE_THRESHOLD: Final = 0.9
+# A thread that competes for the GIL looks like a paused client. Its idle timeout therefore doubles
+# after a transaction that used more than the first fraction of it, and halves below the second.
+SLOW_FRACTION: Final = 1 / 2
+FAST_FRACTION: Final = 1 / 8
+MAX_IDLE_FACTOR: Final = 64
 
 BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
 COMMIT: Final = "COMMIT"
@@ -52,7 +57,7 @@ SELECT set_config('synchronous_commit', CASE current_setting('synchronous_commit
 # timeout releases the locks of a client that is paused between two statements.
 TIMEOUTS: Final = """
 SET LOCAL lock_timeout = {lock_ms}; SET LOCAL statement_timeout = {statement_ms};
-SET LOCAL idle_in_transaction_session_timeout = {statement_ms}
+SET LOCAL idle_in_transaction_session_timeout = {idle_ms}
 """
 # A connection exception, and a standby's response to BEGIN READ WRITE.
 RECONNECT_SQLSTATES: Final = ("08", "0A000")
@@ -66,7 +71,8 @@ class ConnectionManager:
     Args:
         conninfo: A libpq connection string. It can contain a password: never print or store it.
         schema: The schema that unqualified table names refer to.
-        has_response_timeout: Whether to disconnect from a server that stops responding.
+        has_response_timeout: Whether to disconnect from a server that stops responding, and to
+            adapt the idle timeout to the speed of this thread.
     """
 
     def __init__(self, conninfo: str, schema: str, *, has_response_timeout: bool = False) -> None:
@@ -84,6 +90,8 @@ class ConnectionManager:
         self._timeout_seconds = 0.0
         self._lock_deadline = math.inf
         self._server_timeout_seconds = 0.0
+        self._began_at: float | None = None  # until `rollback`, if the idle timeout adapts
+        self._idle_factor = 1
 
     # ---- Connecting
 
@@ -172,11 +180,12 @@ class ConnectionManager:
             connection.autocommit = autocommit
         if self._has_response_timeout:
             connection.limit = _statement_timeout(timeout_seconds) + RESPONSE_MARGIN_SECONDS
+            self._began_at = time.monotonic()
         self._timeout_seconds = timeout_seconds
         self._server_timeout_seconds = timeout_seconds
         self._lock_deadline = time.monotonic() + timeout_seconds
 
-        setup = begin_sql + self._settings + _timeouts_sql(timeout_seconds)
+        setup = begin_sql + self._settings + _timeouts_sql(timeout_seconds, self._idle_factor)
         bound_queries = [self.bind(query, values) for query, values in queries]
         cursor = self._send("; ".join([setup, *bound_queries]))
         if not queries:
@@ -222,7 +231,7 @@ class ConnectionManager:
         remaining = max(MIN_LOCK_TIMEOUT_SECONDS, self._lock_deadline - time.monotonic())
         if remaining < self._server_timeout_seconds * TIMEOUT_UPDATE_THRESHOLD:
             self._server_timeout_seconds = remaining
-            self._send(_timeouts_sql(remaining))
+            self._send(_timeouts_sql(remaining, self._idle_factor))
 
     def _send(self, sql: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Make one round trip."""
@@ -263,12 +272,24 @@ class ConnectionManager:
 
     def rollback(self) -> None:
         """End any open transaction, by disconnecting if necessary. Do nothing in a forked child."""
+        self._adapt_idle_timeout()
         if self._is_idle() or os.getpid() != self._pid:
             return
         with suppress(psycopg.Error):
             psycopg.Connection.rollback(self.connection)  # `Connection` disables its own method
         if not self._is_idle():
             self.disconnect()
+
+    def _adapt_idle_timeout(self) -> None:
+        began_at, self._began_at = self._began_at, None
+        if began_at is None:
+            return
+        idle_seconds = _statement_timeout(self._timeout_seconds) * self._idle_factor
+        fraction = (time.monotonic() - began_at) / idle_seconds
+        if fraction > SLOW_FRACTION:
+            self._idle_factor = min(self._idle_factor * 2, MAX_IDLE_FACTOR)
+        elif fraction < FAST_FRACTION:
+            self._idle_factor = max(self._idle_factor // 2, 1)
 
     def _is_idle(self) -> bool:
         if self._connection is None:
@@ -290,9 +311,12 @@ def _statement_timeout(lock_timeout_seconds: float) -> float:
     return max(lock_timeout_seconds, MIN_STATEMENT_TIMEOUT_SECONDS)
 
 
-def _timeouts_sql(seconds: float) -> str:
+def _timeouts_sql(seconds: float, idle_factor: int) -> str:
+    statement_ms = to_milliseconds(_statement_timeout(seconds))
     return TIMEOUTS.format(
-        lock_ms=to_milliseconds(seconds), statement_ms=to_milliseconds(_statement_timeout(seconds))
+        lock_ms=to_milliseconds(seconds),
+        statement_ms=statement_ms,
+        idle_ms=statement_ms * idle_factor,
     )
 
 

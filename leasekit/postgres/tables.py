@@ -18,7 +18,6 @@ from typing import Final
 
 from leasekit.postgres.base import PostgresTable
 from leases import (
-    LARGEST,
     NEVER_CLAIMED,
     Fenced,
     Lease,
@@ -31,6 +30,7 @@ from leases import (
     check_name,
     check_text,
     deadline_after,
+    next_epoch,
     outcome_of,
 )
 
@@ -122,13 +122,11 @@ class LeaseOperations(PostgresTable[LeaseRow]):
         def operation() -> Lease | None:
             row = self._fetch_row(GET_LEASE, resource)
             if not row or is_free(row):  # a refused claim takes no lock
-                new_row = LeaseRow(resource, owner, min(above + 1, LARGEST), deadline, result=None)
+                new_row = LeaseRow(resource, owner, next_epoch(resource, 0, above), deadline, None)
                 row = self._insert_or_lock(new_row, exists=row is not None)
             if row and not is_free(row):
                 return None
-            epoch = max(above, row.epoch if row else 0) + 1
-            if epoch > LARGEST:  # the exception rolls back the insert
-                raise OverflowError(f"cannot claim {resource!r}: its epoch would exceed 2**63 - 1")
+            epoch = next_epoch(resource, row.epoch if row else 0, above)
             if row:
                 self._execute(GRANT, (owner, epoch, deadline, resource))
             return Lease(resource, owner, epoch, deadline)

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 
-from leasekit.blocks.held import Held
-from leasekit.jobs.outcomes import Failure, HandlerOutcome, Unfinished
+from leasekit.blocks.held import Held, gate_of
+from leasekit.jobs.outcomes import NO_RESULT, HandlerOutcome, Unfinished
 from leasekit.lease.threads import start_with_signals_blocked
 from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt
@@ -29,6 +30,7 @@ class AsyncExecutor:
         self._context = copy_context()  # each task gets a copy
         self._tasks: set[asyncio.Task[HandlerOutcome]] = set()
         self._running: set[Attempt] = set()
+        self._timed_out: set[Attempt] = set()  # whose tasks were cancelled, and have not ended
         self._wakeup = Wakeup()
         self._is_stopping = False
         self._error: BaseException | None = None
@@ -70,37 +72,58 @@ class AsyncExecutor:
                 task.cancel()
 
     def _start_task(self, attempt: Attempt) -> None:
-        if self._is_stopping:
+        if self._is_stopping or attempt.seconds_past_limit() >= 0:
             self._end(attempt, Unfinished())
             return
+        attempt.is_pending = False
         task = self._loop.create_task(self._run_handler(attempt.held))
         self._tasks.add(task)
+        if math.isfinite(delay := -attempt.seconds_past_limit()):
+            timer = self._loop.call_later(delay, self._time_out, attempt, task)
+            task.add_done_callback(lambda _: timer.cancel())
         task.add_done_callback(partial(self._on_task_done, attempt))
+
+    def _time_out(self, attempt: Attempt, task: asyncio.Task[HandlerOutcome]) -> None:
+        if not task.done():
+            attempt.expire()
+            task.cancel()
+            self._timed_out.add(attempt)
 
     async def _run_handler(self, held: Held) -> HandlerOutcome:
         """Await the handler; the counterpart of `handlers.run_handler`."""
         try:
             value = await self._function(held)
-        except asyncio.CancelledError as error:
-            await asyncio.sleep(0)  # if all tasks were cancelled at once, let `run` notice first
-            if self._is_stopping:
-                raise
-            return Failure("the handler raised CancelledError", error, stops_worker=True)
+        except asyncio.CancelledError:
+            raise
         except BaseException as error:
             return handlers.outcome_of_exception(error)
-        return handlers.outcome_of_value(value)
+        else:
+            return handlers.outcome_of_value(value)
+        finally:
+            gate = gate_of(held)
+            gate.end()  # now, before a task that the handler has left behind can run
+            while gate.rollbacks:
+                with suppress(Exception):
+                    await gate.rollbacks.pop()()
 
     def _on_task_done(self, attempt: Attempt, task: asyncio.Task[HandlerOutcome]) -> None:
         self._tasks.discard(task)
-        if task.cancelled():
-            self._end(attempt, Unfinished())
-        elif error := task.exception():  # an interrupt just outside the handler
-            self._end(attempt, Unfinished(error))
-        else:
-            self._end(attempt, task.result())
+        self._end(attempt, self._outcome_of(attempt, task))
+        self._timed_out.discard(attempt)
+
+    def _outcome_of(self, attempt: Attempt, task: asyncio.Task[HandlerOutcome]) -> HandlerOutcome:
+        try:
+            return task.result()
+        except asyncio.CancelledError as error:
+            if attempt in self._timed_out:
+                return NO_RESULT  # the attempt replaces it with the timeout
+            # If all tasks were cancelled at once, `run` has noticed by now.
+            return Unfinished() if self._is_stopping else handlers.outcome_of_exception(error)
+        except BaseException as error:  # an interrupt just outside the handler
+            return Unfinished(error)
 
     def _end(self, attempt: Attempt, outcome: HandlerOutcome) -> None:
-        attempt.set_outcome(outcome)
+        handlers.end_handler(attempt, outcome)
         self._running.discard(attempt)
         self._wakeup.set()
 
@@ -117,6 +140,7 @@ class AsyncExecutor:
     def submit(self, attempt: Attempt) -> None:
         """Start a task for the attempt."""
         self._running.add(attempt)
+        attempt.is_pending = True
         self._loop.call_soon_threadsafe(self._start_task, attempt, context=self._context)
 
     def wait(self, timeout_seconds: float) -> None:
@@ -124,6 +148,13 @@ class AsyncExecutor:
         wait_for_batch(self._wakeup, self._running, timeout_seconds)
         if self._loop.is_closed():
             self._worker.stop()
+
+    def detach(self, attempt: Attempt) -> bool:
+        """Stop waiting for a task that ignores its cancellation, unless the loop is blocked."""
+        if attempt not in self._timed_out:
+            return False
+        self._running.discard(attempt)
+        return True
 
     def stop(self) -> None:
         """Cancel the running tasks."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import threading
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from enum import Enum, auto
@@ -34,9 +35,10 @@ from leasekit.lease.client import CANCEL_OWNER, LeaseClient, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
-from leasekit.queue.events import Ending
+from leasekit.queue.discount import Discount
+from leasekit.queue.events import Describe, Ending, describe_revival
 from leasekit.queue.settings import WorkerSettings
-from leasekit.queue.store import Claim, JobStore, Success
+from leasekit.queue.store import Claim, JobStore, JobUpdate, Success
 from leases import LeaseLost
 
 # The job's name cannot be the path of a file, on any worker.
@@ -56,11 +58,14 @@ class AttemptState(Enum):
 class Attempt:
     """The worker calls `start_renewal` and `start`, and `finish` once there is an `outcome`.
 
-    Other threads may call only `set_outcome` and `interrupt`.
+    Until there is an outcome, it can also call `uncount` and `record_timeout`, from any one thread.
+    Other threads may call only `set_outcome`, `interrupt` and `expire`.
 
     Attributes:
+        claimed: The job, as the claim stored it.
         held: What the handler receives.
         outcome: How the handler ended, or None until then.
+        is_pending: Whether the executor has accepted the handler, but could not start it yet.
         failure_note: Text to append to the reason if the attempt fails.
         events: What the history has recorded about its end, unless it succeeded.
     """
@@ -77,8 +82,10 @@ class Attempt:
         retry: RetryPolicy,
     ) -> None:
         self.name = claim.job.name
+        self.claimed = claim.job
         self.state = AttemptState.RUNNING
         self.outcome: HandlerOutcome | None = None
+        self.is_pending = False
         self.failure_note = ""
         self.events: Sequence[NewEvent] = ()
         self._is_interrupted = False
@@ -86,7 +93,10 @@ class Attempt:
         self._settings = settings
         self._store = store
         self._scheduler = scheduler
+        self._session = session
+        self._thread_id = threading.get_ident()  # of the worker
         self._retry = retry
+        self._discount = Discount(claim.job)
         self._cancellation = Cancellation()
         self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
         self._gate = WriteGate(self._client, session, "job")
@@ -108,7 +118,7 @@ class Attempt:
                 self._set_up_output()
                 self.held = self._user_code.start(self._cleanup)
                 self.held.payload = payload
-                self.held.attempt = self._claim.job.attempts
+                self.held.attempt = self.claimed.attempts
         except Exception as error:
             self.state = AttemptState.ENDED
             with self._cleanup:
@@ -122,32 +132,73 @@ class Attempt:
             return self._record_skip()
         return None
 
-    def is_current(self) -> bool:
-        """Return whether the lease is still being renewed."""
-        return self._client.needs_renewal()
+    def seconds_past_limit(self) -> float:
+        """Return the time since `limit` passed. It is negative until then."""
+        return self._user_code.seconds_past_limit()
+
+    def expire(self) -> None:
+        """Set `held.lost` because `limit` has passed, without waiting for the timer."""
+        self._user_code.expire()
+
+    def was_stopped_by_outage(self) -> bool:
+        """Return whether the lease could not be renewed, or was then lost, because of an outage."""
+        reason = self._cancellation.reason
+        if isinstance(reason, LeaseLost):
+            return self._cancellation.has_expired_in_outage
+        return reason is not None and is_transient(reason)
 
     def interrupt(self) -> None:
         """Ask the handler to stop. The lease is renewed until it does."""
         self._is_interrupted = True
         self._cancellation.lost.set()
 
-    def set_outcome(self, outcome: HandlerOutcome) -> None:
-        """Record how the handler ended.
+    def set_outcome(self, outcome: HandlerOutcome) -> HandlerOutcome:
+        """Record how the handler ended, and return the outcome that stands.
 
         A handler that saw `held.lost` may have returned early, so its return is not a success. If
         the event is set later, while the worker is busy, the lease alone decides.
         """
-        self._user_code.end()
+        unfinished = self._user_code.end()
         if reason := self._cancellation.reason:
             if isinstance(outcome, JobResult):
                 outcome = Failure.from_exception(reason)
-        elif self._is_interrupted and not isinstance(outcome, Unfinished):
-            outcome = Unfinished()
+        elif self._is_interrupted:
+            outcome = outcome if isinstance(outcome, Unfinished) else Unfinished()
+        elif unfinished and isinstance(outcome, JobResult):
+            outcome = Failure.from_exception(unfinished)
         self.outcome = outcome
+        return outcome
+
+    def uncount(self, retry: RetryPolicy) -> None:
+        """Lower the job's attempt count in advance, unless that is done. See `Discount`."""
+        if not self._discount.is_stored:
+            lease, after_outage = self._client.lease, self.was_stopped_by_outage()
+            transition = partial(self._discount.apply, lease=lease, after_outage=after_outage)
+            retry.call(partial(self._update, transition, describe_revival))
+            self._discount.is_stored = True
+
+    def record_timeout(self) -> AttemptOutcome:
+        """End an attempt whose handler is still running after its limit. Ignore its outcome."""
+        self.expire()
+        self.state = AttemptState.ENDED
+        with self._cleanup:
+            reason = f"{self._cancellation.reason}, and its handler has not returned"
+            return self._record_failure(Failure(reason))
+
+    def drop_errors(self) -> None:
+        """Free the handler's local variables, which its exceptions keep in reference cycles."""
+        if not isinstance(self.outcome, JobResult):
+            self.outcome = Unfinished()
+        self._gate.outage = None
+        if reason := self._cancellation.reason:  # the handler's calls may have raised it
+            reason.__traceback__ = reason.__context__ = None
 
     def finish(self) -> AttemptOutcome:
         """Publish the output if the handler succeeded. Otherwise, record how it ended."""
         outcome = self.outcome
+        if self.state is AttemptState.ENDED:  # by `record_timeout`, whose events are reported
+            self.events = ()
+            return AttemptOutcome(OutcomeKind.LOST)
         if isinstance(outcome, JobResult):
             try:
                 self._publish()
@@ -190,14 +241,12 @@ class Attempt:
         result = self.outcome if isinstance(self.outcome, JobResult) else NO_RESULT
         lease = self._client.stop_renewal()
         detail, published = self._user_code.describe_success(), self._user_code.published_name()
-        max_attempts = self._settings.max_attempts
-        return Success(self._claim.job, lease, result, max_attempts, detail, published)
+        max_attempts, full_count = self._settings.max_attempts, self._discount.full_count
+        return Success(self.claimed, lease, result, max_attempts, detail, published, full_count)
 
     def describe_refusal(self, job: JobRecord | None) -> AttemptOutcome:
         """Return the outcome of a success that did not complete the job, as it is stored now."""
-        if job and job.open_intent:
-            return self._describe_failure(job, transitions.OPEN_INTENT_REASON)
-        return lost_outcome(self.name, job)
+        return self._describe_failure(job, (job and job.reason) or "")
 
     def _is_directory_of_jobs(self) -> bool:
         """Return whether the output file would take the place of other jobs' directory.
@@ -215,7 +264,7 @@ class Attempt:
     def _set_up_output(self) -> None:
         """Lease the output file, if there is one, and create its staging directory."""
         pattern = self._settings.output_pattern
-        stored_dir = self._claim.job.staging_dir
+        stored_dir = self.claimed.staging_dir
         if pattern is None or stored_dir is None:
             return
         session = self._store.session
@@ -237,9 +286,10 @@ class Attempt:
             lease = self._client.lease
 
             def set_staging_dir(job: JobRecord, now: int) -> JobRecord:
-                return job._replace(staging_dir=output.staging_dir)
+                is_current = job.is_running_under(lease)
+                return job._replace(staging_dir=output.staging_dir) if is_current else job
 
-            job, _ = self._retry.call(partial(self._store.update_attempt, lease, set_staging_dir))
+            job, _ = self._retry.call(partial(self._update, set_staging_dir))
             if job is None or not job.is_held_by(lease):
                 raise loss_error(lease, job.lease if job else None)
 
@@ -274,7 +324,7 @@ class Attempt:
             self._end(requeue_later, "requeued", f"cannot set up the output: {reason}")
             message = f"cannot set up the output of {quoted(self.name)}: {reason}"
             return AttemptOutcome(OutcomeKind.SETUP_FAILED, message, error)
-        if isinstance(error, (OSError, ValueError)):
+        if isinstance(error, (OSError, ValueError, OverflowError)):
             reason = Failure(str(error)).storable_reason()
             job = self._end(partial(transitions.reject, reason=reason), "failed", reason)
             return self._describe_failure(job, reason, error)
@@ -284,13 +334,18 @@ class Attempt:
     def _record_failure(self, failure: Failure) -> AttemptOutcome:
         """Count a failed attempt, unless an outage or the loss of the output file caused it."""
         name = quoted(self.name)
-        cause = self._cancellation.reason
-        if cause is None and failure.error is self._gate.outage:
-            cause = self._gate.outage
-        if cause and is_transient(cause):
-            self._end(transitions.requeue, "requeued", f"stopped by a database outage: {cause}")
+        cause = self._cancellation.reason or failure.error
+        if self.was_stopped_by_outage() or (cause is not None and cause is self._gate.outage):
+            self.uncount(self._retry)  # another worker may have taken over
+            job = self._end(
+                transitions.requeue, "requeued", f"stopped by a database outage: {cause}"
+            )
             message = f"{name} was stopped by a database outage and will be retried: {cause}"
-            return AttemptOutcome(OutcomeKind.REQUEUED, message)
+            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
+        if self.is_pending:
+            message = f"{name} could not start because the event loop is blocked; job requeued"
+            job = self._end(transitions.requeue, "requeued", "the event loop is blocked")
+            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
         if self._has_lost_output():
             message = f"lost the lease on the output file of {name}; job requeued"
             job = self._end(transitions.requeue, "requeued", "lost the lease on the output file")
@@ -306,11 +361,11 @@ class Attempt:
         self, job: JobRecord | None, reason: str, error: BaseException | None = None
     ) -> AttemptOutcome:
         """Return the outcome of a failed attempt, given the job as it is stored now."""
-        if job is None or not job.is_held_by(self._client.lease):
+        if job is None or not job.was_released_by(self._client.lease):
             return lost_outcome(self.name, job)
         if job.state != "open":
             return final_outcome(job, reason, error)
-        attempt = job.attempts or self._claim.job.attempts  # `resume` can have reset the count
+        attempt = job.attempts or self.claimed.attempts  # `resume` can have reset the count
         message = (
             f"{quoted(self.name)} failed (attempt {attempt} of {self._settings.max_attempts}): "
             f"{reason}; retrying in {transitions.backoff_ms(job.attempts) / 1000:g} s"
@@ -325,7 +380,7 @@ class Attempt:
 
     def _unless_lost(self, job: JobRecord | None, outcome: AttemptOutcome) -> AttemptOutcome:
         """Return `outcome`, or LOST if the stored job shows that the attempt was superseded."""
-        if job is None or not job.is_held_by(self._client.lease):
+        if job is None or not job.was_released_by(self._client.lease):
             return lost_outcome(self.name, job)
         return outcome
 
@@ -339,10 +394,15 @@ class Attempt:
         """Apply a final transition with its event, and return the job as it is stored now."""
         lease = self._client.stop_renewal()  # which could claim a released lease again
         has_output = self._settings.output_pattern is not None
-        ending = Ending(self._claim.job, lease, kind, detail, has_output)
-        update = partial(self._store.update_attempt, lease, transition, ending.describe)
-        job, self.events = (retry or self._retry).call(update)
+        ending = Ending(self.claimed, lease, kind, detail, has_output)
+        end = transitions.end_attempt(lease, transition, self._discount.full_count)
+        job, self.events = (retry or self._retry).call(partial(self._update, end, ending.describe))
         return job
+
+    def _update(self, transition: Transition, describe: Describe | None = None) -> JobUpdate:
+        update = partial(self._store.update, self.name, transition, describe)
+        is_worker_thread = threading.get_ident() == self._thread_id
+        return update() if is_worker_thread else self._session.submit(update).result()
 
 
 def lost_outcome(name: str, job: JobRecord | None) -> AttemptOutcome:

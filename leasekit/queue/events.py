@@ -48,8 +48,11 @@ class Ending(NamedTuple):
         return self.event().with_kind("rejected", detail)
 
     def describe(self, old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
-        """Return the event that ends the attempt, followed by any that ends the job."""
-        if old is None or new is None or not new.is_held_by(self.lease):
+        """Return the event that ends the attempt, followed by any that ends the job.
+
+        The event is a rejection unless the attempt's transition, which releases the lease, applied.
+        """
+        if old is None or new is None or not new.was_released_by(self.lease):
             # A timeout stops the renewal, so it explains the loss.
             return [self.event() if self.kind == "timed_out" else self.rejection(new)]
         if new.state != old.state and new.state in FINAL_KINDS:
@@ -85,6 +88,11 @@ def cancel_event(lease: LeaseRow) -> NewEvent:
     """Return the event for cancelling the name of a lease, given as it was before."""
     detail = f"revoked the lease of {lease.owner}" if lease.deadline else ""
     return NewEvent(lease.resource, lease.epoch, worker_id(), "cancelled", detail)
+
+
+def describe_revival(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
+    """Return the event for a job that is open again because its worker turned out to be alive."""
+    return describe_retry(old, new) if old and old.state != "open" else []
 
 
 def describe_retry(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:

@@ -1,4 +1,4 @@
-"""Run Python handlers for a worker, on its own thread or on a pool of threads."""
+"""Run Python handlers for a worker, on a pool of threads."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Final
 
 from leasekit.blocks.held import Held
 from leasekit.queue.attempt import Attempt
-from leasekit.queue.handlers import run_handler
+from leasekit.queue.handlers import end_handler, run_handler
 from leasekit.queue.wakeup import Wakeup
 
 # Less than the commit that it can save. Windows would round any wait up to about 15 ms.
@@ -22,27 +22,6 @@ def wait_for_batch(ended: Wakeup, running: Sized, timeout_seconds: float) -> Non
     """Wait for a handler to end, and then for as long as the others follow it immediately."""
     while ended.wait(timeout_seconds):
         timeout_seconds = BATCH_DELAY_SECONDS if running else 0
-
-
-class InlineExecutor:
-    """An `Executor` that calls the handler on the worker's thread."""
-
-    def __init__(self, function: Callable[[Held], object]) -> None:
-        self._function = function
-
-    def submit(self, attempt: Attempt) -> None:
-        """Run the handler to its end."""
-        attempt.set_outcome(run_handler(self._function, attempt.held))
-
-    def wait(self, timeout_seconds: float) -> None:
-        """Return at once, because the handler has already ended."""
-
-    def stop(self) -> None:
-        """Do nothing."""
-
-    def is_busy(self) -> bool:
-        """Return False."""
-        return False
 
 
 class ThreadExecutor:
@@ -57,11 +36,11 @@ class ThreadExecutor:
         self._threads: list[threading.Thread] = []
         self._submitted: SimpleQueue[Attempt | None] = SimpleQueue()  # None ends the threads
         self._ended = Wakeup()
-        self._running: set[Attempt] = set()
+        self._running: dict[Attempt, threading.Thread | None] = {}  # None until it starts
 
     def submit(self, attempt: Attempt) -> None:
         """Pass the attempt to an idle thread."""
-        self._running.add(attempt)
+        self._running[attempt] = None
         if len(self._running) > len(self._threads):
             thread = threading.Thread(target=self._serve, name="leasekit-handler", daemon=True)
             self._threads.append(thread)
@@ -71,6 +50,13 @@ class ThreadExecutor:
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended, or after the timeout."""
         wait_for_batch(self._ended, self._running, timeout_seconds)
+
+    def detach(self, attempt: Attempt) -> bool:
+        """Take the handler's thread out of the pool. It ends if the handler ever returns."""
+        thread = self._running.pop(attempt, None) if self._running.get(attempt) else None
+        if thread:
+            self._threads.remove(thread)
+        return thread is not None
 
     def stop(self) -> None:
         """Set `held.lost` for the running handlers, and let the threads end after them."""
@@ -89,9 +75,12 @@ class ThreadExecutor:
 
     def _serve(self) -> None:
         while attempt := self._submitted.get():
-            outcome = self._context.copy().run(run_handler, self._function, attempt.held)
-            attempt.set_outcome(outcome)
-            self._running.discard(attempt)
-            del attempt, outcome  # an idle thread must not keep a payload or a traceback alive
+            self._running[attempt] = threading.current_thread()
+            end_handler(
+                attempt, self._context.copy().run(run_handler, self._function, attempt.held)
+            )
+            if self._running.pop(attempt, None) is None:  # `detach` came first
+                return
+            del attempt  # an idle thread must not keep a payload or a traceback alive
             self._ended.set()
         self._submitted.put(None)  # for the next thread

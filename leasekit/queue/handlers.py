@@ -12,9 +12,12 @@ from types import FrameType
 from typing import Final
 
 from leasekit.blocks.held import Held
-from leasekit.jobs.outcomes import NO_RESULT, Failure, HandlerOutcome, Unfinished
+from leasekit.events.logger import get_logger
+from leasekit.jobs.names import quoted
+from leasekit.jobs.outcomes import NO_RESULT, Failure, HandlerOutcome, JobResult, Unfinished
 from leasekit.jobs.values import to_result
 from leasekit.lease.callables import check_function
+from leasekit.queue.attempt import Attempt
 
 # With these statuses, a handler is probably stopping its worker on purpose. If the worker
 # continued, every remaining job would fail in the same way.
@@ -38,6 +41,16 @@ def run_handler(function: Callable[[Held], object], held: Held) -> HandlerOutcom
     except BaseException as error:
         return outcome_of_exception(error)
     return outcome_of_value(value)
+
+
+def end_handler(attempt: Attempt, outcome: HandlerOutcome) -> None:
+    """Pass a handler's outcome to its attempt, and warn if a shutdown discards its result."""
+    if isinstance(attempt.set_outcome(outcome), Unfinished) and isinstance(outcome, JobResult):
+        get_logger().warning(
+            "%s will run again, because its handler returned after it was told to stop and may "
+            "not have finished; set grace to the time that running jobs need after SIGTERM",
+            quoted(attempt.name),
+        )
 
 
 def outcome_of_value(value: object) -> HandlerOutcome:
@@ -95,6 +108,8 @@ def outcome_of_exception(error: BaseException) -> HandlerOutcome:
     if _is_shutdown(error):
         return Unfinished(error)
     reason = f"the handler raised {error!r}"
+    if isinstance(error, getattr(sys.modules.get("asyncio"), "CancelledError", ())):
+        return Failure(reason, error)  # it awaited something that was cancelled
     if not isinstance(error, SystemExit):
         return Failure(reason, error, stops_worker=True)
     if error.code in STOP_STATUSES:

@@ -38,6 +38,7 @@ class OutagePolicy(RetryPolicy):
             on_retry=self._warn_once,
         )
         self._warn = warn
+        self._ttl_seconds = ttl_seconds
         self._recovery_seconds = ttl_seconds * RECOVERY_TTL_FRACTION + RECOVERY_MARGIN_SECONDS
         self._outage_start: float | None = None
         self._has_warned = False
@@ -72,10 +73,15 @@ class OutagePolicy(RetryPolicy):
         """Return how long past its deadline another worker's lease should still be respected.
 
         No worker can renew during an outage. Taking over as soon as the database is back would
-        repeat jobs that are still running, and would use up their attempts. The grace covers only
-        the part of an outage that this worker has observed.
+        repeat jobs that are still running, and would use up their attempts.
+
+        The grace reaches back one TTL before this worker's first error. An idle worker only reads,
+        so it notices a locked database only when it tries to take over an expired lease.
         """
-        return round(1000 * max(self._outage_seconds(), self._recent_outage_seconds()))
+        if not self.is_in_outage() and time.monotonic() >= self._recovery_end:
+            return 0
+        observed_seconds = max(self._outage_seconds(), self._recent_outage_seconds())
+        return round(1000 * (observed_seconds + self._ttl_seconds))
 
     def _recent_outage_seconds(self) -> float:
         return self._last_outage_seconds if time.monotonic() < self._recovery_end else 0.0

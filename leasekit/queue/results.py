@@ -42,7 +42,7 @@ def result(
         JobNotFound: No job has this name.
         JobUnfinished: The job is still waiting, running or unknown after `wait`.
         JobFailed: The job was given up or cancelled.
-        ResultUnavailable: The job succeeded, but its result could not be stored.
+        ResultUnavailable: The job succeeded, but its result could not be stored or salvaged.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     poller = ResultPoller(name, wait, db)
@@ -102,11 +102,18 @@ class ResultPoller:
     def _parse(self, rows: list[Row]) -> Any:
         if not rows:
             raise JobNotFound(self._name)
-        ((state, reason, text, result_error),) = rows
+        ((state, reason, text, result_error, epoch),) = rows
         if state in ("given up", "cancelled"):
             raise JobFailed(self._name, state, reason)
         if state != "done":
             raise JobUnfinished(self._name, is_unknown=state == "unknown")
         if result_error is not None:
             raise ResultUnavailable(self._name, result_error)
+        if epoch == 0 and self._has_rows(sql.WAS_SALVAGED) and self._has_rows(sql.HAS_LOST_RESULT):
+            raise ResultUnavailable(
+                self._name, "`leases salvage` found none; forget the job to run it again"
+            )
         return values.decode("the result", text)
+
+    def _has_rows(self, template: str) -> bool:
+        return bool(self.backend.read((template, {"name": self._name})).results[0])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from leasekit.backends.base import (
     BulkChange,
@@ -21,11 +21,14 @@ from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, NewEvent
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import schema, sql, transitions, values
+from leasekit.jobs.admission import Admission
 from leasekit.jobs.outcomes import NO_RESULT, JobResult
 from leasekit.jobs.rows import Changes, job_queries, join_jobs, parse_job, transact
 from leasekit.jobs.transitions import JobRecord, Transition
 from leasekit.queue.events import Describe, Ending, cancel_event, claim_event, final_event
 from leases import Lease, LeaseRow, SinkRow
+
+ADMIT_ALL: Final = Admission()
 
 
 class JobOptions(NamedTuple):
@@ -53,8 +56,9 @@ class ClaimRequest(NamedTuple):
     slots: int = 1  # the most jobs to claim
     queue: str = schema.DEFAULT_QUEUE
     grace_ms: int = 0  # leases that expired less than this long ago still count as held
-    # The caller's own attempts. After a pause their leases look free until it claims them again.
+    # The caller's own attempts. After a pause or an outage, their leases look free.
     excluded: Container[str] = ()
+    admission: Admission = ADMIT_ALL
 
 
 class Success(NamedTuple):
@@ -63,16 +67,17 @@ class Success(NamedTuple):
     job: JobRecord  # as its claim stored it
     lease: Lease  # its last lease, whose epoch may have risen since
     result: JobResult
-    max_attempts: int  # applies if an open intent turns the success into a failure
+    max_attempts: int  # applies if an obstacle turns the success into a failure
     detail: str = ""  # of its event
     published: str = ""  # the name of its output file, if it has one
+    full_count: int | None = None  # the job's attempts, if this one was uncounted in advance
 
 
 class Completion(NamedTuple):
     """The result of trying to record a successful attempt."""
 
     job: JobRecord | None  # as it is stored now
-    is_recorded: bool  # False if the attempt was superseded, or the job has an open intent
+    is_recorded: bool  # False if the attempt was superseded, or met an obstacle
     was_given_up: bool  # while the attempt was stalled
     events: Sequence[NewEvent]  # the end of the attempt, followed by any that ends the job
 
@@ -135,6 +140,7 @@ class JobStore:
             "grace_ms": request.grace_ms,
             "count": request.slots + self._excluded_count,
             "due_by": self._due_by,
+            **request.admission._asdict(),
         }
         lock_next: Query = sql.LOCK_NEXT_JOBS, parameters
         started_ms = clock()
@@ -203,7 +209,8 @@ class JobStore:
         step = self._recover_pending() or QueueStep(())
         for claim in step.claims:
             ending = Ending(claim.job, claim.lease, "requeued", "the worker did not start it")
-            self.update_attempt(claim.lease, transitions.requeue, ending.describe)
+            requeue = transitions.end_attempt(claim.lease, transitions.requeue)
+            self.update(claim.job.name, requeue, ending.describe)
         self.pending = None
         return step.given_up
 
@@ -220,34 +227,30 @@ class JobStore:
         return transact(self.session, _queries_for(successes), apply) if successes else []
 
     def update(
-        self, name: str, transition: Transition, describe: Describe | None = None
+        self,
+        name: str,
+        transition: Transition,
+        describe: Describe | None = None,
+        session: Session | None = None,
     ) -> JobUpdate:
-        """Apply a transition, and record the events that `describe` returns for it."""
+        """Apply a transition, and record the events that `describe` returns for it.
+
+        Another thread can call this method with a `session` of its own.
+        """
+        recorder = recorder_for(session) if session else self._recorder
 
         def apply(transaction: Transaction) -> JobUpdate:
             (old,) = join_jobs(transaction.results)
             new = old and transition(old, transaction.now)
             events = describe(old, new) if describe else []
-            changes = Changes(transaction, self._recorder)
+            changes = Changes(transaction, recorder)
             if old and new:
                 changes.replace_job(old, new)
             changes.add_events(events, may_repeat=True)
             changes.save()
             return JobUpdate(new, events)
 
-        return transact(self.session, job_queries(name), apply)
-
-    def update_attempt(
-        self, lease: Lease, transition: Transition, describe: Describe | None = None
-    ) -> JobUpdate:
-        """Like `update`, but apply the transition only if the attempt with `lease` is running."""
-
-        def if_running(job: JobRecord, now: int) -> JobRecord:
-            if job.has_orphaned_lease(lease):
-                return transitions.requeue(job, now)
-            return transition(job, now) if job.is_running_under(lease) else job
-
-        return self.update(lease.resource, if_running, describe)
+        return transact(session or self.session, job_queries(name), apply)
 
     def find(self, name: str) -> JobRecord | None:
         """Return a job, after waiting for any transaction that is changing it."""
@@ -305,9 +308,12 @@ class JobStore:
             log_event(NewEvent(name, NO_EPOCH, worker, "forgotten"))
         return bool(forgotten)
 
-    def has_claimable_job(self, queue: str, *, grace_ms: int = 0) -> bool:
-        """Return whether a job is due and not held. This takes no write lock."""
-        return self.session.has_rows(sql.HAS_CLAIMABLE_JOB, {"queue": queue, "grace_ms": grace_ms})
+    def has_claimable_job(
+        self, queue: str, *, grace_ms: int = 0, admission: Admission = ADMIT_ALL
+    ) -> bool:
+        """Return whether a job is due, admitted and not held. This takes no write lock."""
+        parameters = {"queue": queue, "grace_ms": grace_ms, **admission._asdict()}
+        return self.session.has_rows(sql.HAS_CLAIMABLE_JOB, parameters)
 
     def has_open_job(self, queue: str) -> bool:
         """Return whether any job is waiting or running."""
@@ -355,10 +361,11 @@ def _complete(
 def _complete_one(changes: Changes, success: Success, old: JobRecord | None) -> Completion:
     new = old
     if old and old.can_be_completed_by(success.lease):
-        new = transitions.succeed(old, changes.now, max_attempts=success.max_attempts)
+        counted = transitions.recount(old, success.full_count)
+        new = transitions.succeed(counted, changes.now, max_attempts=success.max_attempts)
         changes.replace_job(old, new, success.result if new.state == "done" else NO_RESULT)
     elif old and old.has_orphaned_lease(success.lease):
-        new = transitions.requeue(old, changes.now)
+        new = transitions.requeue(transitions.recount(old, success.full_count), changes.now)
         changes.replace_job(old, new)
     was_given_up = old is not None and old.state == "given up"
 
@@ -369,9 +376,9 @@ def _complete_one(changes: Changes, success: Success, old: JobRecord | None) -> 
         changes.add_events(events, may_repeat=new is old)
         return Completion(new, is_recorded=True, was_given_up=was_given_up, events=events)
 
-    reason, published = transitions.OPEN_INTENT_REASON, success.published
+    reason, published = (new and new.reason) or "", success.published
     ending = Ending(claimed, success.lease, "failed", reason, bool(published), published)
-    events = ending.describe(old, new) if new and new.open_intent else [ending.rejection(new)]
+    events = ending.describe(old, new)
     changes.add_events(events, may_repeat=True)
     return Completion(new, is_recorded=False, was_given_up=was_given_up, events=events)
 
@@ -387,15 +394,17 @@ def _claim(
     claims: list[Claim] = []
     given_up = []
     excluded_count = 0
+    admission = request.admission
     for old, payload in candidates:
         if len(claims) == request.slots:
             break
-        if old.name in request.excluded:
+        new = request.transition(old, now)
+        if old.name in request.excluded or (new.is_open() and not admission.admits(new)):
             excluded_count += 1
             continue
-        new = request.transition(old, now)
         changes.replace_job(old, new)
         if new.is_open():
+            admission = admission.beside(new)
             # Count from before the call, so that a slow one makes the lease seem to end sooner.
             deadline = started_ms + new.lease.deadline - now
             lease = Lease(new.name, new.lease.owner, new.epoch, deadline)

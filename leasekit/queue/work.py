@@ -8,8 +8,9 @@ from datetime import timedelta
 
 from leasekit.blocks.held import Held
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.queue.executors import InlineExecutor, ThreadExecutor
+from leasekit.queue.executors import ThreadExecutor
 from leasekit.queue.handlers import check_handler
+from leasekit.queue.inline_executor import InlineExecutor
 from leasekit.queue.settings import check_settings
 from leasekit.queue.sigterm import handle_sigterm
 from leasekit.queue.worker import LogReporter, Worker
@@ -113,7 +114,10 @@ def work(
         db=db,
     )
     worker = Worker(settings, LogReporter())
-    executor = InlineExecutor(function) if concurrency == 1 else ThreadExecutor(function)
     # A program written for 0.11 or earlier uses neither option, and expects SIGTERM to kill it.
     with handle_sigterm(worker, settings, by_default=settings.forever or concurrency > 1):
-        return worker.run(executor)
+        if concurrency > 1:
+            return worker.run(ThreadExecutor(function))
+        executor = InlineExecutor(worker, function)
+        with executor.watching(settings):
+            return worker.run(executor)

@@ -19,6 +19,7 @@ from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep
 from leasekit.events.logger import get_logger, log_event
 from leasekit.events.model import NewEvent
 from leasekit.jobs import transitions
+from leasekit.jobs.admission import Admission
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
 from leasekit.jobs.transitions import JobRecord
@@ -29,6 +30,7 @@ from leasekit.queue.events import final_event
 from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.settings import WorkerSettings
 from leasekit.queue.store import Claim, ClaimRequest, Completion, JobStore, QueueStep
+from leases import LARGEST
 
 # Between checks for a new job while a slot is free. On a server, `add` itself takes longer.
 FILE_POLL_SECONDS: Final = 0.05
@@ -36,6 +38,8 @@ SERVER_POLL_SECONDS: Final = 0.04
 POLLS_PER_DRAIN_CHECK: Final = 4  # how often an idle worker checks whether it can exit
 MAX_BATCH_SIZE: Final = 16  # completions, and claims, per transaction; each can carry 1 MiB
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
+STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
+MIN_STUCK_HANDLERS: Final = 8  # a worker tolerates this many, or as many as it has slots
 
 
 class Executor(Protocol):
@@ -46,6 +50,9 @@ class Executor(Protocol):
 
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended, or after the timeout."""
+
+    def detach(self, attempt: Attempt) -> bool:
+        """Stop waiting for a stuck handler. Return False if no other could run in its place."""
 
     def stop(self) -> None:
         """Ask the running handlers to end. No attempt is submitted afterwards."""
@@ -88,6 +95,7 @@ class Worker:
             exception to stop the worker.
         is_draining: Returns True once the worker must claim no more jobs. `run` then returns as
             soon as the running jobs are recorded.
+        stop_seconds: How long after its limit a handler counts as stuck.
         retry: Waits for the database during an outage, for up to an hour.
         done_count: The number of jobs that this worker completed.
         given_up: The names of the jobs that this worker gave up or made unknown.
@@ -97,6 +105,7 @@ class Worker:
     def __init__(self, settings: WorkerSettings, reporter: Reporter) -> None:
         self.sleep: Sleep = lambda seconds: time.sleep(seconds)
         self.is_draining: Callable[[], bool] = lambda: False
+        self.stop_seconds = STOP_SECONDS
         self.retry = OutagePolicy(
             settings.ttl_ms / 1000,
             self._sleep_during_outage,
@@ -117,6 +126,7 @@ class Worker:
         self._store: JobStore | None = None
         self._running: list[Attempt] = []  # claimed, and not finished
         self._succeeded: list[Attempt] = []  # finished, but not recorded as done
+        self._stuck: list[Attempt] = []  # recorded as timed out, and no longer in a slot
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
         self._is_stopping = False
@@ -155,6 +165,9 @@ class Worker:
         idle_polls = 0
         while not self._is_stopping:
             self._finish_ended()
+            if self._running or self._stuck:
+                self.check_running()
+                self._detach_stuck(executor)
             has_more = self._start_jobs(executor)
             if self._running:
                 idle_polls = 0
@@ -174,6 +187,41 @@ class Worker:
         for attempt in self._list_ended():
             if error := self._finish(attempt):
                 raise error
+
+    def check_running(self) -> None:
+        """Record what cannot wait until a handler returns, because it may never do so.
+
+        While a handler occupies the worker's thread, another thread can call this method.
+        """
+        is_stopping = self._is_stopping or self.is_draining()
+        is_database_available = True
+        for attempt in self._running:
+            if attempt.outcome is not None or attempt.state is not AttemptState.RUNNING:
+                continue
+            if attempt.seconds_past_limit() >= self.stop_seconds:
+                outcome = attempt.record_timeout()
+                self._handle_outcome(attempt.events, outcome)
+            elif is_database_available and (is_stopping or attempt.was_stopped_by_outage()):
+                try:
+                    attempt.uncount(self._retry_briefly())
+                except DATABASE_ERRORS:  # the next turn tries again
+                    is_database_available = False
+
+    def _detach_stuck(self, executor: Executor) -> None:
+        """Free the slots of handlers that have timed out. Raise RuntimeError if too many have."""
+        for attempt in [each for each in self._running if each.state is AttemptState.ENDED]:
+            if executor.detach(attempt):
+                self._running.remove(attempt)
+                self._stuck.append(attempt)
+        for attempt in [each for each in self._stuck if each.outcome is not None]:
+            self._stuck.remove(attempt)
+            attempt.drop_errors()
+        is_too_many = len(self._stuck) > max(MIN_STUCK_HANDLERS, self._settings.concurrency)
+        if is_too_many and not self._is_stopping:
+            raise RuntimeError(
+                f"{len(self._stuck)} handlers have not returned after their time limit, first that "
+                f"of {quoted(self._stuck[0].name)}; give their blocking calls a timeout"
+            )
 
     def _start_jobs(self, executor: Executor) -> bool:
         """Record the successes and start the next jobs. Return whether to do so again at once."""
@@ -212,6 +260,7 @@ class Worker:
             self._running.remove(attempt)
         self._handle_outcome(attempt.events, outcome)
         ending = attempt.outcome
+        attempt.drop_errors()
         if ending is None or isinstance(ending, JobResult):
             return None
         return None if isinstance(ending, Failure) and not ending.stops_worker else ending.error
@@ -234,6 +283,9 @@ class Worker:
                     return
                 self._flush()
                 executor.wait(self._poll_seconds)
+                with suppress(Exception, _Stopped):
+                    self.check_running()
+                self._detach_stuck(executor)
         except BaseException:
             # After a second Ctrl-C, handlers may still be running, so their jobs are not released.
             if executor.is_busy():
@@ -251,8 +303,9 @@ class Worker:
                 cleanup.callback(self._settings.output_pattern.close)
             self._flush()
             for attempt in self._running:
-                attempt.abort()
-                self._report(attempt.events)
+                if attempt.state is AttemptState.RUNNING:
+                    attempt.abort()
+                    self._report(attempt.events)
             with suppress(*DATABASE_ERRORS):
                 self._retry_briefly().call(self._store.requeue_pending_claims)
 
@@ -298,8 +351,14 @@ class Worker:
 
     def _can_claim(self) -> bool:
         return self._count_free_slots() > 0 and self._open_store().has_claimable_job(
-            self._settings.queue, grace_ms=self.retry.lease_grace_ms()
+            self._settings.queue, grace_ms=self.retry.lease_grace_ms(), admission=self._admission()
         )
+
+    def _admission(self) -> Admission:
+        admission = Admission(min(self._settings.max_attempts, LARGEST))
+        for attempt in self._running:
+            admission = admission.beside(attempt.claimed)
+        return admission
 
     def _complete_and_claim(self) -> QueueStep:
         store = self._open_store()
@@ -309,10 +368,9 @@ class Worker:
         try:
             # Claim only with the last batch, or the worker could take over its own successes.
             if slots and len(batch) == len(self._succeeded):
-                own = {each.name for each in self._running if each.is_current()}
-                own.update(attempt.name for attempt in batch)
-                grace_ms = self.retry.lease_grace_ms()
-                request = ClaimRequest(self._claim, slots, self._settings.queue, grace_ms, own)
+                own = {attempt.name for attempt in (*self._running, *batch)}
+                queue, grace_ms = self._settings.queue, self.retry.lease_grace_ms()
+                request = ClaimRequest(self._claim, slots, queue, grace_ms, own, self._admission())
                 step = store.complete_and_claim(successes, request)
             else:
                 completions = store.complete(successes)

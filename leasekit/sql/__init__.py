@@ -53,10 +53,13 @@ def create_tables(connection: object) -> None:
 def fence(connection: object, held: Held) -> None:
     """Admit the current transaction only if this worker still holds its lease.
 
-    Call this function first in the transaction, outside any savepoint, and commit before the block
-    or handler ends. It locks the name's row in `leases_fence` until the transaction ends, and then
-    confirms the lease. The transaction can still commit after a later takeover or `cancel`, but
-    always before the successor's first fenced transaction.
+    Call this function first in the transaction, outside any savepoint. It locks the name's row in
+    `leases_fence` until the transaction ends, and then confirms the lease. The transaction can
+    still commit after a later takeover or `cancel`, but always before the successor's first fenced
+    transaction.
+
+    Commit before the block or handler ends. If the transaction is still open then, a hold with
+    `once=True` raises `RuntimeError`. A job fails its attempt, and the transaction is rolled back.
 
     If the function raises an exception, it first rolls the transaction back or marks it as failed.
     Writes that the caller makes after catching the exception can commit without a fence.

@@ -99,6 +99,9 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     previous = state.transactions.get(connection.identity)
     if previous is None or transaction_id is None or transaction_id != previous.id:
         state.transactions[connection.identity] = FencedTransaction(transaction_id, file)
+        if gate.kind != "recurring":  # which records nothing that a rollback could contradict
+            watch = await adapter.watch_transaction(transaction_id or state.token)
+            state.open_transactions.add(gate, connection.identity, adapter, watch)
 
 
 async def record_once(adapter: Adapter, held: Held, step: str) -> bool:

@@ -10,6 +10,7 @@ from weakref import WeakKeyDictionary
 
 from leasekit.jobs.operations import OperationScope
 from leasekit.lease.write_gate import WriteGate
+from leasekit.sql.open_transactions import OpenTransactions
 from leases import LARGEST
 
 
@@ -37,6 +38,7 @@ class HolderState:
             lease database is recreated.
         first_tokens: For each database, the token that the holder's first `fence` call found.
         transactions: The latest fenced transaction of each driver connection, by its identity.
+        open_transactions: Those that the work must have ended before it completes.
         scope: Determines the operation IDs. The first `record_once` call reads it.
         inserted_steps: The steps for which `record_once` returned True, committed or not.
     """
@@ -44,6 +46,7 @@ class HolderState:
     token: int = field(default_factory=lambda: 1 + secrets.randbelow(LARGEST))
     first_tokens: dict[Hashable, int] = field(default_factory=dict)
     transactions: dict[int, FencedTransaction] = field(default_factory=dict)
+    open_transactions: OpenTransactions = field(default_factory=OpenTransactions)
     scope: OperationScope | None = None
     inserted_steps: set[str] = field(default_factory=set)
 

@@ -221,7 +221,7 @@ class RetryTest(HoldTestCase):
         policy = OutagePolicy(30, self.time.sleep, warn=mock.Mock())
         policy.call(mock.Mock(side_effect=[LOCKED] * 160 + [None]))
         policy.call(mock.Mock(side_effect=[LOCKED, None]))
-        self.assertEqual(policy.lease_grace_ms(), 40_000)
+        self.assertEqual(policy.lease_grace_ms(), 40_000 + 30_000)  # the outage and one TTL
         self.time.sleep(5)
         self.assertEqual(policy.lease_grace_ms(), 0)
 

@@ -18,10 +18,10 @@ UNTIL_BEGUN: Final = "until [ -e begun ]; do sleep 0.02; done"
 SHORT_GRACE: Final = patched_leases("child.KILL_GRACE_SECONDS = 0.2" + LIMIT_AFTER_START)
 LIMIT_AFTER_STOP: Final = f"""
 from leasekit.blocks.run import UserCodeRun
-def expire_after_stop(block, expire=UserCodeRun._expire):
+def expire_after_stop(block, expire=UserCodeRun.expire):
     os.waitid(os.P_ALL, 0, os.WSTOPPED | os.WNOWAIT)
     expire(block)
-UserCodeRun._expire = expire_after_stop{LIMIT_AFTER_START}"""
+UserCodeRun.expire = expire_after_stop{LIMIT_AFTER_START}"""
 # PR_SET_CHILD_SUBREAPER (36) makes a process adopt orphans, as PID 1 of a container does.
 BECOME_SUBREAPER: Final = "import ctypes, os, subprocess, sys; ctypes.CDLL(None).prctl(36, 1)"
 DENY_SIGNALS: Final = """

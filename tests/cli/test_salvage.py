@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 
+from leasekit import ResultUnavailable, add, forget, hold, result, work
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
 from tests.support.slow import slow
+
+LEAF_TYPES = 10, 13  # the first byte of a leaf page of an index, and of a table
 
 
 class SalvageTest(DatabaseTestCase):
@@ -16,13 +20,6 @@ class SalvageTest(DatabaseTestCase):
         self.db = self.folder / "new.db"
         self.assertEqual(self.query("PRAGMA integrity_check"), [("ok",)])
         return warnings
-
-    def damage_middle_page(self):
-        self.populate(2000)
-        data = bytearray(self.db.read_bytes())
-        page_start = data.rindex(b"name1000worker") // PAGE_SIZE * PAGE_SIZE
-        data[page_start] = 0  # an invalid page type
-        self.db.write_bytes(data)
 
     def test_latest_version_of_a_duplicate_row_is_kept(self):
         self.populate()
@@ -63,17 +60,65 @@ class SalvageTest(DatabaseTestCase):
 
     @slow
     def test_read_error_is_not_taken_for_lost_rows(self):
-        self.damage_middle_page()
-        for ending in 'FROM "sink" NOT INDEXED', "ORDER BY resource DESC":
+        self.populate(2000)
+        self.zero_pages(b"name1000")
+        for ending in 'FROM "sink" NOT INDEXED', "WHERE _rowid_ = ?":
             with self.failing_read(ending):
                 status, _, stderr = self.run_in_process("salvage", "-q", "new.db")
             self.assertEqual((status, (self.folder / "new.db").exists()), (125, False))
             self.assertIn("disk I/O error", stderr)
 
-    def test_rows_around_an_unreadable_page_are_kept(self):
-        self.damage_middle_page()
-        self.assertIn("partly unreadable", self.salvage())
-        self.assertGreater(len(self.query("SELECT * FROM lease")), 1700)
+    def zero_pages(self, *texts):
+        """Overwrite each leaf page that contains one of the texts, and return the old bytes."""
+        data, lost = bytearray(self.db.read_bytes()), b""
+        for start in range(0, len(data), PAGE_SIZE):
+            page = data[start : start + PAGE_SIZE]
+            if page[0] in LEAF_TYPES and any(text in page for text in texts):
+                lost += page
+                data[start : start + PAGE_SIZE] = bytes(PAGE_SIZE)
+        self.db.write_bytes(data)
+        return lost
+
+    @slow
+    def test_every_row_of_an_intact_page_is_kept(self):
+        self.execute("""
+            CREATE TABLE app (id INTEGER PRIMARY KEY, text);
+            WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 1999)
+            INSERT INTO app SELECT (i - 1000) * 1000000007, printf('row%04d', i) FROM n""")
+        self.populate(2000)
+        self.execute("""
+            UPDATE lease SET owner = printf('%.9000c', 'é'), epoch = 1 << 40, result = ''
+            WHERE resource = 'name1001'; VACUUM""")
+        tables = {"lease": 0, "sink": 0, "app": 1}  # the index of a column that identifies a row
+        before = {table: self.query(f"SELECT * FROM {table}") for table in tables}
+        numbers = 300, 450, 1500  # the first two are on adjacent pages of the lease table
+        texts = [b"name%04dworker" % n for n in numbers] + [b"row%04d" % n for n in numbers]
+        lost_pages = {"lease": self.zero_pages(*texts[:3]), "app": self.zero_pages(*texts[3:])}
+        lost_pages["sink"] = self.zero_pages(b"\x09\x08\x08\x00name0300", b"\x08\x00name1500")
+        self.assertEqual(self.salvage().count("partly unreadable"), 3)
+        for table, column in tables.items():
+            lost = self.keys_on(lost_pages[table])
+            intact = {row for row in before[table] if row[column] not in lost}
+            self.assertLessEqual(intact, set(self.query(f"SELECT * FROM {table}")), table)
+        self.assertEqual({path.name for path in self.folder.glob("tmp*")}, set())
+
+    def keys_on(self, pages):
+        return {key.decode() for key in re.findall(rb"(?:name|row)\d{4}", pages)}
+
+    def test_job_whose_row_was_lost_has_no_result_until_it_runs_again(self):
+        add("job", payload="marker", db=self.db)
+        work(lambda held: "first", db=self.db)
+        self.zero_pages(b'"marker"')
+        self.salvage()
+        for _ in range(2):
+            add("job", payload="marker", db=self.db)
+            self.assertRaises(ResultUnavailable, result, "job", db=self.db)
+            work(self.fail, db=self.db)
+        forget("job", db=self.db)
+        add("job", db=self.db)
+        with hold("job", once=True, db=self.db):
+            pass
+        self.assertIsNone(result("job", db=self.db))
 
     def test_rows_of_a_truncated_file_are_kept(self):
         self.populate()

@@ -15,11 +15,11 @@ from tests.support.slow import slow
 LIMIT_ON_REQUEST: Final = """
 import os, time
 from leasekit.blocks.run import UserCodeRun
-def expire_on_request(block, expire=UserCodeRun._expire):
+def expire_on_request(block, expire=UserCodeRun.expire):
     while not os.path.exists(f"{block._name}.expire"):
         time.sleep(0.01)
     expire(block)
-UserCodeRun._expire = expire_on_request"""
+UserCodeRun.expire = expire_on_request"""
 # The worker receives a signal just after it has claimed its jobs. It prints each command it starts.
 SIGNAL_AFTER_CLAIM: Final = """
 import os
@@ -176,8 +176,20 @@ class GraceTest(WorkerTestCase):
         self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1), ("c", "open", 0)])
         self.assertEqual(self.query("SELECT 1 FROM lease WHERE resource = 'c'"), [])
 
+    def test_attempt_is_not_counted_if_the_stopping_worker_is_killed(self):
+        for name, options in ("a", ()), ("b", ("--grace", "0.05")):
+            self.add(name, "--queue", name)
+            worker = self.start_work("--queue", name, *options, prefix=SURVIVE_SIGTERM)
+            self.wait_for_commands(name)
+            worker.terminate()
+            self.wait_until(lambda name=name: (name, "open", 0) in self.jobs(), "it is uncounted")
+            worker.kill()
+            self.assertEqual(self.states()[name], "running")
+
     def test_failure_during_the_grace_period_counts(self) -> None:
         self.start_draining("1h", prefix="""trap '[ "$LEASE_NAME" = b ] || exit 3' EXIT""")
+        uncounted = [(name, "open", 0) for name in "abc"]
+        self.wait_until(lambda: self.jobs() == uncounted, "the attempts are uncounted")
         self.create("go")
         self.assert_exits(self.worker, -signal.SIGTERM)
         self.assertEqual(self.jobs(), [("a", "open", 1), ("b", "done", 1), ("c", "open", 0)])

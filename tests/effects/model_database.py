@@ -212,15 +212,12 @@ def succeed_job(database: Database, lease: Lease, max_attempts: int) -> Database
 
 
 def fail_job(database: Database, lease: Lease, max_attempts: int) -> Database:
-    session = ModelSession(database)
-    session.update_attempt(lease, partial(transitions.fail, reason="", max_attempts=max_attempts))
-    return session.database
+    fail = partial(transitions.fail, reason="", max_attempts=max_attempts)
+    return _update(database, transitions.end_attempt(lease, fail))
 
 
 def requeue_job(database: Database, lease: Lease) -> Database:
-    session = ModelSession(database)
-    session.update_attempt(lease, transitions.requeue)
-    return session.database
+    return _update(database, transitions.end_attempt(lease, transitions.requeue))
 
 
 def acquire_hold(database: Database, owner: str) -> Database:

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from unittest import mock
@@ -330,6 +331,41 @@ class ConcurrencyTest(EffectTestCase):
         self.assertEqual(self.work(forget_to_await, attempts=1), ["job"])
         with self.hold("hold") as held:
             held.effect("mail", self.send_async).close()  # on purpose
+
+    def test_step_that_was_left_to_a_task_fails_the_work(self):
+        tasks = []
+
+        async def leave_running(held):
+            tasks.append(asyncio.create_task(held.effect("mail", self.send_async)))
+            if held.name.endswith("started"):
+                await asyncio.sleep(0)
+
+        async def main():
+            given_up = await coroutines.work(leave_running, attempts=1)
+            with self.assertRaisesRegex(TypeError, "never awaited"):
+                async with coroutines.hold("hold", once=True) as held:
+                    await leave_running(held)
+            await asyncio.gather(*tasks, return_exceptions=True)
+            return given_up
+
+        add("created", "started")
+        self.assertCountEqual(asyncio.run(main()), ["created", "started"])
+
+    def test_step_that_is_running_on_another_thread_fails_the_work(self):
+        is_calling, may_return = threading.Event(), threading.Event()
+
+        def send(key):
+            is_calling.set()
+            may_return.wait(TIMEOUT_SECONDS)
+
+        for error, repeat in (RuntimeError, True), (EffectUnknown, False):
+            with ThreadPoolExecutor(1) as pool:
+                with self.assertRaises(error), self.hold(str(repeat)) as held:
+                    pool.submit(held.effect, "mail", send, repeat=repeat)
+                    self.assertTrue(is_calling.wait(TIMEOUT_SECONDS))
+                may_return.set()
+            is_calling.clear()
+            may_return.clear()
 
     def test_suspended_step_can_be_closed(self):
         async def close_while_it_records(held):

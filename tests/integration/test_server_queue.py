@@ -26,6 +26,7 @@ from leasekit.backends.server.session import BEGIN_WRITE, PostgresTransaction
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
 from leasekit.jobs import sql, transitions
+from leasekit.jobs.admission import Admission
 from leasekit.jobs.rows import job_queries
 from leasekit.jobs.transitions import JobRecord
 from leasekit.postgres.connection import ConnectionManager
@@ -34,11 +35,14 @@ from leasekit.queue.store import ClaimRequest, JobStore
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
 from tests.integration.test_server_hold import PostgresMixin
+from tests.jobs import test_reference_rules
 from tests.queue import (
     test_async_worker,
     test_concurrency,
     test_handlers,
+    test_isolation,
     test_job_names,
+    test_limit,
     test_order,
     test_payloads,
     test_sigterm,
@@ -135,6 +139,22 @@ class SigtermTest(PostgresQueueTestCase, test_sigterm.SigtermTest):
     pass
 
 
+class LimitTest(PostgresQueueTestCase, test_limit.LimitTest):
+    pass
+
+
+class CrashTest(PostgresQueueTestCase, test_isolation.CrashTest):
+    pass
+
+
+class LastEpochTest(PostgresQueueTestCase, test_isolation.LastEpochTest):
+    pass
+
+
+class ReferenceRulesTest(PostgresQueueTestCase, test_reference_rules.ReferenceRulesTest):
+    pass
+
+
 class CancelTest(PostgresQueueTestCase, test_worker.CancelTest):
     pass
 
@@ -169,6 +189,7 @@ class QueryPlanTest(PostgresQueueTestCase):
     def test_next_job_is_found_by_index_with_or_without_statistics(self) -> None:
         add("first")
         parameters = {"queue": "'default'", "grace_ms": 0, "count": 8, "due_by": "NULL"}
+        parameters |= Admission()._asdict()
         query = dialect.render_sql(sql.LOCK_NEXT_JOBS) % parameters
         with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
             connection.execute(INSERT_MANY_JOBS)

@@ -5,12 +5,14 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from unittest import mock
 
 import psycopg
 
-from leasekit import add, coroutines, hold
+from leasekit import add, coroutines, hold, result, work
 from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
+from leasekit.postgres.connection import ConnectionManager
 from tests.integration.test_server_hold import CONNECTIONS, PostgresMixin
 from tests.lease import test_renewal
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
@@ -153,3 +155,27 @@ class RenewUnlockedTest(RenewalTest):
         before = self.deadlines()
         self.assertEqual(len(list(self.session.renew_unlocked([lease], 1000))), 1)
         self.assertEqual(self.deadlines(), before)
+
+
+class SlowClientTest(RenewalTest):
+    """Threads that compute delay each step of the others, here by more than the idle timeout."""
+
+    @contextmanager
+    def delayed_commits(self):
+        def commit_batch(*arguments, original=ConnectionManager.commit_batch):
+            time.sleep(1.3)
+            original(*arguments)
+
+        with mock.patch.object(ConnectionManager, "commit_batch", commit_batch):
+            yield
+
+    def test_renewal_does_not_keep_the_server_waiting(self):
+        with hold("job", ttl=1.5) as held, self.delayed_commits():
+            self.assertFalse(held.lost.wait(3))
+            self.assert_never_expired(["job"])
+
+    def test_worker_gets_more_time_for_its_transactions(self):
+        add("job")
+        with self.delayed_commits(), mock.patch("leasekit.queue.outage.MAX_OUTAGE_SECONDS", 10):
+            self.assertEqual(work(lambda held: "finished", attempts=1), [])
+        self.assertEqual(result("job"), "finished")

@@ -4,16 +4,19 @@ python3 -m unittest tests.integration.test_sql_drivers
 """
 
 import asyncio
+import unittest
 from unittest import mock
 
 import django.db
+import django.test
 import psycopg
 import sqlalchemy
 from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from leasekit import sql
+from leasekit import add, coroutines, sql
+from leasekit.sql import coroutines as async_sql
 from tests.integration.sql_applications import (
     AsyncApplication,
     DjangoApplication,
@@ -48,6 +51,11 @@ class ImplicitPsycopgTest(PsycopgTest):
         factories = {"row_factory": dict_row, "cursor_factory": psycopg.RawCursor}
         return ImplicitPsycopgApplication(self.connect_psycopg(**factories, **options))
 
+    def test_fenced_transaction_that_has_failed_counts_as_open(self):
+        with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+            self.app.call("fence", held)
+            self.assertRaises(psycopg.Error, self.app.execute, "SELECT 1 / 0")
+
     def test_pipeline_mode_is_refused(self):
         with self.hold() as held, self.app.connection.pipeline():
             self.assertRaisesRegex(ValueError, "pipeline", self.app.call, "fence", held)
@@ -72,6 +80,19 @@ class AsyncPsycopgTest(EventLoopMixin, PsycopgTest):
         connection = self.loop.run_until_complete(connecting)
         self.close_later(connection.close)
         return AsyncApplication(connection, self.loop)
+
+    def test_open_transaction_fails_its_job_and_is_not_committed_by_the_next(self):
+        connection = self.app.connection
+
+        async def handler(held):
+            await async_sql.fence(connection, held)
+            await connection.execute("INSERT INTO item VALUES (%s)", [held.name])
+            if held.name == "commits":
+                await connection.commit()
+
+        add("returns", "commits")
+        given_up = self.app.run(coroutines.work(handler, attempts=1, concurrency=1))
+        self.assertEqual((given_up, self.items()), (["returns"], ["commits"]))
 
 
 # ---- SQLAlchemy
@@ -171,6 +192,28 @@ class DjangoOnSQLiteTest(test_contract.ContractTest):
         self.test_seal_commits()
         self.test_rejected_seal_leaves_no_transaction()
 
+    def test_open_transaction_is_noticed_with_autocommit_turned_off(self):
+        self.app.connection.set_autocommit(False)
+        with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+            self.app.call("fence", held)
+        self.app.connection.rollback()
+        with self.hold(once=True) as held:
+            self.app.call("fence", held)
+            self.app.connection.commit()
+            self.app.insert("begins a later transaction")
+
+    def test_transaction_of_a_django_test_case_does_not_count_as_open(self):
+        class Case(django.test.TestCase):
+            databases = frozenset([self.app.alias])
+
+            def test(_):
+                with self.hold(once=True) as held:
+                    self.app.write(held, "rolled back after the test")
+
+        outcome = unittest.TestResult()
+        unittest.TestSuite([Case("test")]).run(outcome)
+        self.assertEqual((outcome.testsRun, outcome.errors, self.items()), (1, [], []))
+
     # Django begins a transaction on SQLite with SQL.
     test_seal_does_not_replace_fence = (
         test_contract.ManualTransactionTest.test_seal_does_not_replace_fence
@@ -183,6 +226,11 @@ class DjangoOnPostgresTest(PostgresApplicationMixin, DjangoOnSQLiteTest):
     def database(self):
         engine = "django.db.backends.postgresql"
         return {"ENGINE": engine, "NAME": "postgres", "OPTIONS": {"options": self.options}}
+
+    def test_atomic_block_does_not_end_the_transaction_with_autocommit_turned_off(self):
+        self.app.connection.set_autocommit(False)
+        with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+            self.app.write(held, "uncommitted")
 
 
 class UnsupportedTest(SqlTestCase):

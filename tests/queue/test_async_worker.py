@@ -343,10 +343,13 @@ class ShutdownTest(AsyncWorkerTestCase):
             while len(started) < 2:
                 await asyncio.sleep(0.01)
             if held.name == "a":
-                raise asyncio.CancelledError
+                raise Panic
             await asyncio.sleep(TIMEOUT_SECONDS)
 
-        with self.assertRaises(asyncio.CancelledError):
+        class Panic(BaseException):
+            pass
+
+        with self.assertRaises(Panic):
             self.run_worker(handler)
         self.assertEqual(self.jobs(), [("a", "open", 1), ("b", "open", 0)])
         self.assert_released("a", "b")

@@ -178,13 +178,13 @@ class ThreadTest(QueueTestCase):
             ((deadline,),) = self.rows("SELECT deadline FROM lease WHERE resource = 'slow'")
             renewed = f"SELECT 1 FROM lease WHERE resource = 'slow' AND deadline > {deadline}"
             self.wait_until(lambda: self.rows(renewed))
-            seen.append(self.jobs("attempts"))
+            seen.append(self.rows("SELECT resource FROM lease WHERE deadline > 0"))
             return "returned early"
 
         barrier = threading.Barrier(2)
         add("interrupt", "slow", "unclaimed")
         self.assertRaises(KeyboardInterrupt, self.work, handler, concurrency=2, ttl=0.6)
-        self.assertEqual(seen, [True, [(0,), (1,), (0,)]])
+        self.assertEqual(seen, [True, [("slow",)]])
         self.assertEqual(self.jobs("state, attempts, result"), [("open", 0, None)] * 3)
         self.assert_released("interrupt", "slow")
 

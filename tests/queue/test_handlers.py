@@ -89,12 +89,22 @@ class HandlerTest(QueueTestCase):
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
         self.assertIn("SystemExit(2)", self.jobs("reason")[0][0])
 
+    def test_cancelled_error_fails_only_its_own_job(self):
+        def handler(held):
+            if held.name == "a":
+                raise asyncio.CancelledError
+
+        add("a", "b")
+        self.assertEqual(self.work(handler, attempts=1), ["a"])
+        self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
+        self.assertIn("CancelledError", self.jobs("reason")[0][0])
+
     def test_exception_that_stops_the_worker_counts_and_is_logged(self):
         class Panic(BaseException):
             pass
 
-        errors = SystemExit(), SystemExit(0), SystemExit(143), Panic(), asyncio.CancelledError()
-        add(*"01234", "last")
+        errors = SystemExit(), SystemExit(0), SystemExit(143), Panic()
+        add(*"0123", "last")
 
         def handler(held):
             write_output(held, "partial")
@@ -103,7 +113,7 @@ class HandlerTest(QueueTestCase):
         for error in errors:
             with self.assertLogs("leasekit", "WARNING"), self.assertRaises(type(error)):
                 self.work(handler, attempts=1, output=self.folder / "{name}.md")
-        self.assertEqual(self.jobs("state, attempts"), [("given up", 1)] * 5 + [("open", 0)])
+        self.assertEqual(self.jobs("state, attempts"), [("given up", 1)] * 4 + [("open", 0)])
         self.assertEqual(list(self.folder.glob("*.md")), [])
 
     def test_shutdown_by_a_signal_handler_does_not_count(self):
@@ -142,6 +152,10 @@ class AsyncHandlerTest(HandlerTest):
         add("a")
         self.assertRaises(TypeError, self.work, lambda held: asyncio.create_task(coroutine(held)))
         self.assertEqual(self.jobs(), [("a", "open", 0)])
+
+    def test_handler_that_cancels_its_own_task_fails_its_attempt(self):
+        add("a")
+        self.assertEqual(self.work(lambda held: asyncio.current_task().cancel(), attempts=1), ["a"])
 
     def test_cancelling_all_tasks_does_not_count(self):
         add("a")

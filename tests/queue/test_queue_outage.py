@@ -4,12 +4,13 @@ import itertools
 import signal
 import sqlite3
 import threading
+import time
 from contextlib import closing, contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import add
-from leasekit.backends.sqlite import SQLiteBackend
+from leasekit import add, history, retry
+from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
 from leasekit.lease.client import LeaseClient
@@ -121,6 +122,80 @@ class LongOutageTest(QueueTestCase):
             "'a' was stopped by a database outage and will be retried: database is locked",
             logs.output[0],
         )
+
+
+class RivalAfterOutageTest(QueueTestCase):
+    """An outage outlasts the lease, and the handler is still running when the database is back."""
+
+    def run_through_outage(self, afterwards, **options):
+        """Call `afterwards` from the first attempt, once the outage has stopped it."""
+        add("a")
+        is_down = threading.Event()
+        transaction = SQLiteSession.transaction
+
+        def fail_in_outage(method):
+            def call(*arguments):
+                if is_down.is_set():
+                    raise LOCKED
+                return method(*arguments)
+
+            return call
+
+        def handler(held):
+            if held.epoch == 1:
+                is_down.set()
+                self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
+                is_down.clear()
+                self.execute("UPDATE leases_queue SET due = 0")  # skip the backoff for a crash
+                afterwards()
+
+        with mock.patch.multiple(
+            SQLiteSession,
+            transaction=fail_in_outage(transaction),
+            renew_unlocked=fail_in_outage(SQLiteSession.renew_unlocked),
+        ):
+            self.assertEqual(self.work(handler, ttl=0.1, **options), [])
+        return [event.event for event in history("a")]
+
+    def claim_as_rival(self, max_attempts):
+        claim = partial(transitions.claim, worker="rival", max_attempts=max_attempts, ttl_ms=1)
+        with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
+            store.complete_and_claim([], ClaimRequest(claim))
+
+    @slow
+    def test_worker_uncounts_the_attempt_and_leaves_its_own_job_alone(self):
+        def wait_until_uncounted():
+            self.wait_until(lambda: self.jobs() == [("a", "open", 0)])
+            time.sleep(0.2)  # several polls of the free slot
+
+        with mock.patch.object(OutagePolicy, "lease_grace_ms", return_value=0):
+            events = self.run_through_outage(wait_until_uncounted, attempts=1, concurrency=2)
+        self.assertEqual(events, ["started", "requeued", "started", "succeeded"])
+        self.assertEqual(self.jobs(), [("a", "done", 1)])
+
+    @slow
+    def test_job_that_a_rival_gave_up_is_reopened(self):
+        events = self.run_through_outage(partial(self.claim_as_rival, 1), attempts=1)
+        self.assertEqual(events[:4], ["started", "given_up", "retried", "requeued"])
+        self.assertEqual(self.jobs(), [("a", "done", 1)])
+
+    @slow
+    def test_attempt_that_a_rival_took_over_is_uncounted_and_not_reported_as_requeued(self):
+        events = self.run_through_outage(partial(self.claim_as_rival, 2), attempts=2)
+        self.assertEqual(events, ["started", "taken_over", "rejected", "taken_over", "succeeded"])
+        self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
+
+    def test_ending_that_changes_nothing_is_recorded_as_rejected(self):
+        def handler(held):
+            if held.epoch == 1:
+                self.expire_leases()
+                retry("a")  # the job no longer has a running attempt
+                raise ValueError("late")
+
+        add("a")
+        self.work(handler, attempts=1)
+        events = [event.event for event in history("a")]
+        self.assertEqual(events[:3], ["started", "retried", "rejected"])
 
 
 class BriefOutageTest(QueueTestCase):

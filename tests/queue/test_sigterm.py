@@ -7,15 +7,16 @@ import sys
 import threading
 import unittest
 
-from leasekit import JobUnfinished, add, result
+from leasekit import JobUnfinished, add, result, status
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
 
 # A handler runs until the file `go` exists. Unless it is stubborn, it also stops on `held.lost`.
 PRELUDE = """
-import asyncio, os, signal, sys, threading, time
+import asyncio, logging, os, signal, sys, threading, time
 from leasekit import coroutines, work
+logging.getLogger("leasekit").addHandler(logging.NullHandler())
 
 def say(text):
     os.write(1, f"{text}\\n".encode())
@@ -160,6 +161,32 @@ work(handler, grace=600, ttl=0.1)
                 self.assertEqual(self.end(process), (0, ["lost"] * slots + ["[]"]))
                 self.assertEqual(self.jobs("state, attempts, result"), [("open", 0, None)] * 2)
                 self.assert_released("a")
+
+    def test_attempt_is_not_counted_if_the_stopping_worker_is_killed(self):
+        add("a")
+        for call in (
+            "work(stubborn, grace=0.05)",
+            "work(stubborn, grace=600)",
+            "work(stubborn, concurrency=2)",
+            "asyncio.run(coroutines.work(blocking, grace=0.05))",
+        ):
+            with self.subTest(call):
+                process = self.start(f"async def blocking(held): stubborn(held)\n{call}", 1)
+                process.terminate()
+                self.wait_until(lambda: self.jobs() == [("a", "open", 0)])
+                self.assertEqual(status("a").jobs[0].state, "running")
+                process.kill()
+                process.wait()
+                self.expire_leases()
+        self.assertEqual(self.work(lambda held: held.attempt, attempts=1), [])
+        self.assertEqual(result("a"), 1)
+
+    def test_result_that_sigterm_discards_is_reported_with_advice(self):
+        add("a")
+        setup = "logging.basicConfig(stream=sys.stdout)\n"
+        process = self.start(setup + "work(handler, forever=True)", 1)
+        process.terminate()
+        self.assertRegex(" ".join(self.end(process)[1]), "WARNING.*'a' will run again.*grace")
 
     def test_concurrent_worker_without_grace_stops_its_handlers_at_once(self):
         add("a", "b")

@@ -16,6 +16,7 @@ from unittest import mock
 
 from leasekit import Done, Taken, hold
 from leasekit.backends.sqlite import render_sql
+from leasekit.jobs.admission import Admission
 from leasekit.jobs.sql import LOCK_NEXT_JOBS
 from leasekit.lease.client import acquire
 from leasekit.output.publish import StagedFile
@@ -96,6 +97,7 @@ class WorkTest(QueueTestCase):
         add(*(f"open/{number}" for number in range(30)))
         numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)"
         parameters = {"now": 0, "grace_ms": 0, "queue": "default", "count": 1, "due_by": None}
+        parameters |= Admission()._asdict()
         claim_steps = {}
         scan_steps = {}
         for completed in (1_000, 10_000):
@@ -358,7 +360,7 @@ class AttemptsTest(QueueTestCase):
     def test_stale_worker_removes_its_staging_directory_before_writing_to_the_database(self):
         add("a")
         output = self.folder / "{name}.md"
-        mkdir, update_attempt = os.mkdir, JobStore.update_attempt
+        mkdir, update = os.mkdir, JobStore.update
         stalled, leftovers = [], []
 
         def stall_then_mkdir(path, mode=0o777):
@@ -370,11 +372,11 @@ class AttemptsTest(QueueTestCase):
 
         def list_then_update(*arguments):
             leftovers.append(list(self.folder.glob(".a.md.*")))
-            return update_attempt(*arguments)
+            return update(*arguments)
 
         with (
             mock.patch("os.mkdir", stall_then_mkdir),
-            mock.patch.object(JobStore, "update_attempt", list_then_update),
+            mock.patch.object(JobStore, "update", list_then_update),
         ):
             self.assertEqual(self.work(fail, output=output), [])
         # The write can wait for a lock, or for the end of an outage, and the worker can be killed.

@@ -21,7 +21,7 @@ from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import protocol, statements
-from leasekit.sql.adapters.base import Adapter, DriverConnection
+from leasekit.sql.adapters.base import Adapter, DriverConnection, TransactionWatch
 from leasekit.sql.state import state_of
 from leases import LARGEST, Lease, LeaseLost, LeaseRow
 
@@ -223,6 +223,9 @@ class _ModelAdapter(Adapter):
 
     async def describe_connection(self) -> DriverConnection:
         return DriverConnection(identity=0, is_in_transaction=self._is_open)
+
+    async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
+        return TransactionWatch(self.has_transaction)
 
     def has_transaction(self) -> bool:
         return self._is_open

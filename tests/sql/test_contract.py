@@ -1,12 +1,13 @@
 """What every driver must do. `tests.integration.test_sql_drivers` repeats it for the others."""
 
+import asyncio
 import sqlite3
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from unittest import mock
 
-from leasekit import Cancelled, LeaseLost, cancel
+from leasekit import Cancelled, Done, LeaseLost, add, cancel, coroutines, sql
 from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 
@@ -40,6 +41,31 @@ class ContractTest(SqlTestCase):
         with self.hold() as held:
             self.app.write(held, "the connection still works")
         self.assertEqual(self.items(), ["the connection still works"])
+
+    def test_hold_is_not_completed_inside_the_transaction_that_it_fenced(self):
+        with self.assertRaisesRegex(RuntimeError, "transaction .* was still open"):
+            with self.app.begin(), self.hold(once=True) as held:
+                self.app.call("fence", held)
+                self.app.call("record_once", held, "step")
+                self.app.insert("rolled back")
+        with self.hold(once=True) as held:
+            self.assertIs(self.app.write_once(held, "step"), True)
+        self.assertEqual(self.items(), ["step"])
+
+    def test_hold_is_completed_inside_a_later_transaction(self):
+        with ExitStack() as later:
+            with self.hold(once=True) as held:
+                self.app.write(held, "fenced")
+                later.enter_context(self.app.begin())
+                self.app.insert("later")
+            self.assertRaises(Done, self.hold().__enter__)
+        self.assertEqual(self.items(), ["fenced", "later"])
+
+    def test_recurring_hold_can_end_before_its_transaction(self):
+        with self.app.begin(), self.hold() as held:
+            self.app.call("fence", held)
+            self.app.insert("value")
+        self.assertEqual(self.items(), ["value"])
 
     def test_holder_is_admitted_after_its_first_transaction_rolled_back(self):
         with self.hold() as held:
@@ -248,6 +274,29 @@ class SQLiteTest(SqlTestCase):
                 impatient.write(successor, "successor")
         self.assertEqual(self.items(), ["late", "successor"])
 
+    def test_open_transaction_fails_its_job_and_is_not_committed_by_the_next(self):
+        def handler(held):
+            self.app.call("fence", held)
+            self.app.insert(held.name)
+            if held.name == "raises":
+                raise ValueError("midway")
+            if held.name == "commits":
+                self.app.connection.commit()
+
+        add("returns", "raises", "commits")
+        self.assertEqual(self.work(handler, attempts=1), ["returns", "raises"])
+        self.assertIn("was still open", self.jobs("reason")[0][0])
+        self.assertEqual(self.items(), ["commits"])
+
+    def test_asynchronous_hold_notices_an_open_transaction(self):
+        connection = self.connect_sqlite(self.app_file, check_same_thread=True)
+
+        async def main():
+            async with coroutines.hold("job", once=True) as held:
+                sql.fence(connection, held)
+
+        self.assertRaisesRegex(RuntimeError, "was still open", asyncio.run, main())
+
     def test_holder_can_write_to_several_databases(self):
         locations = self.folder / "other.db", ":memory:", ":memory:"
         apps = [self.app, *(Application(self.connect_sqlite(each)) for each in locations)]
@@ -259,6 +308,8 @@ class SQLiteTest(SqlTestCase):
             for app in apps:
                 app.call("fence", held)
                 self.assertIs(app.call("record_once", held, "step"), True)
+            for app in apps:
+                app.connection.commit()
 
     def test_committed_step_is_skipped_without_waiting_for_the_callers_own_lock(self):
         with self.hold(once=True) as held, ThreadPoolExecutor(1) as pool:

@@ -206,13 +206,13 @@ class EndOfWorkTest(SqlTestCase):
         other.connection.set_trace_callback(lambda statement: is_waiting.set())
 
         def unlock_and_complete(client, record, complete=LeaseClient.complete):
-            self.app.connection.commit()
+            self.app.connection.rollback()
             self.assertRaises(LeaseLost, late_write.result)
             return complete(client, record)
 
         with mock.patch.object(LeaseClient, "complete", unlock_and_complete):
             with ThreadPoolExecutor(1) as pool, self.hold(once=True) as held:
-                self.app.call("fence", held)
+                self.app.insert("locks the file")
                 late_write = pool.submit(other.write, held, "outside")
                 self.assertTrue(is_waiting.wait(TIMEOUT_SECONDS))
         self.assertEqual(self.items(), [])
@@ -243,7 +243,7 @@ class EndOfWorkTest(SqlTestCase):
         self.assertEqual(self.items(), [])
 
     def test_ended_hold_cannot_record_another_step(self):
-        with self.hold(once=True) as held:
+        with self.failing_hold() as held:
             self.app.call("fence", held)
             self.app.call("record_once", held, "first")
         self.assertRaises(LeaseLost, self.app.call, "record_once", held, "second")

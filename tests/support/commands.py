@@ -32,11 +32,11 @@ sys.exit(__main__.main(sys.argv[1:]))"""
 LIMIT_AFTER_START: Final = """
 import os, time
 from leasekit.blocks.run import UserCodeRun
-def expire_after_start(block, expire=UserCodeRun._expire):
+def expire_after_start(block, expire=UserCodeRun.expire):
     while not os.path.exists("begun") or not os.path.getsize("begun"):
         time.sleep(0.01)
     expire(block)
-UserCodeRun._expire = expire_after_start"""
+UserCodeRun.expire = expire_after_start"""
 TIMEOUT_SECONDS: Final = 30.0  # timeout of each wait in seconds; far more than a passing test needs
 
 

@@ -2,14 +2,14 @@
 
 A transaction takes two round trips: BEGIN with all its queries, then all its updates with COMMIT.
 If a worker is paused in between, the server ends the transaction after the session's timeout and
-releases its locks.
+releases its locks. Reads and renewals take one round trip.
 """
 
 from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from typing import Final
@@ -34,7 +34,7 @@ from leasekit.backends.server.server_clock import ServerClockLeases
 from leasekit.errors import TransactionConflict
 from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager
 from leasekit.postgres.tables import SinkOperations
-from leases import Lease
+from leases import Lease, next_epoch
 
 # Without statistics for a new table, the planner would sort all jobs to find the first.
 BEGIN_WRITE: Final = BEGIN + "SET LOCAL enable_sort = off;"
@@ -52,18 +52,20 @@ REQUIRE_CHANGES: Final = """
 WITH changed AS ({} RETURNING 1) SELECT 1 / (count(*) = {})::integer FROM changed
 """
 
-RENEW_UNLESS_LOCKED: Final = """
-UPDATE lease SET deadline = greatest(deadline, {now} + {ttl_ms}) WHERE resource = (
-    SELECT resource FROM lease WHERE resource = {resource} AND owner = {owner} AND epoch = {epoch}
-    AND deadline > {now} AND result IS NULL {skip_locked})
-RETURNING epoch
+# One statement for all leases, because threads that compute delay each call into the driver.
+_EXTEND_UNLESS_LOCKED: Final = """
+UPDATE lease SET epoch = held.new_epoch, deadline = greatest(deadline, {{now}} + {{ttl_ms}})
+FROM json_to_recordset({{leases}}::json)
+    AS held (resource text, owner text, epoch bigint, new_epoch bigint)
+WHERE lease.resource = (
+    SELECT resource FROM lease AS stored
+    WHERE resource = held.resource AND owner = held.owner AND epoch = held.epoch
+    AND deadline {comparison} {{now}} AND result IS NULL {{skip_locked}}
+)
+RETURNING lease.resource, lease.owner, lease.epoch
 """
-RECLAIM_UNLESS_LOCKED: Final = """
-UPDATE lease SET epoch = epoch + 1, deadline = {now} + {ttl_ms} WHERE resource = (
-    SELECT resource FROM lease WHERE resource = {resource} AND owner = {owner} AND epoch = {epoch}
-    AND deadline <= {now} AND result IS NULL {skip_locked})
-RETURNING epoch
-"""
+RENEW_UNLESS_LOCKED: Final = _EXTEND_UNLESS_LOCKED.format(comparison=">")
+RECLAIM_UNLESS_LOCKED: Final = _EXTEND_UNLESS_LOCKED.format(comparison="<=")
 
 
 class PostgresSession:
@@ -115,21 +117,27 @@ class PostgresSession:
                 self._manager.rollback()
 
     def renew_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
-        """Renew any number of leases in two round trips, without waiting for row locks."""
-        return self._extend(RENEW_UNLESS_LOCKED, leases, ttl_ms)
+        """Renew any number of leases in one round trip, without waiting for row locks."""
+        new_epochs = {lease: lease.epoch for lease in leases}
+        return iter(self._extend(RENEW_UNLESS_LOCKED, new_epochs, ttl_ms))
 
     def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
-        """Claim expired leases again in two round trips, without waiting for row locks."""
-        return list(self._extend(RECLAIM_UNLESS_LOCKED, leases, ttl_ms))
+        """Claim expired leases again in one round trip, without waiting for row locks."""
+        new_epochs = {lease: next_epoch(lease.resource, lease.epoch) for lease in leases}
+        return self._extend(RECLAIM_UNLESS_LOCKED, new_epochs, ttl_ms)
 
-    def _extend(self, statement: str, leases: Sequence[Lease], ttl_ms: int) -> Iterator[Lease]:
+    def _extend(self, statement: str, new_epochs: Mapping[Lease, int], ttl_ms: int) -> list[Lease]:
+        """Send the statement with its COMMIT, so that the server never waits for this thread."""
+        if not new_epochs:
+            return []
         deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
-        queries = [(statement, {**lease._asdict(), "ttl_ms": ttl_ms}) for lease in leases]
-        with self.transaction(*queries) as transaction:
-            transaction.queries_changed_rows = any(transaction.results)
-        for lease, rows in zip(leases, transaction.results, strict=True):
-            for (epoch,) in rows:
-                yield lease._replace(epoch=epoch, deadline=deadline)
+        records = [{**lease._asdict(), "new_epoch": epoch} for lease, epoch in new_epochs.items()]
+        query: Query = (
+            statement,
+            {"leases": json.dumps(records, ensure_ascii=False), "ttl_ms": ttl_ms},
+        )
+        snapshot = _run_and_commit(self._manager, BEGIN_WRITE, [query], self.busy_timeout_seconds)
+        return [Lease(name, owner, epoch, deadline) for name, owner, epoch in snapshot.results[0]]
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
@@ -196,9 +204,16 @@ def read_snapshot(
     manager: ConnectionManager, queries: Sequence[Query], timeout_seconds: float
 ) -> Snapshot:
     """Run queries in one read-only transaction, which takes one round trip."""
+    return _run_and_commit(manager, BEGIN_SNAPSHOT, queries, timeout_seconds)
+
+
+def _run_and_commit(
+    manager: ConnectionManager, begin_sql: str, queries: Sequence[Query], timeout_seconds: float
+) -> Snapshot:
+    """Run a transaction in one round trip. It is sent again if the connection was lost."""
     with translate_errors():
         try:
-            return _begin(manager, BEGIN_SNAPSHOT, [*queries, (COMMIT, {})], timeout_seconds)
+            return _begin(manager, begin_sql, [*queries, (COMMIT, {})], timeout_seconds)
         finally:
             manager.rollback()
 

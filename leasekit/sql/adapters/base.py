@@ -14,7 +14,9 @@ ENGINES: Final = "sqlite", "postgresql"
 MIN_SQLITE_VERSION: Final = 3, 35  # for RETURNING
 COLON_PARAMETERS: Final = Dialect(parameter_format=":{}")
 PERCENT_PARAMETERS: Final = Dialect(parameter_format="%({})s")
-LIBPQ_IN_TRANSACTION: Final = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR
+LIBPQ_IN_ERROR: Final = 3  # PQTRANS_INERROR
+LIBPQ_IN_TRANSACTION: Final = 2, LIBPQ_IN_ERROR  # the first is PQTRANS_INTRANS
+GET_TRANSACTION_ID: Final = "SELECT txid_current_if_assigned()"
 
 _Result = TypeVar("_Result")
 
@@ -25,6 +27,17 @@ class DriverConnection(NamedTuple):
     identity: int
     is_in_transaction: bool
     server: Hashable = None  # differs between PostgreSQL servers
+
+
+class TransactionWatch(NamedTuple):
+    """Tells whether one transaction is still open. Both functions can raise the driver's errors.
+
+    The connection's own state is not enough, because it may have begun another transaction, or a
+    pool may have lent it to another thread.
+    """
+
+    may_be_open: Callable[[], bool]  # sends nothing to the database
+    is_same: Callable[[], bool] = lambda: True  # if it may be open; call it at most once
 
 
 class Adapter(ABC):
@@ -53,6 +66,10 @@ class Adapter(ABC):
     @abstractmethod
     async def describe_connection(self) -> DriverConnection:
         """Ask the driver, because a framework can report a transaction in autocommit mode."""
+
+    @abstractmethod
+    async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
+        """Watch the current transaction. SQLite has no IDs, so it gets the holder's token."""
 
     @abstractmethod
     def has_transaction(self) -> bool:
@@ -92,3 +109,13 @@ def describe_libpq(connection: Any) -> DriverConnection:
 def describe_sqlite(connection: Any) -> DriverConnection:
     """Describe a connection of sqlite3 or aiosqlite."""
     return DriverConnection(id(connection), connection.in_transaction)
+
+
+def watch_sqlite(connection: sqlite3.Connection, token: int) -> TransactionWatch:
+    """Mark the transaction with a savepoint, because SQLite has no transaction IDs."""
+    savepoint = f"leases_{token}"
+    connection.execute(f"SAVEPOINT {savepoint}")
+    # Releasing it commits nothing, and fails if the transaction has ended.
+    return TransactionWatch(
+        lambda: connection.in_transaction, lambda: bool(connection.execute(f"RELEASE {savepoint}"))
+    )

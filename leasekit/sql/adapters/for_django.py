@@ -10,11 +10,15 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from leasekit.backends.base import Parameters, Row
 from leasekit.sql.adapters.base import (
+    GET_TRANSACTION_ID,
+    LIBPQ_IN_ERROR,
     PERCENT_PARAMETERS,
     Adapter,
     DriverConnection,
+    TransactionWatch,
     describe_libpq,
     describe_sqlite,
+    watch_sqlite,
 )
 
 _Result = TypeVar("_Result")
@@ -41,6 +45,26 @@ class DjangoAdapter(Adapter):
         self._connection.ensure_connection()
         describe = describe_sqlite if self.engine == "sqlite" else describe_libpq
         return describe(self._connection.connection)
+
+    async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
+        """Watch the outermost `atomic` block, or else the driver's connection."""
+        blocks = self._connection.atomic_blocks
+        if blocks and self._connection.commit_on_exit:  # otherwise, autocommit is turned off
+            # As with `durable=True`, the blocks in which `TestCase` runs a test do not count.
+            own = [block for block in blocks if not getattr(block, "_from_testcase", False)]
+            return TransactionWatch(lambda: bool(own) and own[0] in blocks)
+        driver = self._connection.connection
+        if self.engine == "sqlite":
+            return watch_sqlite(driver, transaction_id)
+
+        def is_same() -> bool:
+            if driver.info.transaction_status == LIBPQ_IN_ERROR:
+                return True
+            with driver.cursor() as cursor:
+                cursor.execute(GET_TRANSACTION_ID)
+                return bool(cursor.fetchone() == (transaction_id,))
+
+        return TransactionWatch(lambda: describe_libpq(driver).is_in_transaction, is_same)
 
     def has_transaction(self) -> bool:
         """Return whether the caller is in an `atomic` block or a manual transaction."""

@@ -10,10 +10,20 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
 import psycopg
+from psycopg.pq.abc import PGconn
 from psycopg.rows import tuple_row
 
 from leasekit.backends.base import Parameters, Row
-from leasekit.sql.adapters.base import PERCENT_PARAMETERS, Adapter, DriverConnection, describe_libpq
+from leasekit.sql.adapters.base import (
+    GET_TRANSACTION_ID,
+    LIBPQ_IN_ERROR,
+    LIBPQ_IN_TRANSACTION,
+    PERCENT_PARAMETERS,
+    Adapter,
+    DriverConnection,
+    TransactionWatch,
+    describe_libpq,
+)
 
 # psycopg forbids `rollback` inside a `transaction` block. An error makes the server refuse the rest
 # of the transaction instead.
@@ -39,6 +49,20 @@ class PsycopgAdapter(Adapter):
     async def describe_connection(self) -> DriverConnection:
         """Describe the connection."""
         return describe_libpq(self._connection)
+
+    async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
+        """Watch the transaction."""
+        connection = self._connection
+
+        def is_same() -> bool:
+            if not connection.lock.acquire(blocking=False):  # a pool has lent it to another thread
+                return False
+            try:
+                return _is_in_transaction(connection.pgconn, transaction_id)
+            finally:
+                connection.lock.release()
+
+        return TransactionWatch(self.has_transaction, is_same)
 
     def has_transaction(self) -> bool:
         """Return whether a transaction is open."""
@@ -77,6 +101,16 @@ class AsyncPsycopgAdapter(Adapter):
         """Describe the connection."""
         return describe_libpq(self._connection)
 
+    async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
+        """Watch the transaction. `is_same` blocks the event loop for one round trip."""
+        connection = self._connection
+
+        def is_same() -> bool:
+            is_lent = connection.lock.locked()  # to another task, by a pool
+            return not is_lent and _is_in_transaction(connection.pgconn, transaction_id)
+
+        return TransactionWatch(self.has_transaction, is_same)
+
     def has_transaction(self) -> bool:
         """Return whether a transaction is open."""
         return describe_libpq(self._connection).is_in_transaction
@@ -92,6 +126,17 @@ class AsyncPsycopgAdapter(Adapter):
             await self._connection.rollback()
         except psycopg.ProgrammingError:
             await self.execute(FAIL_TRANSACTION, {})
+
+
+def _is_in_transaction(pgconn: PGconn, transaction_id: int) -> bool:
+    """Ask the server through libpq, because a cursor could begin a transaction."""
+    status = pgconn.transaction_status
+    if status not in LIBPQ_IN_TRANSACTION:
+        return False
+    if status == LIBPQ_IN_ERROR:  # it accepts no query, and will not commit
+        return True
+    result = pgconn.exec_(GET_TRANSACTION_ID.encode())
+    return result.ntuples == 1 and result.get_value(0, 0) == str(transaction_id).encode()
 
 
 def _refuse_pipeline(info: psycopg.ConnectionInfo) -> None:

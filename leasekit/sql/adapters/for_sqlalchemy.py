@@ -13,6 +13,7 @@ from leasekit.sql.adapters.base import (
     COLON_PARAMETERS,
     Adapter,
     DriverConnection,
+    TransactionWatch,
     describe_libpq,
     describe_sqlite,
 )
@@ -67,6 +68,11 @@ class SQLAlchemyAdapter(Adapter):
             return describe_libpq(driver)
 
         return await self._call(describe)
+
+    async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
+        """Watch the connection's outermost transaction, which a session may only have joined."""
+        transaction = await self._call(lambda: self._connection().get_transaction())
+        return TransactionWatch(lambda: transaction is not None and transaction.is_active)
 
     def has_transaction(self) -> bool:
         """Return whether SQLAlchemy has begun a transaction."""

@@ -8,7 +8,14 @@ from contextlib import closing
 from typing import TypeVar
 
 from leasekit.backends.base import Parameters, Row
-from leasekit.sql.adapters.base import COLON_PARAMETERS, Adapter, DriverConnection, describe_sqlite
+from leasekit.sql.adapters.base import (
+    COLON_PARAMETERS,
+    Adapter,
+    DriverConnection,
+    TransactionWatch,
+    describe_sqlite,
+    watch_sqlite,
+)
 
 _Result = TypeVar("_Result")
 
@@ -37,6 +44,10 @@ class SQLiteAdapter(Adapter):
     async def describe_connection(self) -> DriverConnection:
         """Describe the connection."""
         return describe_sqlite(self._connection)
+
+    async def watch_transaction(self, transaction_id: int) -> TransactionWatch:
+        """Watch the transaction."""
+        return watch_sqlite(self._connection, transaction_id)
 
     def has_transaction(self) -> bool:
         """Return whether a transaction is open, unless one always is."""
