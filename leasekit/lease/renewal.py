@@ -78,7 +78,7 @@ class _Renewal:
                 self._retry_after_expiry = RetryPolicy(self._ttl_seconds)
             cancellation = self.client.cancellation
             cancellation.is_database_unavailable = is_transient(error)
-            cancellation.has_expired_in_outage |= is_transient(error)
+            cancellation.has_met_outage |= is_transient(error)
             if self._retry_after_expiry.should_retry(error):
                 self.postpone()
             else:

@@ -38,10 +38,9 @@ RESPONSE_MARGIN_SECONDS: Final = 1.0  # lets the server report its own timeout f
 # Lowering the server's timeouts costs a round trip, so it waits until only this fraction remains.
 TIMEOUT_UPDATE_THRESHOLD: Final = 0.9
 # A thread that competes for the GIL looks like a paused client. Its idle timeout therefore doubles
-# after a transaction that used more than the first fraction of it, and halves below the second.
-SLOW_FRACTION: Final = 1 / 2
-FAST_FRACTION: Final = 1 / 8
+# after a transaction that used more than half of it, and is reset once none has been slow for long.
 MAX_IDLE_FACTOR: Final = 64
+IDLE_RESET_SECONDS: Final = 60.0
 
 BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
 COMMIT: Final = "COMMIT"
@@ -92,6 +91,7 @@ class ConnectionManager:
         self._server_timeout_seconds = 0.0
         self._began_at: float | None = None  # until `rollback`, if the idle timeout adapts
         self._idle_factor = 1
+        self._idle_reset_at = 0.0
 
     # ---- Connecting
 
@@ -284,12 +284,14 @@ class ConnectionManager:
         began_at, self._began_at = self._began_at, None
         if began_at is None:
             return
-        idle_seconds = _statement_timeout(self._timeout_seconds) * self._idle_factor
-        fraction = (time.monotonic() - began_at) / idle_seconds
-        if fraction > SLOW_FRACTION:
+        now = time.monotonic()
+        needed_factor = 2 * (now - began_at) / _statement_timeout(self._timeout_seconds)
+        if needed_factor > 1:
+            self._idle_reset_at = now + IDLE_RESET_SECONDS
+        elif now >= self._idle_reset_at:
+            self._idle_factor = 1
+        if needed_factor > self._idle_factor:
             self._idle_factor = min(self._idle_factor * 2, MAX_IDLE_FACTOR)
-        elif fraction < FAST_FRACTION:
-            self._idle_factor = max(self._idle_factor // 2, 1)
 
     def _is_idle(self) -> bool:
         if self._connection is None:

@@ -144,7 +144,7 @@ class Attempt:
         """Return whether the lease could not be renewed, or was then lost, because of an outage."""
         reason = self._cancellation.reason
         if isinstance(reason, LeaseLost):
-            return self._cancellation.has_expired_in_outage
+            return self._cancellation.has_met_outage
         return reason is not None and is_transient(reason)
 
     def interrupt(self) -> None:
@@ -172,10 +172,14 @@ class Attempt:
     def uncount(self, retry: RetryPolicy) -> None:
         """Lower the job's attempt count in advance, unless that is done. See `Discount`."""
         if not self._discount.is_stored:
-            lease, after_outage = self._client.lease, self.was_stopped_by_outage()
+            lease, after_outage = self._client.lease, self._cancellation.has_met_outage
             transition = partial(self._discount.apply, lease=lease, after_outage=after_outage)
             retry.call(partial(self._update, transition, describe_revival))
             self._discount.is_stored = True
+
+    def note_outage(self) -> None:
+        """Remember that the database, and not the job, may be to blame for a takeover."""
+        self._cancellation.has_met_outage = True
 
     def record_timeout(self) -> AttemptOutcome:
         """End an attempt whose handler is still running after its limit. Ignore its outcome."""
@@ -244,8 +248,10 @@ class Attempt:
         max_attempts, full_count = self._settings.max_attempts, self._discount.full_count
         return Success(self.claimed, lease, result, max_attempts, detail, published, full_count)
 
-    def describe_refusal(self, job: JobRecord | None) -> AttemptOutcome:
+    def finish_refused(self, job: JobRecord | None, retry: RetryPolicy) -> AttemptOutcome:
         """Return the outcome of a success that did not complete the job, as it is stored now."""
+        with suppress(*DATABASE_ERRORS):  # the other completions must still be reported
+            self._uncount_if_lost_in_outage(job, retry)
         return self._describe_failure(job, (job and job.reason) or "")
 
     def _is_directory_of_jobs(self) -> bool:
@@ -316,6 +322,8 @@ class Attempt:
         requeue_later = partial(transitions.requeue, delay_ms=REQUEUE_DELAY_MS)
         # In an outage, recording this waits for its end. If only the file's row is locked, the
         # delay lets the jobs behind this one run.
+        if is_transient(error):
+            self.note_outage()
         if isinstance(error, (Taken, LeaseLost)) or is_transient(error):
             job = self._end(requeue_later, "requeued", f"cannot start yet: {error}")
             return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED))
@@ -336,7 +344,7 @@ class Attempt:
         name = quoted(self.name)
         cause = self._cancellation.reason or failure.error
         if self.was_stopped_by_outage() or (cause is not None and cause is self._gate.outage):
-            self.uncount(self._retry)  # another worker may have taken over
+            self.note_outage()
             job = self._end(
                 transitions.requeue, "requeued", f"stopped by a database outage: {cause}"
             )
@@ -397,7 +405,12 @@ class Attempt:
         ending = Ending(self.claimed, lease, kind, detail, has_output)
         end = transitions.end_attempt(lease, transition, self._discount.full_count)
         job, self.events = (retry or self._retry).call(partial(self._update, end, ending.describe))
+        self._uncount_if_lost_in_outage(job, retry or self._retry)
         return job
+
+    def _uncount_if_lost_in_outage(self, job: JobRecord | None, retry: RetryPolicy) -> None:
+        if job and job.epoch > self.claimed.epoch and self._cancellation.has_met_outage:
+            self.uncount(retry)
 
     def _update(self, transition: Transition, describe: Describe | None = None) -> JobUpdate:
         update = partial(self._store.update, self.name, transition, describe)

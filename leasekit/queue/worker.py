@@ -377,6 +377,8 @@ class Worker:
                 given_up = store.requeue_pending_claims()
                 step = QueueStep(completions, given_up=given_up, has_more=bool(slots))
         except DATABASE_ERRORS:
+            for attempt in batch:  # their leases are no longer renewed
+                attempt.note_outage()
             # The cause may be one job's locked row, or the size of the batch. Try each job in turn.
             self._batch_size = 1
             self._succeeded = self._succeeded[1:] + self._succeeded[:1]
@@ -427,7 +429,8 @@ class Worker:
         del self._succeeded[: len(batch)]
         for attempt, completion in zip(batch, completions, strict=True):
             if not completion.is_recorded:
-                self._handle_outcome(completion.events, attempt.describe_refusal(completion.job))
+                outcome = attempt.finish_refused(completion.job, self._retry_briefly())
+                self._handle_outcome(completion.events, outcome)
                 continue
             self.done_count += 1
             message = ""

@@ -11,7 +11,8 @@ from subprocess import DEVNULL, TimeoutExpired
 from threading import Event, Thread
 from typing import Final
 
-from tests.support.commands import CommandTest, Process
+from tests.support.attempts import check_counted_attempts
+from tests.support.commands import CommandTest, Process, patched_leases
 
 TTL_SECONDS: Final = 2.0
 WORKERS: Final = 8
@@ -24,6 +25,7 @@ LOG_START: Final = 'echo "$LEASE_NAME $LEASE_EPOCH" >> begun'
 WRITE: Final = 'echo "$LEASE_EPOCH" > "$LEASE_OUTPUT"'
 WORK: Final = f'{LOG_START}; sleep "${{LEASE_NAME#*-}}"; {WRITE}'
 FINISH_ON_SIGTERM: Final = f"trap : TERM; {LOG_START}; sleep 60; {WRITE}"
+PROGRAM: Final = patched_leases("from tests.support import attempts; attempts.report_pauses('.')")
 
 
 class ChaosTestCase(CommandTest):
@@ -64,7 +66,9 @@ class ChaosTestCase(CommandTest):
         output = f"done/{args[0] if subcommand == 'run' else '{name}'}"
         options = "--ttl", f"{ttl}s", "--output", output, "--", "sh", "-c", command
         with self.log.open("a") as log:
-            worker = self.start(subcommand, *args, *options, stdin=DEVNULL, stdout=log, stderr=log)
+            worker = self.start(
+                subcommand, *args, *options, program=PROGRAM, stdin=DEVNULL, stdout=log, stderr=log
+            )
         self.workers[worker] = subcommand
 
     def start_workers(self, attempts: int, ttl: float = TTL_SECONDS) -> None:
@@ -86,7 +90,11 @@ class ChaosTestCase(CommandTest):
         return [(name, int(epoch)) for name, epoch in map(str.split, lines)]
 
     def assert_workers_exit(
-        self, status: int, *run_statuses: int, timeout: float = RECOVERY_SECONDS
+        self,
+        status: int,
+        *run_statuses: int,
+        timeout: float = RECOVERY_SECONDS,
+        may_give_up: bool = False,
     ) -> None:
         """Assert that all workers exit with `status` and leave no processes behind.
 
@@ -108,9 +116,15 @@ class ChaosTestCase(CommandTest):
                 os.kill(process, signal.SIGKILL)
         for worker, subcommand in self.workers.items():
             allowed = {status, *run_statuses} if subcommand == "run" else {status}
+            if may_give_up and subcommand == "work":
+                allowed.add(123)
             self.assertIn(worker.returncode, allowed, f"{subcommand}\n{self.log.read_text()}")
         self.assertEqual([*leftovers.values()], [])
         self.workers.clear()
+
+    def assert_attempts_have_causes(self) -> None:
+        """Assert that only pauses have wasted attempts. No worker may have been killed."""
+        self.assertEqual(list(check_counted_attempts(self.query, self.folder, ())), [])
 
     def assert_all_done(self) -> None:
         """Assert that all jobs are done and published in epoch order, ending with the latest."""
@@ -146,6 +160,7 @@ class OutageTestCase(ChaosTestCase):
             time.sleep(3 * TTL_SECONDS)
         self.assert_workers_exit(0, 76, 125)  # if one `run` fails, its competitor does the work
         self.assertNotIn(" failed (attempt ", self.log.read_text())
+        self.assert_attempts_have_causes()
         self.assert_all_done()
 
     def test_sigterm_stops_workers_after_an_outage_of_ten_ttls(self) -> None:
@@ -153,14 +168,14 @@ class OutageTestCase(ChaosTestCase):
         for _ in range(3):  # a longer TTL keeps these commands running until SIGTERM
             self.start_worker("work", command=FINISH_ON_SIGTERM, ttl=10)
         self.wait_until(lambda: len(self.started_attempts()) == 3, "the workers are busy")
-        self.start_workers(attempts=9, ttl=1)
+        self.start_workers(attempts=5, ttl=1)
         with self.outage():
             time.sleep(10)
             for worker in self.workers:
                 worker.terminate()
             self.assert_workers_exit(-signal.SIGTERM, 0, 125, timeout=GRACE_SECONDS)
         for _ in range(2):
-            self.start_worker("work", "--attempts", "9", command=WRITE)
+            self.start_worker("work", command=WRITE)
         for name in ONCE_NAMES:
             self.start_worker("run", name, "--once", command=f"{LOG_START}; {WRITE}")
         self.assert_workers_exit(0)

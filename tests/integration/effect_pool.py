@@ -72,6 +72,10 @@ class WorkerPool:
             self._killed.append(worker)
         self._workers[self._workers.index(worker)] = self._start(worker.kind)
 
+    def list_ended_pids(self) -> set[int]:
+        """Return the workers that were killed or terminated before the shutdown."""
+        return {worker.pid for worker in self._killed + self._terminated}
+
     def wait_for_pauses(self) -> None:
         for timer in self._pauses.values():
             timer.join()

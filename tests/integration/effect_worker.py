@@ -28,14 +28,12 @@ from tests.integration import effect_client as client
 from tests.integration.chaos_support import session_processes
 from tests.integration.sql_process_contention import Reports
 from tests.integration.sql_process_control import WorkerProcess, wait_until
+from tests.support.attempts import report_pauses
 from tests.support.commands import LEASES, ROOT, patched_leases
 
 STEP: Final = "mail"
 CONCURRENCY: Final = 4  # of a threaded or asyncio worker
 MAX_THINK_SECONDS: Final = 0.03  # before the step, and again after it
-# No number of crashes can use these up, so no job is given up. A job with an open intent still
-# ends, because it becomes unknown when an attempt raises EffectUnknown.
-ATTEMPTS: Final = 1_000_000
 # With the real backoff, a job that is interrupted four times would wait for a minute.
 NO_BACKOFF: Final = "from leasekit.jobs import transitions; transitions.backoff_ms = lambda _: 1"
 # No renewal is ever due, so a worker cannot be stopped while it holds a lock for one.
@@ -105,9 +103,10 @@ def _main(plan: Plan) -> None:
         os.dup2(log.fileno(), sys.stderr.fileno())
     if plan.kind is Kind.SHELL:
         _exec_shell_worker(plan)
+    report_pauses(plan.folder)
     logging.disable()  # takeovers are expected, and the handler reports its own errors
     handler = _Handler(plan)
-    options = {"forever": plan.forever, "attempts": ATTEMPTS, "ttl": plan.ttl_seconds}
+    options = {"forever": plan.forever, "ttl": plan.ttl_seconds}
     with (
         mock.patch("leasekit.jobs.transitions.backoff_ms", return_value=1),
         mock.patch.object(store, "begin", handler.begin),
@@ -126,10 +125,11 @@ def _exec_shell_worker(plan: Plan) -> NoReturn:
         receipt=$({shlex.join(send)} "$LEASE_NAME" {STEP}) || exit
         printf '"%s"' "$receipt" > "$LEASE_RESULT"
     """
-    options = [f"--attempts={ATTEMPTS}", f"--ttl={plan.ttl_seconds}"]
+    options = [f"--ttl={plan.ttl_seconds}"]
     if plan.forever:
         options.append("--forever")
-    argv = [*patched_leases(NO_BACKOFF), "work", *options, "--", "sh", "-c", script]
+    report = f"from tests.support import attempts; attempts.report_pauses({str(plan.folder)!r})"
+    argv = [*patched_leases(f"{NO_BACKOFF}; {report}"), "work", *options, "--", "sh", "-c", script]
     os.execve(argv[0], argv, {**os.environ, "PYTHONPATH": str(ROOT), "TMPDIR": str(plan.folder)})
 
 

@@ -27,6 +27,7 @@ from tests.integration.effect_worker import STEP, EffectWorker, Kind, Plan, Poin
 from tests.integration.sql_process_contention import Reports
 from tests.integration.sql_process_control import TIMEOUT_SECONDS, wait_until
 from tests.integration.sql_process_databases import POSTGRESQL, SQLITE, lease_database
+from tests.support.attempts import check_counted_attempts
 from tests.support.commands import CommandTest
 
 JOB: Final = "invoice"
@@ -312,6 +313,11 @@ class ChaosTests:
         self.send_random_signals()
         self.wait_until_no_job_is_open()
         self.assertEqual(self.pool.shut_down(), [], self.read_log())
+        ended = self.pool.list_ended_pids()
+        self.assertEqual(
+            list(check_counted_attempts(self.database.execute, self.folder, ended)), []
+        )
+        leasekit.retry()  # the first jobs can be hit by a signal in every attempt
         self.drain(uses_effect=uses_effect)  # a late receipt can arrive during the shutdown
 
         self.assertEqual(self.pool.sent, dict.fromkeys(SIGNALS, len(Kind) + self.RANDOM_SIGNALS))

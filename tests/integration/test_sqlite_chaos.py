@@ -49,12 +49,16 @@ class PausedWorkersTest(chaos_support.ChaosTestCase):
         rng = random.Random(seed)
         deadline = time.monotonic() + CHAOS_SECONDS
         self.add_jobs(150)
-        self.start_workers(attempts=99)
+        self.start_workers(attempts=5)
         while time.monotonic() < deadline:
             time.sleep(0.1)
             signum = rng.choice((signal.SIGSTOP, signal.SIGCONT, signal.SIGCONT))
             rng.choice([*self.workers]).send_signal(signum)
         for worker in self.workers:
             worker.send_signal(signal.SIGCONT)
-        self.assert_workers_exit(0, 76)  # 76: the lease was taken over
+        self.assert_workers_exit(0, 76, may_give_up=True)  # 76: the lease was taken over
+        self.assert_attempts_have_causes()
+        self.assertEqual(self.leases("retry")[0], 0)  # the long jobs can be paused in every attempt
+        self.start_worker("work")
+        self.assert_workers_exit(0)
         self.assert_all_done()

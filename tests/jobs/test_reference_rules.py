@@ -20,8 +20,7 @@ DISTURBANCES = "none", "write", "expire", "seal", "advance"
 class ReferenceRulesTest(QueueTestCase):
     """Each seed has one name, and applies a few random operations to it in both databases."""
 
-    def setUp(self):
-        super().setUp()
+    def open_stores(self):
         self.table = LeaseTable(":memory:")
         self.addCleanup(self.table.close)
         self.sink = FencedSink(self.table)
@@ -31,6 +30,7 @@ class ReferenceRulesTest(QueueTestCase):
 
     @slow
     def test_rows_agree_after_every_operation(self):
+        self.open_stores()
         operations = self.raise_epoch, self.raise_fence, self.run_hold, self.run_job, self.run_job
         endings = set()
         for seed in range(SEEDS):

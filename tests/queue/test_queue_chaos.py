@@ -8,13 +8,13 @@ import sys
 import tempfile
 import time
 import unittest
-from collections import Counter
 
 from leasekit import add, status
 from tests.project.test_released import RELEASES
 from tests.stress.config import SERVICE_ROLES, RoundConfig
 from tests.stress.rounds import StressFailure, run_rounds
 from tests.stress.tally import Tally
+from tests.support.attempts import check_counted_attempts
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 from tests.support.releases import extract_release
 from tests.support.slow import slow
@@ -30,6 +30,8 @@ from leasekit import work
 # Limit the backoff between attempts to 100 ms.
 from leasekit.jobs import transitions
 transitions.MAX_BACKOFF_MS = 100
+from tests.support.attempts import report_pauses
+report_pauses(".")
 
 faulthandler.dump_traceback_later({RUN_TIMEOUT_SECONDS - 10}, exit=True)  # shows where it hangs
 
@@ -45,7 +47,7 @@ def handler(held):
     time.sleep(0.02)
     held.output.write_text(f"{{held.name}} {{held.epoch}}")
 
-work(handler, output="done/{{name}}", attempts=99, ttl={TTL_SECONDS})
+work(handler, output="done/{{name}}", ttl={TTL_SECONDS})
 """
 
 
@@ -85,7 +87,7 @@ class ChaosTest(HoldTestCase):
     def run_scenario(self, first_library):
         """Run and disrupt workers, on a queue that `first_library` has created and half filled."""
         rng = random.Random(31)
-        killed = 0
+        self.started = []
         names = [f"{number % 7}/{number}" for number in range(JOBS)]
         (self.folder / "done").mkdir()
         command = [sys.executable, "-c", ADD_PROGRAM, *names[::2]]
@@ -106,7 +108,6 @@ class ChaosTest(HoldTestCase):
                 if worker in attempts_when_resumed:
                     self.wait_for_more_attempts_than(attempts_when_resumed[worker], worker)
                 worker.kill()
-                killed += 1
                 workers[index] = self.start_worker()
             else:
                 worker.send_signal(signal.SIGSTOP)
@@ -115,19 +116,19 @@ class ChaosTest(HoldTestCase):
                 worker.send_signal(signal.SIGCONT)
         for worker in workers:
             self.wait_for_exit(worker)
-        self.assert_all_completed(names, killed)
+        self.assert_all_completed(names)
 
-    def assert_all_completed(self, names, killed):
+    def assert_all_completed(self, names):
         self.assertEqual(status().counts["done"], JOBS)
         self.assertEqual(self.rows("SELECT count(*) FROM lease WHERE result = 'done'"), [(JOBS,)])
-        logged_attempts = Counter(self.logged_attempts())
         self.assertGreater(len(self.logged_attempts()), JOBS, "no job was retried")
-        unlogged = 0  # attempts whose worker was killed between the claim and the handler
-        for name, epoch, attempts in self.rows("SELECT name, epoch, attempts FROM leases_queue"):
+        for name, epoch in self.rows("SELECT name, epoch FROM leases_queue"):
             self.assertEqual((self.folder / "done" / name).read_text(), f"{name} {epoch}")
-            unlogged += attempts - logged_attempts[name]
-            self.assertGreaterEqual(attempts, logged_attempts[name], name)
-        self.assertLessEqual(unlogged, killed)
+        killed = {worker.pid for worker in self.started if worker.poll() == -signal.SIGKILL}
+        self.assertEqual(list(check_counted_attempts(self.rows, self.folder, killed)), [])
+        self.assertGreater(
+            self.rows("SELECT max(attempts) FROM leases_queue")[0][0], 1, "no crash counted"
+        )
         files = {path.relative_to(self.folder / "done") for path in self.folder.glob("done/*/*")}
         self.assertEqual({str(path) for path in files}, {*names})
 
@@ -164,6 +165,7 @@ class ChaosTest(HoldTestCase):
             stderr=subprocess.PIPE,
             text=True,
         )
+        self.started.append(worker)
         self.addCleanup(worker.communicate)
         self.addCleanup(worker.kill)
         return worker

@@ -176,13 +176,31 @@ class RivalAfterOutageTest(QueueTestCase):
     @slow
     def test_job_that_a_rival_gave_up_is_reopened(self):
         events = self.run_through_outage(partial(self.claim_as_rival, 1), attempts=1)
-        self.assertEqual(events[:4], ["started", "given_up", "retried", "requeued"])
+        self.assertEqual(events, ["started", "given_up", "requeued", "started", "succeeded"])
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     @slow
     def test_attempt_that_a_rival_took_over_is_uncounted_and_not_reported_as_requeued(self):
         events = self.run_through_outage(partial(self.claim_as_rival, 2), attempts=2)
         self.assertEqual(events, ["started", "taken_over", "rejected", "taken_over", "succeeded"])
+        self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
+
+    def test_success_that_was_taken_over_while_it_waited_to_be_recorded_is_uncounted(self):
+        outages = [LOCKED]
+
+        def complete(store, successes, request, original=JobStore.complete_and_claim):
+            if successes and outages:
+                self.expire_leases()
+                self.claim_as_rival(2)
+                raise outages.pop()
+            return original(store, successes, request)
+
+        add("a")
+        with (
+            mock.patch.object(JobStore, "complete_and_claim", complete),
+            mock.patch.object(OutagePolicy, "lease_grace_ms", return_value=0),
+        ):
+            self.assertEqual(self.work(succeed, attempts=2), [])
         self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
 
     def test_ending_that_changes_nothing_is_recorded_as_rejected(self):

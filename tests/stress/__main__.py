@@ -13,12 +13,21 @@ from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.stress.config import PROJECT_ROOT, ROLE_SETS, SERVICE_ROLES, RoundConfig
+from tests.stress.config import (
+    HEALTHY_ROLES,
+    PROJECT_ROOT,
+    ROLE_SETS,
+    SERVICE_ROLES,
+    SLOTS,
+    RoundConfig,
+)
+from tests.stress.healthy import run_healthy
 from tests.stress.rounds import StressFailure, run_rounds
 from tests.stress.tally import Tally
 
 JOURNAL_MODES = {"wal": "wal", "rollback": "delete"}
 EXAMPLES_PER_KIND = 2
+MIN_HEALTHY_JOBS = len(HEALTHY_ROLES) * SLOTS
 
 
 def positive_integer(text):
@@ -43,6 +52,13 @@ def parse_arguments():
         type=positive_integer,
         metavar="N",
         help="minimum total of acknowledged writes, refusals and rollbacks",
+    )
+    budget.add_argument(
+        "--no-faults",
+        type=positive_integer,
+        metavar="JOBS",
+        help="inject no fault, and check that workers with one attempt run each of that many jobs "
+        "exactly once; on SQLite, or with --postgres",
     )
     parser.add_argument(
         "--seed", default=random.randrange(2**32), metavar="S", help="default: random"
@@ -88,8 +104,15 @@ def parse_arguments():
         parser.error(f"leases.py not found in {options.library}")
     if options.postgres and options.journal:
         parser.error("--journal does not apply to --postgres")
+    if options.no_faults and (options.service or options.roles):
+        parser.error("--no-faults has its own workers")
+    if options.no_faults and options.no_faults < MIN_HEALTHY_JOBS:
+        parser.error(f"--no-faults needs at least {MIN_HEALTHY_JOBS} jobs, to fill every slot")
     if options.service or options.postgres:
         options.roles = SERVICE_ROLES
+    if options.no_faults:
+        options.storage = options.storage or "disk"
+        options.journal = options.journal or "wal"
     if options.postgres:
         options.storage = options.storage or "disk"  # of the logs and the output files
     if not options.seconds and not options.operations:
@@ -120,9 +143,9 @@ def main():
     with ExitStack() as stack:
         server = None
         if options.postgres:
-            from tests.stress.postgres import faulty_server  # needs psycopg
+            from tests.stress.postgres import faulty_server, healthy_server  # needs psycopg
 
-            server = stack.enter_context(faulty_server())
+            server = stack.enter_context(healthy_server() if options.no_faults else faulty_server())
         return run_combinations(options, server)
 
 
@@ -153,14 +176,17 @@ def run_combinations(options, server):
         tally = Tally()
         started = time.monotonic()
         try:
-            run_rounds(
-                config,
-                tally,
-                seconds=(options.seconds or 0) / len(combinations),
-                operations=(options.operations or 0) / len(combinations),
-                only_roles=options.roles,
-                server=server,
-            )
+            if options.no_faults:
+                run_healthy(config, tally, jobs=options.no_faults, server=server)
+            else:
+                run_rounds(
+                    config,
+                    tally,
+                    seconds=(options.seconds or 0) / len(combinations),
+                    operations=(options.operations or 0) / len(combinations),
+                    only_roles=options.roles,
+                    server=server,
+                )
         except StressFailure as failure:
             failed = True
             print(f"{label}: FAILED, {tally.summary(time.monotonic() - started)}")

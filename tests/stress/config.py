@@ -30,6 +30,10 @@ FILE_QUEUE = "files"
 QUEUES = (FILE_QUEUE, "values")
 SLOTS = 3
 SERVICE_TTL_SECONDS = 0.5
+SERVICE_ATTEMPTS = 3
+
+# A run without faults (see `healthy`) has two workers of each kind.
+HEALTHY_ROLES = ("inline", *CONSUMER_ROLES) * 2
 
 # Every transaction block inserts a ledger row and increments the counter. A library block also
 # creates a lease and a sink row of the same name. The prefix shows how it was meant to end.
@@ -70,3 +74,7 @@ class RoundConfig:
     def library_has_results(self):
         """Return whether the library is recent enough for service rounds."""
         return Path(self.library, "leasekit", "queue", "results.py").exists()
+
+    @property
+    def library_has_history(self):
+        return Path(self.library, "leasekit", "events").exists()

@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import threading
 from contextlib import contextmanager
 from unittest import mock
 
@@ -27,6 +28,13 @@ def faulty_server():
     ):
         connection.close()
         yield FaultyServer(server, lose_reply)
+
+
+@contextmanager
+def healthy_server():
+    """Start a server, and point libpq's environment variables at it."""
+    with servers.postgres() as server, mock.patch.dict(os.environ, server.environment):
+        yield FaultyServer(server, threading.Event())  # nothing injects its faults
 
 
 def connect(server, database):

@@ -12,7 +12,7 @@ from tests.stress.config import ROLE_SETS, SERVICE_ROLES
 from tests.stress.databases import SQLiteDatabase, copy_of_files
 from tests.stress.records import read_records
 from tests.stress.service_supervisor import ServiceSupervisor
-from tests.stress.service_verifier import read_files, read_jobs, verify_service
+from tests.stress.service_verifier import check_counts, read_files, read_jobs, verify_service
 from tests.stress.supervisor import Supervisor
 from tests.stress.verifier import verify
 
@@ -51,6 +51,8 @@ def run_service_round(config, seconds, tally, server=None):
     with database.inspect(violations) as query:
         jobs = read_jobs(query)
         violations.extend(verify_service(records, jobs, read_files(config.output_directory)))
+        if config.library_has_history:
+            violations.extend(check_counts(records, query, config.directory))
         if violations:  # a temporary server does not outlive the run
             Path(config.directory, "jobs.txt").write_text(pprint.pformat(jobs), encoding="utf-8")
     return violations

@@ -13,6 +13,7 @@ its output file. It does so even after it was asked to stop, so that the library
 
 So that a fault hits a running job, the supervisor can create the file NAME.stall. One attempt of
 that consumer renames it to NAME.stalled, logs a `stalled` fact, and waits until the file is gone.
+If NAME.stubborn exists too, the attempt keeps waiting when it is asked to stop.
 """
 
 import asyncio
@@ -29,20 +30,21 @@ from pathlib import Path
 import leasekit
 from leasekit import coroutines
 from leasekit.backends.retry import is_transient
-from tests.stress.config import FILE_QUEUE, QUEUES, SERVICE_TTL_SECONDS, SLOTS
+from tests.stress.config import FILE_QUEUE, QUEUES, SERVICE_ATTEMPTS, SERVICE_TTL_SECONDS, SLOTS
 from tests.stress.records import BUSY, EVENT, WRITE, Log, LogFollower, facts_of
 from tests.stress.workloads import Workload
+from tests.support.attempts import report_pauses
 
 try:
     from leasekit.jobs import transitions
 except ImportError:  # `--library` has selected version 0.15.0 or earlier
     from leasekit.queue import transitions
 
-MAX_ATTEMPTS = 1000  # no job is given up
 MAX_BACKOFF_MS = 100
 MAX_BACKLOG = 4 * SLOTS  # unstarted jobs per queue and producer; keeps the slots contended
 MAX_JOB_SECONDS = 0.2
 STALL_POLL_SECONDS = 0.01
+NO_RESULT_ERRORS = leasekit.JobUnfinished, leasekit.JobFailed
 FAIL_FIRST = "fail first"  # in a payload, makes the job's first attempt fail
 
 # The counterpart of `Handler` for `leases work`. Each record is one append, which is atomic.
@@ -61,7 +63,12 @@ IFS= read -r payload < "$LEASE_PAYLOAD" || exit 1
 started_ms=$(date +%s%3N) || exit 1
 nonce=$$-$started_ms
 log attempt "$WRITE" attempt ", \"$nonce\", \"$queue\", $payload, $started_ms"
-trap 'log "interrupted attempt" "$EVENT" unfinished; finish "$status_on_sigterm"' TERM
+stop() {
+    log "interrupted attempt" "$EVENT" unfinished
+    while [ -e "$prefix.stubborn" ]; do sleep 0.02; done
+    finish "$status_on_sigterm"
+}
+trap stop TERM
 if [ -e "$prefix.stall" ] && mv "$prefix.stall" "$prefix.stalled"; then
     log stall "$EVENT" stalled
     while [ -e "$prefix.stalled" ]; do sleep 0.02; done
@@ -158,7 +165,7 @@ class ReaderWorkload(ClientWorkload):
         self._running += self.newly_started_jobs()
         # The latest jobs come first, because their results are the ones that could still change.
         for name in self._running[: -2 * SLOTS : -1]:
-            with self.allow_outage("result"), suppress(leasekit.JobUnfinished):
+            with self.allow_outage("result"), suppress(*NO_RESULT_ERRORS):
                 self.log.record("result", EVENT, ("seen", name, self.read(name)))
                 self._running.remove(name)
                 self._finished.append(name)
@@ -185,6 +192,7 @@ class Handler:
 
     def __init__(self, prefix, log, queue):
         self._stall, self._stalled = Path(f"{prefix}.stall"), Path(f"{prefix}.stalled")
+        self._stubborn = Path(f"{prefix}.stubborn")
         self._log = log
         self._log_lock = threading.Lock()
         self._queue = queue
@@ -193,6 +201,8 @@ class Handler:
         result = self._start(held)
         for seconds in self._delays(held):
             held.lost.wait(seconds)
+        while held.lost.is_set() and self._stubborn.exists():
+            time.sleep(STALL_POLL_SECONDS)
         return self._finish(held, result)
 
     async def run_in_task(self, held):
@@ -203,6 +213,8 @@ class Handler:
         except asyncio.CancelledError:
             if not held.lost.is_set():
                 raise
+        while held.lost.is_set() and self._stubborn.exists():
+            await asyncio.sleep(STALL_POLL_SECONDS)
         return self._finish(held, result)
 
     def _start(self, held):
@@ -239,13 +251,14 @@ class Handler:
 def consume(role, config, name, *, queue, grace):
     """Serve a queue until SIGTERM."""
     transitions.MAX_BACKOFF_MS = MAX_BACKOFF_MS
+    report_pauses(config.directory)
     prefix = Path(config.directory, name)
     options = {
         "queue": queue,
         "concurrency": SLOTS,
         "grace": grace,
         "output": config.output_directory / "{name}" if queue == FILE_QUEUE else None,
-        "attempts": MAX_ATTEMPTS,
+        "attempts": SERVICE_ATTEMPTS,
         "ttl": SERVICE_TTL_SECONDS,
         "db": config.address,
     }

@@ -27,12 +27,15 @@ MAX_OVERTIME_SECONDS = 240  # for a slow machine to reach every required event
 MAX_PAUSE_SECONDS = 3 * SERVICE_TTL_SECONDS
 PAUSE_PROBABILITY = 0.3  # of one more pause, once the required takeover has happened
 CLIENT_FAULT_INTERVAL_SECONDS = 2.0
+MAX_UNCOUNT_SECONDS = 10  # for a worker to react to SIGTERM, despite the other faults
 
 # The ways in which a consumer's life ends, and the grace period that it is started with.
 KILL = "SIGKILL"
 DRAIN = "SIGTERM with enough grace"
+KILL_AFTER_GRACE = "SIGKILL after the grace period"
 GRACE_BY_ENDING = {
     KILL: None,
+    KILL_AFTER_GRACE: 0.05,
     "SIGTERM without grace": None,
     "SIGTERM with expiring grace": 0.05,
     DRAIN: HANG_TIMEOUT_SECONDS,
@@ -50,6 +53,7 @@ FROM leases_queue AS job JOIN lease ON resource = name AND lease.owner = job.own
 WHERE state = 'open'
 """
 COUNT_OPEN_JOBS = "SELECT count(*) FROM leases_queue WHERE state = 'open'"
+GET_COUNT = "SELECT attempts, epoch FROM leases_queue WHERE name = '{}'"
 
 
 class ServiceSupervisor(Supervisor):
@@ -241,19 +245,53 @@ class ServiceSupervisor(Supervisor):
         yield from paused(worker, wait_for_takeover())
 
     def _end(self, worker, release, ending):
+        # A worker that gets SIGTERM during an outage exits without requeueing its jobs.
+        self._log.record("ended worker", EVENT, ("ended", worker.process.pid))
         if ending == KILL:
             worker.kill()
+        elif ending == KILL_AFTER_GRACE:
+            if not (yield from self._kill_after_grace(worker)):
+                return
         else:
-            # `leases work` ends by the signal, whereas `work(forever=True)` returns.
-            worker.allowed_statuses = {-signal.SIGTERM if worker.role == "command" else 0}
-            worker.was_terminated = True
-            worker.process.terminate()
+            terminate(worker)
             if ending == DRAIN:
                 yield from wait_seconds(0.1)
                 release()
             if not (yield from wait_until(lambda: not is_running(worker), HANG_TIMEOUT_SECONDS)):
                 self._abort_hung([worker])
         self._record(self._event(ending, worker.role))
+
+    def _kill_after_grace(self, worker):
+        """Kill a worker whose handler ignores SIGTERM. Return whether its attempt was running."""
+        name, epoch = self._stalled_attempts[worker.name]
+        stubborn = Path(self._config.directory, f"{worker.name}.stubborn")
+
+        def read_count():
+            return self._database.try_query(GET_COUNT.format(name))
+
+        try:
+            stubborn.touch()
+            while not (before := read_count()):
+                yield
+            terminate(worker)
+            yield from wait_until(lambda: read_count() not in (None, before), MAX_UNCOUNT_SECONDS)
+            yield from wait_seconds(0.3)  # an earlier attempt may have caused that change
+            # Otherwise an earlier fault has ended the attempt, or a rival has just taken over.
+            after = read_count()
+            is_running_attempt = after and after[0][1] == epoch and is_running(worker)
+            worker.kill()
+        finally:
+            stubborn.unlink()
+        if is_running_attempt:
+            self._log.record("spared attempt", EVENT, ("spared", name, epoch))
+        return is_running_attempt
+
+
+def terminate(worker):
+    # `leases work` ends by the signal, whereas `work(forever=True)` returns.
+    worker.allowed_statuses = {-signal.SIGTERM if worker.role == "command" else 0}
+    worker.was_terminated = True
+    worker.process.terminate()
 
 
 def wait_until(condition, timeout_seconds=float("inf")):

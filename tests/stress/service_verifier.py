@@ -1,6 +1,9 @@
 """Compare the logs of a service round with the stored jobs and the published files.
 
-`service` describes the facts. The supervisor adds `claims`: a consumer's name and its live claims.
+`service` describes the facts. The supervisor adds `claims`: a consumer's name and its live claims;
+`ended`: the PID of a consumer that it killed or terminated; and `spared`: the name and epoch of an
+attempt whose worker it killed only after the grace period.
+
 As in `verifier`, nothing here uses the library, and violations have the form "kind: details".
 """
 
@@ -8,13 +11,16 @@ import json
 from collections import Counter
 from typing import NamedTuple
 
-from tests.stress.config import FILE_QUEUE, SLOTS
+from tests.stress.config import FILE_QUEUE, SERVICE_ATTEMPTS, SLOTS
 from tests.stress.records import facts_of
+from tests.support.attempts import check_counted_attempts
 
 LIST_JOBS = """
-SELECT name, state, job.epoch, queue, priority, payload, job.result, lease.result IS NOT NULL
+SELECT name, state, job.epoch, queue, priority, payload, job.result, lease.result IS NOT NULL,
+    attempts
 FROM leases_queue AS job LEFT JOIN lease ON resource = name
 """
+LIST_FAILURES = "SELECT name, epoch, detail FROM leases_event WHERE kind = 'failed'"
 
 
 class StoredJob(NamedTuple):
@@ -25,6 +31,7 @@ class StoredJob(NamedTuple):
     payload: object
     result: object
     is_lease_completed: bool
+    attempts: int
 
 
 class Request(NamedTuple):
@@ -57,8 +64,8 @@ def parse(text):
 
 def read_jobs(query):
     return {
-        name: StoredJob(*columns, parse(payload), parse(result), bool(is_completed))
-        for name, *columns, payload, result, is_completed in query(LIST_JOBS)
+        name: StoredJob(*columns, parse(payload), parse(result), bool(is_completed), attempts)
+        for name, *columns, payload, result, is_completed, attempts in query(LIST_JOBS)
     }
 
 
@@ -78,6 +85,17 @@ def verify_service(records, jobs, files):
     yield from check_readers(records, jobs)
     yield from check_files(jobs, files)
     yield from check_slots(records)
+
+
+def check_counts(records, query, directory):
+    """Check that each counted attempt has a cause, and that only the planned failures occurred."""
+    ended = {pid for (pid,) in facts_of(records, "ended")}
+    spared = {tuple(attempt) for attempt in facts_of(records, "spared")}
+    yield from check_counted_attempts(query, directory, ended, spared=spared)
+    unfinished = {tuple(attempt) for attempt in facts_of(records, "unfinished")}
+    for name, epoch, detail in query(LIST_FAILURES):
+        if (name, epoch) not in unfinished:
+            yield f"sound attempt failed: {name!r} epoch {epoch}: {detail}"
 
 
 def check_adds(records, requests, jobs):
@@ -113,7 +131,7 @@ def check_attempts(attempts, requests):
 
 def check_completions(jobs):
     for name, job in jobs.items():
-        if job.state != "done":
+        if job.state != "done" and (job.state, job.attempts) != ("given up", SERVICE_ATTEMPTS):
             yield f"unfinished job: {name!r} is {job}"
         if len({job.state == "done", job.is_lease_completed, job.result is not None}) > 1:
             yield f"partial completion: {name!r} is {job}"

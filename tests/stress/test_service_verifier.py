@@ -11,9 +11,16 @@ from tests.stress.config import FILE_QUEUE, SERVICE_ROLES, SLOTS
 from tests.stress.databases import SQLiteDatabase
 from tests.stress.records import EVENT, LogFollower, Record
 from tests.stress.service_supervisor import ServiceSupervisor
-from tests.stress.service_verifier import read_files, read_jobs, verify_service
+from tests.stress.service_verifier import (
+    LIST_FAILURES,
+    check_counts,
+    read_files,
+    read_jobs,
+    verify_service,
+)
 from tests.stress.test_verifier import temporary_config
 from tests.stress.workloads import create_database
+from tests.support.attempts import LIST_COUNTS, LIST_EVENTS
 
 PAYLOAD = {"id": 1}
 FIRST = {"epoch": 1, "nonce": "first", "payload": PAYLOAD}
@@ -189,3 +196,37 @@ class ServiceSupervisorTest(unittest.TestCase):
                 file.write(part)
                 sources.append([record.source for record in follower.read_new()])
         self.assertEqual(sources, [["log.jsonl:1"], [], ["log.jsonl:2"]])
+
+
+class CountedAttemptsTest(unittest.TestCase):
+    """Worker 1 starts an attempt at 100 ms. Worker 2 takes over at 200 ms, and succeeds."""
+
+    def violations(self, ending=None, *, pause="", facts=()):
+        directory = temporary_config(self).directory
+        Path(directory, "pauses").write_text(pause)
+        events = [(1, "host:1", "started", 100), (2, "host:2", "taken_over", 200)]
+        events += [(2, "host:2", "succeeded", 300)] + [(1, "host:1", ending, 400)] * bool(ending)
+        rows = {
+            LIST_COUNTS: [("job", 2)],
+            LIST_EVENTS: [("job", *event) for event in events],
+            LIST_FAILURES: [("job", 1, "")] * (ending == "failed"),
+        }
+        records = [Record("test", EVENT, facts, "log:1")]
+        return [each.partition(":")[0] for each in check_counts(records, rows.get, directory)]
+
+    def test_failure_kill_and_pause_are_causes(self):
+        self.assertEqual(self.violations("failed", facts=[("unfinished", "job", 1)]), [])
+        self.assertEqual(self.violations(facts=[("ended", 1)]), [])
+        self.assertEqual(self.violations("rejected", pause="1 150 350"), [])
+
+    def test_attempt_without_a_cause(self):
+        for violations in (
+            self.violations(facts=[("ended", 2)]),
+            self.violations(facts=[("ended", 1), ("spared", "job", 1)]),
+            self.violations("rejected", facts=[("ended", 1)], pause="1 0 99\n1 201 400\n2 0 400"),
+            self.violations("requeued", pause="1 150 350"),
+        ):
+            self.assertEqual(violations, ["attempt counted without a cause"])
+
+    def test_failure_that_was_not_planned(self):
+        self.assertEqual(self.violations("failed"), ["sound attempt failed"])

@@ -1,6 +1,7 @@
 """Entry point of a worker process, which runs until its standard input is closed.
 
-The consumers of a service round run until SIGTERM instead.
+The consumers of a service round run until SIGTERM instead, and those of a run without faults until
+the queue is empty.
 """
 
 import ctypes
@@ -51,6 +52,11 @@ def main(role, name, config_json, options_json):
     threading.excepthook = sys.unraisablehook = abort
 
     config = RoundConfig(**json.loads(config_json))
+    if role == "healthy":
+        import_workloads(config.library, "healthy_worker").run(
+            config, name, **json.loads(options_json)
+        )
+        return
     workloads = import_workloads(
         config.library, "service" if role in SERVICE_ROLES else "workloads"
     )

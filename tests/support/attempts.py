@@ -1,0 +1,95 @@
+"""Check that a chaos run has counted no attempt without a cause.
+
+An attempt may count if it succeeded or failed, if its worker was killed before it could record how
+the attempt ended, or if its worker was paused. Workers report their own pauses, so that a stall of
+a busy machine is a cause too. An outage of the database is none.
+
+The rules read the history directly, and do not use the library.
+"""
+
+import math
+import os
+import signal
+import threading
+import time
+from collections import defaultdict
+from pathlib import Path
+from typing import NamedTuple
+
+TICK_SECONDS = 0.01
+MIN_PAUSE_MS = 60
+LIST_COUNTS = "SELECT name, attempts FROM leases_queue"
+LIST_EVENTS = "SELECT name, epoch, worker, kind, recorded_at FROM leases_event ORDER BY number"
+STARTING_KINDS = "started", "taken_over"
+COUNTED_KINDS = {"succeeded", "failed", "timed_out"}
+ENDING_KINDS = {*COUNTED_KINDS, "requeued", "rejected"}
+
+
+def now_ms():
+    return time.time_ns() // 1_000_000
+
+
+def report_pauses(directory):
+    """Start a thread that appends each pause of this process to a file in `directory`."""
+    file = os.open(Path(directory, "pauses"), os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+
+    def watch(previous_ms):
+        while True:
+            time.sleep(TICK_SECONDS)
+            current_ms = now_ms()
+            if current_ms - previous_ms >= MIN_PAUSE_MS:
+                os.write(file, f"{os.getpid()} {previous_ms} {current_ms}\n".encode())
+            previous_ms = current_ms
+
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # for the new thread
+    threading.Thread(target=watch, args=[now_ms()], daemon=True).start()
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def read_pauses(directory):
+    """Return the start and the end of each pause, by PID."""
+    pauses = defaultdict(list)
+    for path in Path(directory).glob("pauses"):
+        for line in path.read_text().splitlines():
+            pid, *times = map(int, line.split())
+            pauses[pid].append(times)
+    return pauses
+
+
+class RecordedAttempt(NamedTuple):
+    epoch: int
+    pid: int
+    started_ms: int
+    endings: set
+
+
+def check_counted_attempts(query, directory, killed_pids, *, spared=()):
+    """Yield a violation for each job that has more counted attempts than causes.
+
+    `spared` has the name and epoch of attempts for which a kill is no cause.
+    """
+    pauses = read_pauses(directory)
+    attempts_by_job = defaultdict(dict)
+    for name, epoch, worker, kind, time_ms in query(LIST_EVENTS):
+        attempts = attempts_by_job[name]
+        if kind in STARTING_KINDS:
+            attempts[epoch] = RecordedAttempt(epoch, int(worker.rpartition(":")[2]), time_ms, set())
+        elif kind in ENDING_KINDS and epoch in attempts:
+            attempts[epoch].endings.add(kind)
+
+    def has_cause(name, attempt, ended_ms):
+        if attempt.endings & {*COUNTED_KINDS, "requeued"}:
+            return "requeued" not in attempt.endings
+        if any(
+            attempt.started_ms <= end and start <= ended_ms for start, end in pauses[attempt.pid]
+        ):
+            return True
+        was_killed = attempt.pid in killed_pids and not attempt.endings
+        return was_killed and (name, attempt.epoch) not in spared
+
+    for name, count in query(LIST_COUNTS):
+        attempts = list(attempts_by_job[name].values())
+        ends = [*(attempt.started_ms for attempt in attempts[1:]), math.inf]
+        causes = sum(has_cause(name, *each) for each in zip(attempts, ends, strict=False))
+        if count > causes:
+            yield f"attempt counted without a cause: {name!r} has {count}, for {attempts}"
