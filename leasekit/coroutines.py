@@ -11,8 +11,8 @@ Database calls run in threads, so a busy database does not block the event loop.
 job ends, even through Ctrl-C, a timeout or task cancellation, its lease is released before control
 returns to the caller. If the database is unavailable then, the lease expires instead.
 
-Losing a lease or exceeding `limit` does not cancel the task. Long-running work should check
-`held.lost.is_set()`. `held.lost` is a `threading.Event`, and cannot be awaited.
+Losing a lease does not cancel the task, and neither does the `limit` of a block. Long-running work
+should check `held.lost.is_set()`. `held.lost` is a `threading.Event`, and cannot be awaited.
 
 `Done`, `Held` and `Taken` are the same classes as in `leasekit`.
 """
@@ -280,7 +280,7 @@ async def work(
         attempts: Maximum number of attempts per job, counted across all workers. At least 1.
         ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
         limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
-            `held.lost` is set and the attempt can no longer succeed. The handler is not cancelled.
+            `held.lost` is set, the handler's task is cancelled, and the attempt fails.
         db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
         together: An alias of `concurrency`.
 
@@ -290,8 +290,8 @@ async def work(
     Raises:
         TypeError: `function` is not a coroutine function, or returns an unstarted coroutine, task
             or generator.
-        asyncio.CancelledError: This coroutine was cancelled, or a handler raised `CancelledError`
-            itself. The second case counts as a failed attempt.
+        asyncio.CancelledError: This coroutine was cancelled. A handler's own `CancelledError`
+            only fails its attempt.
     """
     if not iscoroutinefunction(function):
         raise TypeError(f"function must be a coroutine function, not {function!r}")

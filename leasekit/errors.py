@@ -207,7 +207,7 @@ class JobFailed(LeasesError):
 
 
 class ResultUnavailable(LeasesError):
-    """The job succeeded, but its result was not stored because it is not JSON or is too large.
+    """The job succeeded, but its result is not JSON, is too large, or was lost with a damaged file.
 
     Attributes:
         name: Name of the job.

@@ -99,7 +99,7 @@ class Held(_HeldFields):
             function: Makes the call, and returns JSON of at most 1 MiB. It receives the step's
                 operation ID, 32 hexadecimal digits that can serve as an idempotency key. If it is a
                 coroutine function, the method returns a coroutine. The work fails if it ends
-                without having awaited it.
+                without having awaited it, or while another thread is still in this method.
             check: Called with the key if the step has an open intent. It returns the result of the
                 earlier call, or `None` or `False` if it finds none. That never permits a second
                 call, because the first may still be in flight. It can be a coroutine function if

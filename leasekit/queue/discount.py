@@ -29,11 +29,12 @@ class Discount:
 
     def apply(self, job: JobRecord, now: int, *, lease: Lease, after_outage: bool) -> JobRecord:
         """Uncount the attempt that holds `lease` or, `after_outage`, that was taken over."""
-        was_taken_over = job.is_open() and job.epoch > self._initial_epoch and job.attempts > 1
         if job.is_running_under(lease) or job.was_presumed_dead(lease):
             job = transitions.revive(job)
-        elif not (after_outage and was_taken_over):
+        elif not (after_outage and job.epoch > self._initial_epoch and job.attempts > 1):
             return job
+        elif job.state == "given up" and self.full_count in (None, job.attempts):
+            job = job._replace(state="open", due=0)  # it turns out to have one more attempt
         if self.full_count is None:
             self.full_count = job.attempts
         return job._replace(attempts=min(job.attempts, max(0, self.full_count - 1)))

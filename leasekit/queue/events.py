@@ -91,8 +91,8 @@ def cancel_event(lease: LeaseRow) -> NewEvent:
 
 
 def describe_revival(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
-    """Return the event for a job that is open again because its worker turned out to be alive."""
-    return describe_retry(old, new) if old and old.state != "open" else []
+    """Return the event for a job that is open again because an attempt was uncounted."""
+    return describe_retry(old, new) if old and old.state == "given up" else []
 
 
 def describe_retry(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:

@@ -64,7 +64,8 @@ class Job(_JobFields):
         state: One of the states above.
         owner: The current holder, as `HOST:PID` for workers of `leasekit`. If a job's lease expired
             during an attempt, the worker that made the attempt. Otherwise `None`.
-        attempts: Number of attempts counted, including a running one. 0 if the name is not a job.
+        attempts: Number of attempts counted, including a running one unless its worker is
+            stopping. 0 if the name is not a job.
         seconds: Seconds until the lease expires (`"running"`, `"held"`) or the delay ends
             (`"waiting"`). Otherwise `None`.
         reason: The latest error, truncated after 4,000 characters, or why the job was skipped.

@@ -49,10 +49,11 @@ def work(
     successor's result or file.
 
     An attempt fails if `function` raises an exception, exceeds `limit` or does not create the
-    required output, or if its worker dies. The job is retried with exponential backoff (1 s, 4 s,
-    16 s and so on, up to an hour), and is given up when it has no attempts left. Failures and lost
-    leases are logged as warnings on the `leasekit` logger instead of being raised. If `function`
-    itself calls `sys.exit()`, the attempt fails.
+    required output, or if its worker dies. It also fails if `function` calls `sys.exit()`, or
+    returns while a fenced transaction is open or an effect is unfinished. The job is retried with
+    exponential backoff (1 s, 4 s, 16 s and so on, up to an hour), and is given up when it has no
+    attempts left. Failures and lost leases are logged as warnings on the `leasekit` logger instead
+    of being raised.
 
     On Ctrl-C, or when a signal handler raises `SystemExit`, the worker sets `held.lost` and waits
     for the running handlers to end. It requeues their jobs without counting the attempts, whatever
@@ -70,8 +71,8 @@ def work(
     Args:
         function: The handler, called with a `Held` for each attempt. It must finish its work before
             it returns. Its return value is the job's `result`; if that is not JSON or exceeds 1
-            MiB, the job succeeds without one. The worker does not interrupt the handler, so a
-            long-running one should stop when `held.lost` is set.
+            MiB, the job succeeds without one. A long-running handler should stop when `held.lost`
+            is set. It runs in a copy of the caller's `contextvars` context.
         queue: Name of the queue to serve.
         concurrency: Maximum number of jobs to run at once, from 1 to 256. With 1, the handler runs
             on the calling thread. Otherwise it runs on other threads, and must be thread-safe.
@@ -83,7 +84,9 @@ def work(
         attempts: Maximum number of attempts per job, counted across all workers. At least 1.
         ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
         limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
-            `held.lost` is set and renewal stops.
+            `held.lost` is set and the attempt fails. A handler that keeps running loses its slot
+            to the next job or, with `concurrency=1` on the main thread, is interrupted with an
+            exception 3 seconds later.
         db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
@@ -97,6 +100,8 @@ def work(
         FileNotFoundError: The directory before `{name}` in `output` does not exist.
         OSError: The output could not be set up three times in a row, for example because the disk
             is full. The jobs stay in the queue.
+        RuntimeError: More than 8 handlers, and more than `concurrency`, are still running after
+            their `limit`.
         SystemExit: SIGTERM stopped a worker without `forever`. Also raised if `function` called
             `sys.exit()` with no status, or with 0, 130 or 143. After any other status, the worker
             continues.

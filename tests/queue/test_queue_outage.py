@@ -185,6 +185,16 @@ class RivalAfterOutageTest(QueueTestCase):
         self.assertEqual(events, ["started", "taken_over", "rejected", "taken_over", "succeeded"])
         self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
 
+    @slow
+    def test_attempt_is_uncounted_even_if_the_rival_has_ended_the_job(self):
+        def fail_as_rival():
+            with mock.patch("leasekit.queue.worker.worker_id", return_value="rival"):
+                self.work(mock.Mock(side_effect=ValueError), attempts=2)
+
+        events = self.run_through_outage(fail_as_rival, attempts=2)
+        self.assertEqual(events[3:], ["given_up", "rejected", "retried", "started", "succeeded"])
+        self.assertEqual(self.jobs(), [("a", "done", 2)])
+
     def test_success_that_was_taken_over_while_it_waited_to_be_recorded_is_uncounted(self):
         outages = [LOCKED]
 

@@ -27,7 +27,9 @@ MAX_OVERTIME_SECONDS = 240  # for a slow machine to reach every required event
 MAX_PAUSE_SECONDS = 3 * SERVICE_TTL_SECONDS
 PAUSE_PROBABILITY = 0.3  # of one more pause, once the required takeover has happened
 CLIENT_FAULT_INTERVAL_SECONDS = 2.0
-MAX_UNCOUNT_SECONDS = 10  # for a worker to react to SIGTERM, despite the other faults
+# For a worker to react to SIGTERM. Ticks do not pass while the server restarts. Together they must
+# take less than the ten seconds after which `leases work` kills its command.
+MAX_UNCOUNT_TICKS = 200
 
 # The ways in which a consumer's life ends, and the grace period that it is started with.
 KILL = "SIGKILL"
@@ -274,7 +276,10 @@ class ServiceSupervisor(Supervisor):
             while not (before := read_count()):
                 yield
             terminate(worker)
-            yield from wait_until(lambda: read_count() not in (None, before), MAX_UNCOUNT_SECONDS)
+            for _ in range(MAX_UNCOUNT_TICKS):
+                if read_count() not in (None, before):
+                    break
+                yield
             yield from wait_seconds(0.3)  # an earlier attempt may have caused that change
             # Otherwise an earlier fault has ended the attempt, or a rival has just taken over.
             after = read_count()
