@@ -67,6 +67,7 @@ class _Renewal:
 
     def record_failure(self, error: Exception) -> None:
         """Schedule a retry, or cancel the work."""
+        self.client.cancellation.has_met_outage |= is_transient(error)
         if isinstance(error, LeaseLost):
             self.give_up(error)
         elif not self.has_expired():
@@ -76,9 +77,7 @@ class _Renewal:
             # machine that resumes from a long pause may not have its network back yet.
             if self._retry_after_expiry is None:
                 self._retry_after_expiry = RetryPolicy(self._ttl_seconds)
-            cancellation = self.client.cancellation
-            cancellation.is_database_unavailable = is_transient(error)
-            cancellation.has_met_outage |= is_transient(error)
+            self.client.cancellation.is_database_unavailable = is_transient(error)
             if self._retry_after_expiry.should_retry(error):
                 self.postpone()
             else:
