@@ -251,7 +251,8 @@ class Handler:
 def consume(role, config, name, *, queue, grace):
     """Serve a queue until SIGTERM."""
     transitions.MAX_BACKOFF_MS = MAX_BACKOFF_MS
-    report_pauses(config.directory)
+    if config.library_has_history:
+        report_pauses(config.directory)
     prefix = Path(config.directory, name)
     options = {
         "queue": queue,

@@ -2,7 +2,7 @@
 
 An attempt may count if it succeeded or failed, if its worker was killed before it could record how
 the attempt ended, or if its worker was paused. Workers report their own pauses, so that a stall of
-a busy machine is a cause too. An outage of the database is none.
+a busy machine is a cause too, as is a database call that it delays. A call that fails is none.
 
 The rules read the history directly, and do not use the library.
 """
@@ -33,17 +33,50 @@ def report_pauses(directory):
     """Start a thread that appends each pause of this process to a file in `directory`."""
     file = os.open(Path(directory, "pauses"), os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
+    def report_since(start_ms):
+        end_ms = now_ms()
+        if end_ms - start_ms >= MIN_PAUSE_MS:
+            os.write(file, f"{os.getpid()} {start_ms} {end_ms}\n".encode())
+        return end_ms
+
     def watch(previous_ms):
         while True:
             time.sleep(TICK_SECONDS)
-            current_ms = now_ms()
-            if current_ms - previous_ms >= MIN_PAUSE_MS:
-                os.write(file, f"{os.getpid()} {previous_ms} {current_ms}\n".encode())
-            previous_ms = current_ms
+            previous_ms = report_since(previous_ms)
+
+    _report_slow_calls(report_since)
 
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # for the new thread
     threading.Thread(target=watch, args=[now_ms()], daemon=True).start()
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _report_slow_calls(report_since):
+    """Report renewals and completions that succeed, but slowly. The TTLs of the tests are short."""
+    from leasekit.backends.retry import is_transient  # only now, from the library under test
+    from leasekit.lease.renewal import RenewalScheduler, _Renewal
+    from leasekit.queue.store import JobStore
+
+    state = threading.local()
+
+    def timed(method):
+        def call(*arguments):
+            start_ms, state.has_failed = now_ms(), False
+            value = method(*arguments)
+            if not state.has_failed:
+                report_since(start_ms)
+            return value
+
+        return call
+
+    def record_failure(renewal, error, original=_Renewal.record_failure):
+        state.has_failed |= is_transient(error)
+        original(renewal, error)
+
+    _Renewal.record_failure = record_failure
+    RenewalScheduler._renew = timed(RenewalScheduler._renew)
+    JobStore.complete_and_claim = timed(JobStore.complete_and_claim)
+    JobStore.complete = timed(JobStore.complete)
 
 
 def read_pauses(directory):
