@@ -31,7 +31,7 @@ class Discount:
         """Uncount the attempt that holds `lease` or, `after_outage`, that was taken over."""
         if job.is_running_under(lease) or job.was_presumed_dead(lease):
             job = transitions.revive(job)
-        elif not (after_outage and job.epoch > self._initial_epoch and job.attempts > 1):
+        elif not (after_outage and job.epoch > self._initial_epoch and job.attempts > 0):
             return job
         elif job.state == "given up" and self.full_count in (None, job.attempts):
             job = job._replace(state="open", due=0)  # it turns out to have one more attempt

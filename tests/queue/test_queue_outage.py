@@ -195,6 +195,16 @@ class RivalAfterOutageTest(QueueTestCase):
         self.assertEqual(events[3:], ["given_up", "rejected", "retried", "started", "succeeded"])
         self.assertEqual(self.jobs(), [("a", "done", 2)])
 
+    @slow
+    def test_attempt_is_uncounted_even_if_the_rival_has_requeued_the_job(self):
+        def stop_as_rival():
+            with mock.patch("leasekit.queue.worker.worker_id", return_value="rival"):
+                self.assertRaises(GeneratorExit, self.work, mock.Mock(side_effect=GeneratorExit))
+
+        events = self.run_through_outage(stop_as_rival)
+        self.assertEqual(events[:4], ["started", "taken_over", "requeued", "rejected"])
+        self.assertEqual(self.jobs(), [("a", "done", 1)])
+
     def test_success_that_was_taken_over_while_it_waited_to_be_recorded_is_uncounted(self):
         outages = [LOCKED]
 
