@@ -6,7 +6,7 @@ import os
 import sqlite3
 import stat
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -70,6 +70,8 @@ def backup(argv: Sequence[str]) -> int:
     try:
         with manager as held:
             _copy(backend.address, held.output)
+            with suppress(FileNotFoundError):  # the copy gets the permissions of an existing file
+                _restrict_permissions(options.file, backend.address)
     except Taken as taken:
         raise CommandError(ExitStatus.TAKEN, str(taken)) from None
     except LeaseLost:
@@ -100,10 +102,20 @@ def _check_target(file: str, database: str) -> None:
 def _copy(database: str, file: Path) -> None:
     """Copy a consistent snapshot of a database, and check the copy for damage."""
     file.touch()
-    file.chmod(stat.S_IMODE(os.stat(database).st_mode))  # no more readable than the database
+    file.chmod(stat.S_IMODE(os.stat(database).st_mode))
+    _restrict_permissions(file, database)
     with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(file)) as copy:
         source.backup(copy)
     _require_undamaged(str(file), f"the copy of {database!r}")
+
+
+def _restrict_permissions(file: str | Path, database: str) -> None:
+    """Remove any access that the group and other users have to `file`, but not to the database."""
+    target, source = os.stat(file), os.stat(database)
+    others = source.st_mode & stat.S_IRWXO
+    group = source.st_mode & stat.S_IRWXG if target.st_gid == source.st_gid else others << 3
+    if excess := target.st_mode & (stat.S_IRWXG | stat.S_IRWXO) & ~(group | others):
+        os.chmod(file, stat.S_IMODE(target.st_mode) & ~excess)
 
 
 def _require_undamaged(path: str, description: str) -> None:

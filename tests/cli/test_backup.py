@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import unittest
 from contextlib import closing
 
 from leases import LeaseTable
@@ -31,6 +32,15 @@ class BackupTest(CommandTest):
                     self.assertEqual(cursor.fetchall(), [(1,)])
         self.assertEqual(self.copy.stat().st_mode & 0o777, 0o640)
         self.assertEqual({path.name for path in self.folder.iterdir()}, {"jobs.db", "copy.db"})
+
+    @unittest.skipUnless(os.name == "posix", "requires POSIX")
+    def test_replaced_backup_is_no_more_accessible_than_before_or_than_the_database(self) -> None:
+        self.db.chmod(0o640)
+        for before, after in (0o666, 0o640), (0o600, 0o600):
+            self.copy.touch()
+            self.copy.chmod(before)
+            self.assertEqual(self.run_in_process("backup", str(self.copy))[0], 0)
+            self.assertEqual(self.copy.stat().st_mode & 0o777, after)
 
     def test_only_a_previous_backup_is_overwritten(self) -> None:
         os.link(self.db, self.folder / "hard.db")
