@@ -13,6 +13,8 @@ from leasekit.jobs.names import MAX_NAME_BYTES, check_job_name, check_length
 
 CHUNK_BYTES: Final = 64 * 1024
 MAX_LINE_LENGTH: Final = 4 * MAX_NAME_BYTES  # leaves room for quotes and padding
+MAX_NAMES: Final = 2_000_000  # and as many empty records
+MAX_LIST_LENGTH: Final = 250_000_000  # characters
 BYTE_ORDER_MARKS: Final = {
     codecs.BOM_UTF8: "utf-8-sig",
     codecs.BOM_UTF32_LE: "utf-32",  # before UTF-16, whose mark is a prefix of this one
@@ -26,8 +28,12 @@ QUOTED_CELL: Final = re.compile(r'"((?:[^"]|"")*)"')
 UNDECODED_BYTE: Final = re.compile("[\udc80-\udcff]")
 
 
+class _ListTooLong(ValueError):
+    """No particular line is at fault."""
+
+
 def read_exact(stream: io.BufferedIOBase, encoding: str) -> list[str]:
-    """Return NUL-separated names unchanged. Raise ValueError if one is far too long."""
+    """Return NUL-separated names unchanged. Raise ValueError if the list is too long."""
     chunks = _decode(stream, stream.read1(CHUNK_BYTES), encoding)
     return [name for name in _split(chunks, "\0") if name]
 
@@ -54,6 +60,8 @@ def read_lines(stream: io.BufferedIOBase, encoding: str) -> list[str]:
                 advice = "use -0 for NUL-separated names, or save the list as UTF-8"
                 raise ValueError(f"found a NUL character; {advice}")
             lines.append(_trim(line))
+    except _ListTooLong:
+        raise
     except UnicodeError:
         problem = f"invalid {encoding} text; save the list as UTF-8"
         raise ValueError(f"line {len(lines) + 1}: {problem}") from None
@@ -72,10 +80,19 @@ def _decode(stream: io.BufferedIOBase, chunk: bytes, encoding: str) -> Iterator[
 
 
 def _split(chunks: Iterable[str], separator: str) -> Iterator[str]:
-    """Yield the records in `chunks`; refuse an oversized one without reading all of it."""
+    """Yield the records in `chunks`; refuse an oversized one or list without reading all of it."""
     incomplete = ""
+    name_count = empty_count = length = 0
     for chunk in chunks:
         *records, incomplete = (incomplete + chunk).split(separator)
+        length += len(chunk)
+        empty_count += records.count("")
+        name_count += len(records) - records.count("")
+        if max(name_count + bool(incomplete), empty_count) > MAX_NAMES or length > MAX_LIST_LENGTH:
+            raise _ListTooLong(
+                f"a list can have at most {MAX_NAMES:,} names and {MAX_LIST_LENGTH:,} characters; "
+                "add it in parts"
+            )
         yield from records
         if len(incomplete) > MAX_LINE_LENGTH:
             check_length(incomplete)

@@ -7,8 +7,10 @@ import subprocess
 import sys
 import unittest
 from contextlib import closing
+from unittest import mock
 
 from leasekit import add
+from leasekit.cli import name_lists
 from leasekit.cli.name_lists import read_exact, read_lines
 from tests.cli import test_work
 from tests.support.commands import TIMEOUT_SECONDS
@@ -111,6 +113,16 @@ class NameListTest(test_work.QueueCommandTestCase):
             stream = io.BytesIO(b"x" * 2_000_000)
             self.assertRaisesRegex(ValueError, "16384", read, stream, "utf-8")
             self.assertLess(stream.tell(), 200_000)
+
+    def test_oversized_list_is_not_read_to_its_end(self):
+        limits = mock.patch.multiple(name_lists, MAX_NAMES=1000, MAX_LIST_LENGTH=100_000)
+        for read, end in (read_lines, b"\n"), (read_exact, b"\0"):
+            with limits:
+                self.assertEqual(len(read(io.BytesIO((b"y" + end) * 1000), "utf-8")), 1000)
+                for name, count in (b"y", 1001), (b"y", 10**6), (b"", 10**6), (b"y" * 2000, 999):
+                    stream = io.BytesIO((name + end) * count)
+                    self.assertRaisesRegex(ValueError, "1,000 names", read, stream, "utf-8")
+                    self.assertLess(stream.tell(), 200_000)
 
 
 @posix_only
