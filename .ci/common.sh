@@ -34,7 +34,13 @@ install_dev() {
     pip_install --group dev
 }
 
-install_postgres() { has initdb || ls /usr/lib/postgresql/*/bin/initdb &> /dev/null || apt_install postgresql; }
+# conda_install PREFIX ARGUMENT...
+conda_install() { micromamba create --quiet --yes -c conda-forge --prefix "$@" >&2; }
+
+install_postgres() {
+    has initdb || ls /usr/lib/postgresql/*/bin/initdb &> /dev/null || apt_install postgresql || return
+    PATH="$PATH:/usr/sbin" has pgbouncer || apt_install pgbouncer
+}
 
 install_etcd() { { has etcd && has etcdctl; } || apt_install etcd-server etcd-client; }
 
@@ -55,5 +61,5 @@ find_python() {
     done
     has micromamba || return 0
     [[ $1 != *t ]] || package="python-freethreading=${1%t}"
-    micromamba create --quiet --yes --prefix "$prefix" -c conda-forge "$package" >&2 && echo "$prefix/bin/python"
+    conda_install "$prefix" "$package" && echo "$prefix/bin/python"
 }

@@ -97,5 +97,5 @@ def _empty_server_database() -> Iterator[Database]:
 @cache
 def _create_server_database() -> Database:
     database = Database(POSTGRESQL, "sql_process_application")
-    server().ask(f"CREATE DATABASE {database.name}")
+    server().ask(f"CREATE DATABASE {database.name} OWNER {server().environment['PGUSER']}")
     return database

@@ -10,6 +10,7 @@ from unittest import mock
 
 import psycopg
 
+from tests.integration.postgres_support import server
 from tests.integration.test_server_hold import PostgresMixin
 from tests.jobs import test_migration
 from tests.jobs.test_migration import SchemaTestCase
@@ -93,8 +94,9 @@ class SlowMigrationTest(PostgresSchemaTestCase):
         self.write_old_queue()
 
     def pause_migration(self, expression: str) -> None:
-        self.execute(PAUSE_MIGRATION.format(schema=self.schema, pause=expression))
-        self.addCleanup(self.execute, f"DROP EVENT TRIGGER {self.schema}")
+        trigger = PAUSE_MIGRATION.format(schema=self.schema, pause=expression)
+        server().ask(f"SET search_path = {self.schema}; {trigger}")  # it requires a superuser
+        self.addCleanup(server().ask, f"DROP EVENT TRIGGER {self.schema}")
 
     def close_gate(self) -> None:
         self.execute(CREATE_GATE)

@@ -7,9 +7,10 @@ import pwd
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Final
 
 from tools.servers.base import Server, running
 from tools.servers.network import LOOPBACK, free_ports
@@ -21,6 +22,18 @@ from tools.servers.processes import (
     run_program,
 )
 
+SUPERUSER: Final = "leases"
+# A list of the words `tls` and `unprivileged`, which change how the clients connect.
+VARIANT_VARIABLE: Final = "LEASES_TEST_POSTGRES"
+# This role has the privileges that a hosting service gives to its customer. It requires
+# PostgreSQL 16.
+CUSTOMER: Final = "customer"
+CREATE_CUSTOMER: Final = f"""
+CREATE ROLE {CUSTOMER} LOGIN CREATEDB CREATEROLE IN ROLE pg_monitor, pg_signal_backend;
+ALTER ROLE {CUSTOMER} SET createrole_self_grant = 'set, inherit';
+ALTER DATABASE postgres OWNER TO {CUSTOMER}
+"""
+
 
 class Postgres(Server):
     """A PostgreSQL primary (member 0) with an empty database, and optional standbys."""
@@ -30,28 +43,44 @@ class Postgres(Server):
     busy = "is still in use"
     polite = signal.SIGINT  # SIGTERM would wait for clients to disconnect
 
-    def __init__(self, folder: Path, members: int, settings: Sequence[str]) -> None:
+    def __init__(
+        self, folder: Path, members: int, settings: Sequence[str], variant: Collection[str] = ()
+    ) -> None:
         super().__init__(folder, members)
         self._settings = settings
+        self._must_create_customer = "unprivileged" in variant
         self._programs = {name: program(name) for name in POSTGRES_PROGRAMS}
         if os.geteuid() == 0:  # PostgreSQL refuses to run as root
-            self._user, self._group = _unprivileged_account()
+            self._user, self._group = unprivileged_account()
             os.chown(folder, self._user, self._group)
         self._ports = free_ports(members)
         self.environment = {
             "PGHOST": ",".join([LOOPBACK] * members),
             "PGPORT": ",".join(map(str, self._ports)),
-            "PGUSER": "leases",
+            "PGUSER": CUSTOMER if self._must_create_customer else SUPERUSER,
             "PGDATABASE": "postgres",
         }
         self._run_tool(
             "initdb",
             f"--pgdata={self._data_directory(0)}",
-            "--username=leases",
+            f"--username={SUPERUSER}",
             "--auth=trust",
             "--encoding=UTF8",
             "--no-locale",
         )
+        if "tls" in variant:
+            self._enable_tls()
+
+    def _enable_tls(self) -> None:
+        """Create a self-signed certificate, and make the clients verify it."""
+        certificate, key = self._directory / "server.crt", self._directory / "server.key"
+        command = [program("openssl"), "req", "-x509", "-nodes", "-newkey", "rsa:2048"]
+        command += ["-subj", f"/CN={LOOPBACK}", "-addext", f"subjectAltName=IP:{LOOPBACK}"]
+        command += ["-out", str(certificate), "-keyout", str(key)]
+        run_program(command, self._directory, {}, self._user, self._group)
+        tls_settings = "--ssl=on", f"--ssl_cert_file={certificate}", f"--ssl_key_file={key}"
+        self._settings = [*tls_settings, *self._settings]
+        self.environment |= {"PGSSLMODE": "verify-full", "PGSSLROOTCERT": str(certificate)}
 
     def start(self, *members: int) -> None:
         """Start the given members (default: member 0). A new standby is cloned from member 0."""
@@ -65,13 +94,16 @@ class Postgres(Server):
                     "--no-sync",
                 )
             super().start(member)
+            if self._must_create_customer:  # before any standby is cloned
+                self._must_create_customer = False
+                self.ask(CREATE_CUSTOMER)
 
     def promote(self, member: int) -> None:
         """Promote a standby to primary and wait for the promotion to finish."""
         self.ask("SELECT pg_promote()", member)
 
     def ask(self, query: str, member: int = 0) -> None:
-        """Run SQL on one member."""
+        """Run SQL on one member, as the superuser."""
         options = ("--no-psqlrc", "--quiet", "--output=/dev/null", "--set=ON_ERROR_STOP=1")
         self._run_tool("psql", *options, f"--command={query}", member=member)
 
@@ -102,10 +134,11 @@ class Postgres(Server):
     def _run_tool(self, name: str, *arguments: str, member: int = 0) -> None:
         # The server's account must own the data directory, which these two programs create.
         creates_data = name in ("initdb", "pg_basebackup")
+        address = {"PGHOST": LOOPBACK, "PGPORT": str(self._ports[member])}
         run_program(
             [self._programs[name], *arguments],
             self._directory,
-            {**self.environment, "PGHOST": LOOPBACK, "PGPORT": str(self._ports[member])},
+            {**self.environment, **address, "PGUSER": SUPERUSER, "PGSSLMODE": "disable"},
             user=self._user if creates_data else None,
             group=self._group if creates_data else None,
         )
@@ -132,12 +165,13 @@ class Postgres(Server):
 
 
 @contextmanager
-def postgres(members: int = 1, *settings: str) -> Iterator[Postgres]:
+def postgres(members: int = 1, *settings: str, tls: bool = False) -> Iterator[Postgres]:
     """Run PostgreSQL for the duration of a `with` block.
 
     Args:
         members: The number of servers. All but the first are standbys.
         *settings: Additional command-line arguments for `postgres`.
+        tls: Whether clients use TLS, even if LEASES_TEST_POSTGRES does not ask for it.
 
     Yields:
         The running servers.
@@ -146,14 +180,18 @@ def postgres(members: int = 1, *settings: str) -> Iterator[Postgres]:
         ServerError: PostgreSQL is not installed or does not start.
 
     """
+    variant = os.environ.get(VARIANT_VARIABLE, "").split()
+    if unknown := set(variant) - {"tls", "unprivileged"}:
+        raise ServerError(f"{VARIANT_VARIABLE} has an unknown word: {min(unknown)}")
+    variant += ["tls"] if tls else []
     with (
         tempfile.TemporaryDirectory(prefix="leases-postgres-") as directory,
-        running(Postgres(Path(directory), members, settings)) as server,
+        running(Postgres(Path(directory), members, settings, variant)) as server,
     ):
         yield server
 
 
-def _unprivileged_account() -> tuple[int, int]:
+def unprivileged_account() -> tuple[int, int]:
     """Return the user ID and group ID of an account that can run PostgreSQL."""
     for name in ("postgres", "nobody"):
         with suppress(KeyError):

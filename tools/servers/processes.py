@@ -18,6 +18,8 @@ POLL_INTERVAL_SECONDS: Final = 0.05
 POSTGRES_PROGRAMS: Final = ("initdb", "postgres", "pg_basebackup", "pg_dump", "psql")
 DEBIAN_PACKAGES: Final = {
     **dict.fromkeys(POSTGRES_PROGRAMS, "postgresql"),
+    "pgbouncer": "pgbouncer",
+    "openssl": "openssl",
     "etcd": "etcd-server",
     "etcdctl": "etcd-client",
     "redis-server": "redis-server",
@@ -64,7 +66,7 @@ def program(name: str) -> str:
     # Debian keeps PostgreSQL's programs off PATH, in one directory per version. Prefer the newest.
     folders = glob.glob("/usr/lib/postgresql/*/bin")
     folders.sort(key=lambda folder: [int(number) for number in re.findall(r"\d+", folder)])
-    path = os.pathsep.join([os.environ.get("PATH", os.defpath), *reversed(folders)])
+    path = os.pathsep.join([os.environ.get("PATH", os.defpath), *reversed(folders), "/usr/sbin"])
     found = shutil.which(name, path=path)
     if found is None:
         raise ServerError(f"{name} is not installed (Debian package: {DEBIAN_PACKAGES[name]})")
