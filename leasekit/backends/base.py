@@ -7,19 +7,26 @@ with a `leasekit.backends.retry.RetryPolicy`.
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, Protocol
 
+from leasekit.backends.spool import RowSpool
 from leases import Lease, Leases, Sink
 
 BUSY_TIMEOUT_SECONDS: Final = 5.0  # the longest that one call waits for a lock
 FILE_SCHEME: Final = "file://"  # prefix of the resource name of an output file
+MAX_BATCH_BYTES: Final = 1024 * 1024  # of payloads or results; the one that reaches it is the last
 MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 QUEUE_TABLE: Final = "leases_queue"
 OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.jobs.schema`
+# A PostgreSQL expression. Its value differs between a database and any standby or restored copy.
+DATABASE_IDENTITY: Final = (
+    "concat(extract(epoch FROM pg_postmaster_start_time()), '/', current_database())"
+)
 
 Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
@@ -32,6 +39,7 @@ class Dialect(dict[str, str]):
 
         {integer}, {text}, {serial}   column types
         {now}                         the database's time, in milliseconds
+        {ascii_length}                a function that returns the length of ASCII text
         {tables}                      a relation with the `name` of each existing table
         {can_write}                   whether this role may read, insert into and delete from `name`
         {can_create}                  whether this role may create tables
@@ -59,6 +67,13 @@ class Snapshot(NamedTuple):
     results: list[list[Row]]
 
 
+class ServerLocation(NamedTuple):
+    """Where a PostgreSQL backend found its tables."""
+
+    database: str  # the value of DATABASE_IDENTITY
+    quoted_schema: str
+
+
 class BulkChange(NamedTuple):
     """The argument of `Session.execute_for_names`."""
 
@@ -68,7 +83,7 @@ class BulkChange(NamedTuple):
     # A query for the same names, and a function that takes its rows and can raise an exception to
     # roll back. They may be omitted if the first statement skipped no name.
     check: tuple[str, Callable[[Iterable[Row]], None]] | None = None
-    is_exclusive: bool = True  # whether it must not run at the same time as any other bulk change
+    is_insert: bool = False  # if so, it can run at the same time as other inserts
 
 
 class RowUpdate(NamedTuple):
@@ -87,6 +102,9 @@ class Transaction(Protocol):
 
     now: int
     results: list[list[Row]]
+
+    def select(self, query: Query, reply_bytes: int) -> list[Row]:
+        """Run one more query, with enough time to receive about `reply_bytes`."""
 
     def change_schema(self, statements: Iterable[str]) -> None:
         """Run DDL, without a limit on how long it takes."""
@@ -161,15 +179,22 @@ class Backend(Protocol):
     is_server: bool
     # Qualifies the lease names of this machine's files. Empty unless machines share the database.
     local_host: str
+    location: ServerLocation | None  # as of the latest transaction of any thread; None on SQLite
 
     def exists(self) -> bool:
         """Return whether the database has been set up, without creating anything."""
 
-    def session(self, timeout_seconds: float) -> Session:
-        """Open a session whose calls wait that long for locks. Create missing lease tables."""
+    def session(self, timeout_seconds: float, max_connect_seconds: float = math.inf) -> Session:
+        """Open a session whose calls wait that long for locks. Create missing lease tables.
+
+        `max_connect_seconds` lowers the default connection timeout of a server for this thread.
+        """
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""
+
+    def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
+        """Like `read`, for queries that can take long or have any number of rows."""
 
     def keep_connected(self) -> AbstractContextManager[object]:
         """Let the calling thread's `read` calls share one server connection during a block."""

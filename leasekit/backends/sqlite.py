@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import sqlite3
 import stat
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache
-from typing import Final
+from typing import Final, TypeVar
 
 from leasekit.backends.base import (
     BUSY_TIMEOUT_SECONDS,
@@ -20,10 +21,12 @@ from leasekit.backends.base import (
     Query,
     Row,
     RowUpdate,
+    ServerLocation,
     Snapshot,
     Values,
     clock,
 )
+from leasekit.backends.spool import RowSpool
 from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseTable, is_mounted
 
@@ -33,11 +36,14 @@ JOURNAL_HINT: Final = (
     "; a writer has crashed: to roll back its transaction, run `leases status` with write access"
 )
 
+_Rows = TypeVar("_Rows")
+
 DIALECT: Final = Dialect(
     parameter_format=":{}",  # {now} is a parameter too
     serial="INTEGER",
     integer="INTEGER",
     text="TEXT",
+    ascii_length="length",
     tables="sqlite_master",
     can_write="TRUE",
     can_create="TRUE",
@@ -63,6 +69,7 @@ class SQLiteBackend:
 
     is_server = False
     local_host = ""
+    location: ServerLocation | None = None
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -77,40 +84,53 @@ class SQLiteBackend:
             raise sqlite3.OperationalError(f"{MOUNTED_ALONE} (database: {self.address})")
         return is_file
 
-    def session(self, timeout_seconds: float) -> SQLiteSession:
+    def session(
+        self, timeout_seconds: float, max_connect_seconds: float = math.inf
+    ) -> SQLiteSession:
         """Open a session, and create the file if it is missing."""
         _check_writable(self.address)
         return SQLiteSession(self, timeout_seconds)
 
     def read(self, *queries: Query) -> Snapshot:
-        """Run queries without changing any committed data.
+        """Run queries on one snapshot, without creating a table or a file."""
+        return Snapshot(*self._query(queries, sqlite3.Cursor.fetchall))
+
+    def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
+        """Like `read`, for queries that can have any number of rows."""
+        return self._query(queries, lambda cursor: RowSpool(cursor.fetchmany))
+
+    def _query(
+        self, queries: Sequence[Query], collect: Callable[[sqlite3.Cursor], _Rows]
+    ) -> tuple[int, list[_Rows]]:
+        """Return the time and the results, without changing any committed data.
 
         Even a read-only connection creates -wal and -shm files, which fails in another user's
         directory. An idle database is therefore read without locking, and the result is discarded
         if the file changed in the meantime.
         """
+
+        def read(uri_parameters: str) -> tuple[int, list[_Rows]]:
+            now = clock()
+            with connect(self.address, uri_parameters) as connection:
+                connection.execute("BEGIN")
+                return now, [collect(_execute(connection, query, now)) for query in queries]
+
         if version := idle_version(self.address):
             with suppress(sqlite3.Error):  # a concurrent write can look like corruption
-                snapshot = self._read("mode=ro&immutable=1", queries)
+                snapshot = read("mode=ro&immutable=1")
                 if idle_version(self.address) == version:
                     return snapshot
         try:
-            return self._read("mode=ro", queries)
+            return read("mode=ro")
         except sqlite3.OperationalError as error:
             if READ_ONLY_MESSAGE not in str(error):
                 raise
         # A writer has crashed in rollback-journal mode, and SQLite must first undo its changes.
-        return self._read("mode=rw", queries)
+        return read("mode=rw")
 
     def keep_connected(self) -> AbstractContextManager[object]:
         """Do nothing: a connection that stays open would create -wal and -shm files."""
         return nullcontext()
-
-    def _read(self, uri_parameters: str, queries: Iterable[Query]) -> Snapshot:
-        now = clock()
-        with connect(self.address, uri_parameters) as connection:
-            connection.execute("BEGIN")
-            return Snapshot(now, _run_queries(connection, queries, now))
 
 
 class _SessionLeaseTable(LeaseTable):
@@ -224,7 +244,11 @@ class SQLiteTransaction:
         self._table = table
         self._connection = connection
         self.now = clock()
-        self.results = _run_queries(connection, queries, self.now)
+        self.results = [self.select(query) for query in queries]
+
+    def select(self, query: Query, reply_bytes: int = 0) -> list[Row]:
+        """Run a query."""
+        return _execute(self._connection, query, self.now).fetchall()
 
     def change_schema(self, statements: Iterable[str]) -> None:
         """Run DDL."""
@@ -278,13 +302,9 @@ def idle_version(path: str) -> tuple[int, int, int] | None:
     return status.st_ino, status.st_mtime_ns, status.st_size
 
 
-def _run_queries(
-    connection: sqlite3.Connection, queries: Iterable[Query], now: int
-) -> list[list[Row]]:
-    return [
-        connection.execute(render_sql(template), {**parameters, "now": now}).fetchall()
-        for template, parameters in queries
-    ]
+def _execute(connection: sqlite3.Connection, query: Query, now: int) -> sqlite3.Cursor:
+    template, parameters = query
+    return connection.execute(render_sql(template), {**parameters, "now": now})
 
 
 def _check_writable(path: str) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from heapq import nlargest
+from itertools import islice
 from typing import Final
 
 from leasekit.events.model import format_seconds
@@ -17,18 +19,26 @@ JOB_STATES: Final = (*(state for state in STATES if state != "held"), "unknown")
 MAX_NAMES: Final = 3  # in the description of one problem
 
 
-def list_problems(jobs: Sequence[Job], max_age_seconds: float | None) -> Iterator[str]:
-    """Yield a line for each kind of problem that needs an operator."""
+def list_problems(report: Report, max_age_seconds: float | None) -> Iterator[str]:
+    """Yield a line for each kind of problem in the report that needs an operator."""
     for state in "given up", "unknown":
-        if names := [job.name for job in jobs if job.state == state]:
-            yield f"{len(names):,} {state}: {_abbreviate(names)}"
-    if max_age_seconds is None:
+        yield from describe_problem(state, (job.name for job in report.jobs(state)))
+    if max_age_seconds is None or max(report.due_seconds.values(), default=0) <= max_age_seconds:
         return
-    overdue = [job for job in jobs if job.due_seconds > max_age_seconds]
-    if overdue:
-        overdue.sort(key=lambda job: job.due_seconds, reverse=True)
-        age, names = format_seconds(max_age_seconds), [job.name for job in overdue]
-        yield f"{len(names):,} due for longer than {age}: {_abbreviate(names)}"
+
+    def list_overdue() -> Iterator[Job]:
+        jobs = report.jobs("waiting", "free again")
+        return (job for job in jobs if job.due_seconds > max_age_seconds)
+
+    oldest = [job.name for job in nlargest(MAX_NAMES, list_overdue(), lambda job: job.due_seconds)]
+    count = sum(1 for _ in list_overdue())
+    yield _format_problem(f"due for longer than {format_seconds(max_age_seconds)}", oldest, count)
+
+
+def describe_problem(problem: str, names: Iterator[str]) -> Iterator[str]:
+    """Yield a line with the number of names and the first few, unless there are none."""
+    if first := list(islice(names, MAX_NAMES)):
+        yield _format_problem(problem, first, len(first) + sum(1 for _ in names))
 
 
 def format_metrics(report: Report, known_queue: str) -> str:
@@ -40,16 +50,13 @@ def format_metrics(report: Report, known_queue: str) -> str:
     jobs: Counter[tuple[str, str]] = Counter()
     holds: Counter[str] = Counter()
     ages = {_to_label(known_queue): 0.0}
-    for queue, count in report.unlisted_done.items():
-        jobs[_to_label(queue), "done"] += count
-        ages.setdefault(_to_label(queue), 0.0)
-    for job in report.jobs:
-        if job.queue is None:
-            holds[job.state] += 1
+    for (queue, state), count in report.totals.items():
+        if queue is None:
+            holds[state] += count
             continue
-        label = _to_label(job.queue)
-        jobs[label, job.state] += 1
-        ages[label] = max(ages.get(label, 0.0), job.due_seconds)
+        label = _to_label(queue)
+        jobs[label, state] += count
+        ages[label] = max(ages.get(label, 0.0), report.due_seconds[queue])
 
     lines = _describe_gauge("leases_jobs", "Number of jobs, by queue and state.")
     for label in sorted(ages):
@@ -73,6 +80,6 @@ def _to_label(queue: str) -> str:
     return escape_unprintable(queue).replace("\\", "\\\\").replace('"', '\\"')
 
 
-def _abbreviate(names: Sequence[str]) -> str:
-    listed = ", ".join(map(quoted, names[:MAX_NAMES]))
-    return f"{listed}, ..." if len(names) > MAX_NAMES else listed
+def _format_problem(problem: str, names: Sequence[str], count: int) -> str:
+    listed = ", ".join(map(quoted, names))
+    return f"{count:,} {problem}: {listed}" + (", ..." if count > len(names) else "")

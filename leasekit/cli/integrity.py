@@ -17,6 +17,7 @@ from leases import LARGEST, LeasesError
 MAX_EXAMPLES: Final = 5  # reported for each kind of problem
 MAX_EXAMPLE_LENGTH: Final = 120  # characters
 DEFAULT_MARGIN: Final = 1000  # of `leases reconcile`
+SINGLE_TABLE_CHECK_VERSION: Final = 3, 33
 
 _Rows = list[tuple[Any, ...]]
 
@@ -116,9 +117,12 @@ def check_database(backend: Backend) -> CheckReport:
 
 def _check_server(backend: Backend, version: int) -> CheckReport:
     tables = {name for (name,) in backend.read((schema.LIST_TABLES, {})).results[0]}
-    return _check_consistency(
-        tables, version, lambda queries: backend.read(*((query, {}) for query in queries)).results
-    )
+
+    def scan(queries: list[str]) -> list[_Rows]:
+        _, results = backend.scan(*((query, {}) for query in queries))
+        return [list(rows) for rows in results]
+
+    return _check_consistency(tables, version, scan)
 
 
 def check_file(path: str) -> CheckReport:
@@ -195,6 +199,9 @@ def _check_integrity(
         # An application's table depends on code that only the application registers.
         notes.append(Problem("application tables were not fully checked", [_shorten(str(error))]))
         pragmas = [f"integrity_check({table})" for table in sorted(tables)]
+        if sqlite3.sqlite_version_info < SINGLE_TABLE_CHECK_VERSION:
+            notes.append(Problem("nor were the lease tables, which requires SQLite 3.33"))
+            pragmas.clear()
         if "collation" not in str(error):  # quick_check needs collations too
             pragmas.append(f"quick_check({MAX_EXAMPLES})")
         rows = [row for pragma in pragmas for row in connection.execute(f"PRAGMA {pragma}")]
@@ -218,8 +225,8 @@ def _check_consistency(
     """Apply the consistency rules; `read` must run all its queries on one snapshot."""
     rules = [rule for rule in _RULES if rule.tables <= tables]
     queries = [
-        f"SELECT *, count(*) OVER () FROM ({schema.for_version(rule.query, version)}) AS found "
-        f"ORDER BY 1 LIMIT {MAX_EXAMPLES}"
+        f"WITH found AS ({schema.for_version(rule.query, version)}) "
+        f"SELECT *, (SELECT count(*) FROM found) FROM found ORDER BY 1 LIMIT {MAX_EXAMPLES}"
         for rule in rules
     ]
     inconsistencies = list[Problem]()

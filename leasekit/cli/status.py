@@ -8,23 +8,27 @@ import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import chain, islice
 from shutil import get_terminal_size
 from typing import Final
 from unicodedata import combining, east_asian_width
 
 from leasekit.backends.lock_holder import describe_lock_holder
-from leasekit.backends.retry import DATABASE_ERRORS
+from leasekit.backends.retry import DATABASE_ERRORS, is_transient
+from leasekit.backends.spool import PAGE_ROWS
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, usage_errors
-from leasekit.cli.health import format_metrics, list_problems
+from leasekit.cli.health import describe_problem, format_metrics, list_problems
 from leasekit.cli.messages import print_message
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.errors import EffectUnknown
+from leasekit.errors import EffectUnknown, ServerError
 from leasekit.events.reader import HistoryReader
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.queue.status import Job, Status, UnknownEffect, read_report
+from leasekit.jobs.sql import MAX_REQUEUES
+from leasekit.queue.requeues import find_requeued
+from leasekit.queue.status import Job, Report, UnknownEffect, read_report
 from leasekit.text import escape_unprintable
 
 USAGE: Final = """\
@@ -61,6 +65,7 @@ MIN_TABLE_WIDTH: Final = 80
 MAX_NAME_WIDTH: Final = 30  # in an abbreviated table
 FIXED_COLUMNS_WIDTH: Final = 35  # state, attempts, time left, and the gaps between all columns
 MAX_QUEUE_WIDTH: Final = 12  # in an abbreviated table
+HEADINGS: Final = "name", "queue", "state", "attempts", "time left", "worker or error"
 STATE_ORDER: Final = (
     "running",
     "held",
@@ -90,30 +95,47 @@ def status(argv: Sequence[str]) -> int:
     """Run `leases status` and return its exit status."""
     options = _parse(argv)
     with usage_errors():
-        report = read_report(options.names, options.queue, options.db, done=options.done)
+        list_jobs = options.check or not options.prometheus
+        report = read_report(
+            options.names, options.queue, options.db, done=options.done, list_jobs=list_jobs
+        )
     if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
         options.note(f"writes to the database are blocked: {lock_holder}")
-    unknown = {*options.names} - {job.name for job in report.jobs}
+    unknown = {*options.names} - {job.name for job in report.jobs()} if options.names else set()
     for name in sorted(unknown):
         where = "the queue and is not held" if options.queue is None else f"queue {options.queue!r}"
         print_message(f"{name!r} is not in {where}")
-    snapshot = report.to_status()
     if options.json:
-        jobs = [_to_json(job) for job in snapshot.jobs]
-        print(json.dumps({"counts": snapshot.counts, "jobs": jobs}))
+        _print_json(report)
     elif options.prometheus:
         if isinstance(sys.stdout, io.TextIOWrapper):
             sys.stdout.reconfigure(encoding="utf-8", newline="\n")  # as the format requires
         print(format_metrics(report, options.queue or DEFAULT_QUEUE), end="")
     else:
-        _print_table(snapshot, options)
-    problems = list(list_problems(report.jobs, options.max_age)) if options.check else []
+        _print_table(report, options)
     print(end="", flush=True)  # so that the problems come last
+    problems = []
+    if options.check:
+        problems = [*list_problems(report, options.max_age), *_check_requeues(options)]
     for problem in problems:
         print_message(f"check failed: {problem}")
     if unknown:
         return ExitStatus.USAGE
     return ExitStatus.CHECK_FAILED if problems else 0
+
+
+def _check_requeues(options: StatusOptions) -> Iterator[str]:
+    try:
+        names = find_requeued(locate(options.db), options.queue)
+    except ServerError as error:
+        if is_transient(error):
+            raise
+        print_message(f"cannot check for repeated requeues: {error}")
+        return
+    if selected := set(options.names):
+        names = (name for name in names if name in selected)
+    for problem in describe_problem(f"requeued more than {MAX_REQUEUES} times in a row", names):
+        yield f"{problem}; `leases log NAME` shows why"
 
 
 def _parse(argv: Sequence[str]) -> StatusOptions:
@@ -140,7 +162,8 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
     parser.add_argument(
         "--check",
         action="store_true",
-        help="exit with status 1 if a name is given up or unknown, or exceeds --max-age",
+        help="exit with status 1 if a name is given up, unknown or repeatedly requeued, or exceeds "
+        "--max-age",
     )
     parser.add_argument(
         "--max-age",
@@ -154,22 +177,35 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
     return options
 
 
-def _print_table(snapshot: Status, options: StatusOptions) -> None:
+def _print_table(report: Report, options: StatusOptions) -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
-    for state, count in snapshot.counts.items():
+    for state, count in report.counts().items():
         if count:
             print(f"{count:9,} {state}")
-    if snapshot.jobs:
+    if report.count_listed():
         abbreviate = bool(sys.stdout) and sys.stdout.isatty() and not options.names
-        print("", *_format_table(snapshot.jobs, abbreviate=abbreviate), sep="\n")
-        for line in _format_effects(snapshot.jobs, options.db, abbreviate=abbreviate):
+        print()
+        for line in _format_table(report, abbreviate=abbreviate):
+            print(line)
+        for line in _format_effects(report.jobs_with_effects(), options.db, abbreviate=abbreviate):
             print(escape_unprintable(line))
-    elif not any(snapshot.counts.values()) and not options.names:
+    elif not report.totals and not options.names:
         has_events = False
         with suppress(*DATABASE_ERRORS):  # this role may not be allowed to read them
             has_events = HistoryReader(locate(options.db), (), None).read_last_number() > 0
         print("the queue is empty" + ("; `leases log` shows earlier work" if has_events else ""))
+
+
+def _print_json(report: Report) -> None:
+    """Print one object, a page of jobs at a time."""
+    print(f'{{"counts": {json.dumps(report.counts())}, "jobs": [', end="")
+    jobs = map(_to_json, report.jobs())
+    separator = ""
+    while page := list(islice(jobs, PAGE_ROWS)):
+        print(separator, json.dumps(page)[1:-1], sep="", end="")
+        separator = ", "
+    print("]}")
 
 
 def _to_json(job: Job) -> dict[str, object]:
@@ -204,44 +240,46 @@ def _resolve_command(name: str, effect: UnknownEffect, decision: str, db: str | 
     return shlex.join(["leases", "resolve", *arguments])
 
 
-def _format_table(jobs: list[Job], *, abbreviate: bool) -> Iterator[str]:
+def _format_table(report: Report, *, abbreviate: bool) -> Iterator[str]:
     """Yield a line for each job, active and failed ones first; `abbreviate` fits one screen."""
-    shown = sorted(jobs, key=lambda job: STATE_ORDER.index(job.state))
-    if abbreviate:
-        shown = shown[:MAX_ROWS]
-    rows = [("name", "queue", "state", "attempts", "time left", "worker or error")]
-    for job in shown:
-        detail = job.owner if job.state in ("running", "held") else job.reason
-        attempts = (
-            "" if job.state in ("held", "unknown") and job.queue is None else str(job.attempts)
-        )
-        rows.append(
-            (
-                escape_unprintable(job.name),
-                escape_unprintable(job.queue or ""),
-                job.state,
-                attempts,
-                _format_duration(job.seconds),
-                escape_unprintable(detail or ""),
-            )
-        )
-    name_width = min(
-        MAX_NAME_WIDTH if abbreviate else MIN_TABLE_WIDTH, max(_width(name) for name, *_ in rows)
-    )
-    has_named_queues = any(job.queue not in (None, DEFAULT_QUEUE) for job in shown)
-    queue_width = max(_width(queue) for _, queue, *_ in rows)
+
+    def list_shown() -> Iterator[Job]:
+        jobs = chain.from_iterable(map(report.jobs, STATE_ORDER))
+        return islice(jobs, MAX_ROWS if abbreviate else None)
+
+    name_width, queue_width = len(HEADINGS[0]), len(HEADINGS[1])
+    has_named_queues = False
+    for job in list_shown():
+        name_width = max(name_width, _width(escape_unprintable(job.name)))
+        queue_width = max(queue_width, _width(escape_unprintable(job.queue or "")))
+        has_named_queues |= job.queue not in (None, DEFAULT_QUEUE)
+    name_width = min(name_width, MAX_NAME_WIDTH if abbreviate else MIN_TABLE_WIDTH)
     if abbreviate:
         queue_width = min(queue_width, MAX_QUEUE_WIDTH)
     table_width = max(MIN_TABLE_WIDTH, get_terminal_size().columns)
-    for name, queue, state, attempts, time_left, detail in rows:
+    for name, queue, state, attempts, time_left, detail in chain(
+        [HEADINGS], map(_to_cells, list_shown())
+    ):
         start = _pad(_elide_middle(name, name_width) if abbreviate else name, name_width)
         if has_named_queues:
             start += "  " + _pad(_elide_middle(queue, queue_width), queue_width)
         if abbreviate:
             detail = _truncate(detail, table_width - _width(start) - FIXED_COLUMNS_WIDTH)
         yield f"{start}  {state:10}  {attempts:>8}  {time_left:>9}  {detail}".rstrip()
-    if len(jobs) > len(shown):
-        yield f"and {len(jobs) - len(shown):,} more; use --json to list all"
+    if abbreviate and report.count_listed() > MAX_ROWS:
+        yield f"and {report.count_listed() - MAX_ROWS:,} more; use --json to list all"
+
+
+def _to_cells(job: Job) -> tuple[str, ...]:
+    detail = job.owner if job.state in ("running", "held") else job.reason
+    return (
+        escape_unprintable(job.name),
+        escape_unprintable(job.queue or ""),
+        job.state,
+        "" if job.state in ("held", "unknown") and job.queue is None else str(job.attempts),
+        _format_duration(job.seconds),
+        escape_unprintable(detail or ""),
+    )
 
 
 def _pad(text: str, width: int) -> str:
@@ -275,4 +313,6 @@ def _truncate(text: str, width: int) -> str:
 
 def _width(text: str) -> int:
     """Return the number of terminal columns that `text` occupies."""
+    if text.isascii():
+        return len(text)
     return sum(2 if east_asian_width(c) in ("W", "F") else 1 for c in text if not combining(c))

@@ -57,11 +57,17 @@ GRANT_ON_SERVER: Final = (
 
 # ---- Recording
 
-# Given `name = ?` on its own, SQLite would substitute the value in the key, and not use the index.
-_HAS_NAME: Final = f"""
-{_NAME_KEY} = substr({{name}}, 1, {_PREFIX_LENGTH})
-AND (length({{name}}) < {_PREFIX_LENGTH} OR name = {{name}})
+
+def has_name(name: str, table: str = EVENT_TABLE) -> str:
+    """Return the condition that finds events in the index, given an expression for their name."""
+    # Given `name = ?` on its own, SQLite would put the value in the key, and not use the index.
+    return f"""
+substr({table}.name, 1, {_PREFIX_LENGTH}) = substr({name}, 1, {_PREFIX_LENGTH})
+AND (length({name}) < {_PREFIX_LENGTH} OR {table}.name = {name})
 """
+
+
+_HAS_NAME: Final = has_name("{name}")
 INSERT_EVENT: Final = "INSERT INTO leases_event (recorded_at, name, epoch, worker, kind, detail)"
 INSERT: Final = RowUpdate(
     one=f"{INSERT_EVENT} VALUES (?, ?, ?, ?, ?, ?)", many=f"{INSERT_EVENT} VALUES {{rows}}"

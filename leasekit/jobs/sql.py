@@ -9,9 +9,15 @@ rewrites for a database that has not been migrated.
 
 from typing import Final
 
-from leasekit.backends.base import RowUpdate
-from leasekit.events.model import NO_EPOCH
-from leasekit.events.sql import INSERT_EVENT
+from leasekit.backends.base import FILE_SCHEME, RowUpdate
+from leasekit.events.model import (
+    NO_EPOCH,
+    NOT_STARTED_DETAIL,
+    OUTPUT_TAKEN_DETAIL,
+    REOPENED_DETAIL,
+    STOPPED_DETAIL,
+)
+from leasekit.events.sql import EVENT_TABLE, INSERT_EVENT, has_name
 from leasekit.jobs.schema import EFFECT_TABLE, VERSION
 from leasekit.jobs.transitions import WORKER_DIED_REASON
 
@@ -168,17 +174,23 @@ UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
     SELECT number {_FROM_OPEN} AND due BETWEEN 1 AND {{due_by}}
     ORDER BY due DESC LIMIT {PROMOTION_PAGE_SIZE} {{skip_locked}})
 """
-# The caller sorts by the first three columns, because SQL does not keep the order of a subquery.
+# The caller sorts by the first three columns, because SQL does not keep the order of a subquery. It
+# fetches a longer payload separately, once it knows which jobs fit in its batch.
+MAX_INLINE_BYTES: Final = 4096
 LOCK_NEXT_JOBS: Final = f"""
 SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name)
 FROM (
-    SELECT -priority AS rank, ready_at AS since, number, payload, {_JOB_COLUMNS}
+    SELECT -priority AS rank, ready_at AS since, number,
+        coalesce({{ascii_length}}(payload), 0) AS payload_bytes,
+        CASE WHEN {{ascii_length}}(payload) <= {MAX_INLINE_BYTES} THEN payload END AS payload,
+        {_JOB_COLUMNS}
     {_FROM_OPEN} AND due <= coalesce({{due_by}}, {{now}}) AND {_IS_ADMITTED} AND {_IS_FREE}
     ORDER BY due DESC, priority DESC, ready_at, number LIMIT {{count}} {{skip_locked}}
 ) AS job
 LEFT JOIN lease ON lease.resource = name
 LEFT JOIN sink ON sink.resource = name
 """
+LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
 HAS_OPEN_JOB: Final = f"""
 SELECT 1 {_FROM_OPEN} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
 ORDER BY due DESC LIMIT 1
@@ -296,39 +308,74 @@ COMPLETE_LEASE: Final = "UPDATE lease SET result = {result} WHERE resource = {na
 
 _IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"
 COUNT_DONE: Final = f"""
-SELECT queue, count(*) FROM leases_queue AS job WHERE state = 'done' AND {_IN_QUEUE} GROUP BY queue
+SELECT queue, 'done', count(*), NULL FROM leases_queue AS job
+WHERE state = 'done' AND {_IN_QUEUE} GROUP BY queue
+"""
+_SHOWN_STATE: Final = """CASE
+    WHEN lease.result IS NOT NULL THEN 'done' WHEN state <> 'open' THEN state
+    WHEN deadline > {now} THEN 'running' WHEN due > {now} OR attempts = 0 THEN 'waiting'
+    ELSE 'free again'
+END"""
+_READY_SINCE: Final = "CASE WHEN due > 0 THEN due ELSE ready_at END"
+# NULL unless a worker could take the job, and 0 if a release before 0.12.0 added it.
+_DUE_SINCE: Final = f"""CASE
+    WHEN lease.result IS NOT NULL OR state <> 'open' THEN NULL
+    WHEN deadline > {{now}} OR due > {{now}} THEN NULL
+    WHEN deadline > {_READY_SINCE} THEN deadline ELSE {_READY_SINCE}
+END"""
+_FROM_JOBS: Final = f"FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {_IN_QUEUE}"
+_NOT_DONE: Final = "AND state IN ('open', 'given up', 'cancelled', 'unknown')"
+SUMMARIZE_JOBS_NOT_DONE: Final = f"""
+SELECT queue, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DONE} GROUP BY 1, 2
 """
 _JOB_STATUS: Final = f"""
-SELECT name, state, attempts, due, job.owner, reason, queue, priority,
-    lease.owner, deadline, lease.result IS NOT NULL, ready_at
-FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE {_IN_QUEUE}
+SELECT name, {_SHOWN_STATE}, attempts, due, job.owner, reason, queue, priority,
+    lease.owner, deadline, {_DUE_SINCE}
+{_FROM_JOBS}
 """
-_IN_ORDER: Final = """
-ORDER BY priority DESC, CASE WHEN due > 0 THEN due ELSE ready_at END, number
-"""
+_IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"
 STATUS_OF_JOB: Final = _JOB_STATUS + "AND name = {name}"
 STATUS_OF_ALL_JOBS: Final = _JOB_STATUS + _IN_ORDER
-STATUS_OF_JOBS_NOT_DONE: Final = (
-    _JOB_STATUS + "AND state IN ('open', 'given up', 'cancelled', 'unknown')" + _IN_ORDER
-)
-# The same columns for any lease, whether or not its name is a job.
-_LEASE_STATUS: Final = """
-SELECT resource, 'held', 0, 0, NULL, NULL, NULL, 0, owner, deadline, result IS NOT NULL, 0
-FROM lease
+STATUS_OF_JOBS_NOT_DONE: Final = _JOB_STATUS + _NOT_DONE + _IN_ORDER
+# The same columns for other names. The caller appends IS_NOT_JOB if the database has a queue.
+_HOLD_STATUS: Final = f"""
+SELECT resource,
+    CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {{now}} THEN 'held' ELSE 'unknown' END,
+    0, 0, NULL, NULL, NULL, 0, owner, deadline, NULL
+FROM lease WHERE substr(resource, 1, {len(FILE_SCHEME)}) <> '{FILE_SCHEME}'
 """
+_IS_HELD: Final = "(deadline > {now} AND result IS NULL)"
+STATUS_OF_HELD_LEASES: Final = f"{_HOLD_STATUS} AND {_IS_HELD}"
 STATUS_OF_LEASE: Final = (
-    _LEASE_STATUS + "WHERE resource = {name} AND (deadline > {now} OR result IS NOT NULL)"
+    f"{_HOLD_STATUS} AND resource = {{name}} AND (deadline > {{now}} OR result IS NOT NULL)"
 )
-STATUS_OF_HELD_LEASES: Final = (
-    _LEASE_STATUS + "WHERE deadline > {now} AND result IS NULL ORDER BY resource"
-)
-# A name with an open intent. The row applies only if the name is neither a job nor held.
-_UNKNOWN_HOLD_STATUS: Final = f"""
-SELECT resource, 'unknown', 0, 0, NULL, NULL, NULL, 0, NULL, 0, result IS NOT NULL, 0 FROM lease
-WHERE resource IN (SELECT intent.name {_FROM_OPEN_INTENTS})
+STATUS_OF_UNKNOWN_HOLDS: Final = f"""
+{_HOLD_STATUS} AND NOT {_IS_HELD} AND resource IN (SELECT intent.name {_FROM_OPEN_INTENTS})
 """
-STATUS_OF_UNKNOWN_HOLD: Final = _UNKNOWN_HOLD_STATUS + "AND resource = {name}"
-STATUS_OF_UNKNOWN_HOLDS: Final = _UNKNOWN_HOLD_STATUS + "ORDER BY resource"
+STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
+IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
+
+MAX_REQUEUES: Final = 2  # in a row; a single outage can cause two
+HAS_HISTORY: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EVENT_TABLE}'"
+_EVENTS_OF_JOB: Final = f"FROM leases_event AS event WHERE {has_name('job.name', 'event')}"
+# An attempt that another worker took over during an outage ends as "rejected". Each attempt has an
+# epoch, so only a job with more epochs than counted attempts needs a look at its history.
+LIST_REQUEUED: Final = f"""
+SELECT name FROM leases_queue AS job
+WHERE state = 'open' AND {_IN_QUEUE}
+AND CASE WHEN epoch > attempts + {MAX_REQUEUES} THEN (
+    SELECT count(*) {_EVENTS_OF_JOB} AND kind IN ('requeued', 'rejected')
+    AND detail NOT IN ('{STOPPED_DETAIL}', '{NOT_STARTED_DETAIL}')
+    AND substr(detail, 1, {len(OUTPUT_TAKEN_DETAIL)}) <> '{OUTPUT_TAKEN_DETAIL}'
+    AND event.number > (
+        SELECT coalesce(max(event.number + 0), 0) {_EVENTS_OF_JOB}
+        AND kind IN ('failed', 'timed_out', 'retried', 'resolved', 'forgotten')
+        AND detail <> '{REOPENED_DETAIL}'
+    )
+) END > {MAX_REQUEUES}
+AND NOT EXISTS (SELECT 1 FROM lease WHERE resource = job.name AND lease.result IS NOT NULL)
+ORDER BY number
+"""
 
 # ---- `leases check`, `leases reconcile` and `leases salvage`
 

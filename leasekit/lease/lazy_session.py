@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 
 from leasekit.backends.base import Backend, Session
@@ -10,15 +11,17 @@ from leasekit.backends.base import Backend, Session
 class LazySession:
     """Opens a session on first use, and again after `close`. Only one thread uses it at a time."""
 
-    def __init__(self, backend: Backend, timeout_seconds: float) -> None:
+    def __init__(
+        self, backend: Backend, timeout_seconds: float, max_connect_seconds: float = math.inf
+    ) -> None:
         self._backend = backend
-        self._timeout_seconds = timeout_seconds
+        self._timeouts = timeout_seconds, max_connect_seconds
         self._session: Session | None = None
 
     def open(self) -> Session:
         """Return the session, and open it first if necessary."""
         if self._session is None:
-            self._session = self._backend.session(self._timeout_seconds)
+            self._session = self._backend.session(*self._timeouts)
         return self._session
 
     def close(self) -> None:

@@ -105,7 +105,8 @@ class RenewalScheduler:
         self._is_running = False
         self._thread: threading.Thread | None = None
         timeout = min(MAX_LOCK_TIMEOUT_SECONDS, self._ttl_seconds * LOCK_TIMEOUT_FRACTION)
-        self._session = LazySession(backend, timeout)  # the thread's own
+        # The thread's own. A longer wait for a connection would delay `held.lost`.
+        self._session = LazySession(backend, timeout, max_connect_seconds=self._ttl_seconds / 2)
 
     def add(self, client: LeaseClient) -> None:
         """Renew a lease for as long as `client.needs_renewal()` is true."""

@@ -23,6 +23,7 @@ from psycopg.pq import TransactionStatus
 from psycopg.rows import TupleRow
 
 from leasekit.postgres.driver import Connection, Unanswered, connect, one_line
+from leasekit.postgres.options import effective_options
 from leases import OutcomeUnknown
 
 Values = tuple[str | int | None, ...]
@@ -31,16 +32,25 @@ Statement = tuple[str, NamedValues]
 _Result = TypeVar("_Result")
 
 MIN_CONNECT_TIMEOUT_SECONDS: Final = 2  # libpq's minimum
+# For the CLI, `hold` and the queue. A hosted server may first have to wake up, whereas one of
+# several hosts that does not answer must leave time to renew a lease on the next.
+CONNECT_TIMEOUT_SECONDS: Final = 15
+FAILOVER_TIMEOUT_SECONDS: Final = 5
 MIN_LOCK_TIMEOUT_SECONDS: Final = 0.001  # 0 would disable the timeout
 MAX_LOCK_TIMEOUT_SECONDS: Final = 2_147_483  # the server accepts up to 2**31 - 1 ms
 MIN_STATEMENT_TIMEOUT_SECONDS: Final = 1.0  # on a busy machine, even unblocked statements take time
 RESPONSE_MARGIN_SECONDS: Final = 1.0  # lets the server report its own timeout first
 # Lowering the server's timeouts costs a round trip, so it waits until only this fraction remains.
 TIMEOUT_UPDATE_THRESHOLD: Final = 0.9
-# A thread that competes for the GIL looks like a paused client. Its idle timeout therefore doubles
-# after a transaction that used more than half of it, and is reset once none has been slow for long.
-MAX_IDLE_FACTOR: Final = 64
-IDLE_RESET_SECONDS: Final = 60.0
+# A thread that competes for the GIL looks like a paused client, and a loaded server or a full pool
+# looks like a hung server. The statement and idle timeouts therefore double after a transaction
+# that used more than half of them, and are reset once none has been slow for long.
+MAX_SLOW_FACTOR: Final = 64
+MAX_SLOW_STATEMENT_SECONDS: Final = 8.0  # also bounds how long a hung server goes unnoticed
+SLOW_RESET_SECONDS: Final = 60.0
+# A large message gets time to cross a link of this speed, in addition to the timeouts.
+MIN_BYTES_PER_SECOND: Final = 100_000
+LARGE_MESSAGE_BYTES: Final = 50_000
 
 BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
 COMMIT: Final = "COMMIT"
@@ -58,6 +68,9 @@ TIMEOUTS: Final = """
 SET LOCAL lock_timeout = {lock_ms}; SET LOCAL statement_timeout = {statement_ms};
 SET LOCAL idle_in_transaction_session_timeout = {idle_ms}
 """
+ALLOW_TRANSFER: Final = """
+SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}
+"""
 # A connection exception, and a standby's response to BEGIN READ WRITE.
 RECONNECT_SQLSTATES: Final = ("08", "0A000")
 
@@ -71,15 +84,13 @@ class ConnectionManager:
         conninfo: A libpq connection string. It can contain a password: never print or store it.
         schema: The schema that unqualified table names refer to.
         has_response_timeout: Whether to disconnect from a server that stops responding, and to
-            adapt the idle timeout to the speed of this thread.
+            adapt the timeouts to slow transactions.
     """
 
     def __init__(self, conninfo: str, schema: str, *, has_response_timeout: bool = False) -> None:
         self.conninfo = conninfo
-        self.schema = schema
-        # Before psycopg 3.2, `sql.Identifier` cannot quote a name without a connection.
-        self.quoted_schema = '"' + schema.replace('"', '""') + '"'
-        self._settings = SETTINGS.format(schema=self.quoted_schema)
+        self.select_schema(schema)
+        self.max_connect_seconds = math.inf
         self._has_response_timeout = has_response_timeout
         self._pid = os.getpid()
         self._user_ids: set[int] = set()
@@ -89,9 +100,16 @@ class ConnectionManager:
         self._timeout_seconds = 0.0
         self._lock_deadline = math.inf
         self._server_timeout_seconds = 0.0
-        self._began_at: float | None = None  # until `rollback`, if the idle timeout adapts
-        self._idle_factor = 1
-        self._idle_reset_at = 0.0
+        self._began_at: float | None = None  # until `rollback`, if the timeouts adapt
+        self._slow_factor = 1
+        self._slow_reset_at = 0.0
+
+    def select_schema(self, schema: str) -> None:
+        """Use another schema in the following transactions."""
+        self.schema = schema
+        # Before psycopg 3.2, `sql.Identifier` cannot quote a name without a connection.
+        self.quoted_schema = '"' + schema.replace('"', '""') + '"'
+        self._settings = SETTINGS.format(schema=self.quoted_schema)
 
     # ---- Connecting
 
@@ -102,15 +120,21 @@ class ConnectionManager:
             raise psycopg.OperationalError("the connection has not been opened")
         return self._connection
 
-    def _is_connected(self) -> bool:
+    def is_connected(self) -> bool:
+        """Return whether a connection is open, as far as the client knows."""
         return self._connection is not None and not self._connection.closed
 
     def ensure_connected(self, timeout_seconds: float) -> None:
         """Connect, unless a connection is open."""
-        if self._is_connected():
+        if self.is_connected():
             return
-        connect_timeout = max(MIN_CONNECT_TIMEOUT_SECONDS, math.ceil(timeout_seconds))
-        connection = connect(self.conninfo, connect_timeout)
+        seconds = timeout_seconds
+        if self._has_response_timeout:
+            options = effective_options(self.conninfo)
+            has_several = "," in options["host"] + options["hostaddr"]
+            seconds = FAILOVER_TIMEOUT_SECONDS if has_several else CONNECT_TIMEOUT_SECONDS
+        seconds = min(seconds, self.max_connect_seconds)
+        connection = connect(self.conninfo, max(MIN_CONNECT_TIMEOUT_SECONDS, math.ceil(seconds)))
         # Existing cursors are unaffected if user code changes the row factory or the adapters.
         self._cursor = connection.cursor()
         self._binding_cursor = psycopg.ClientCursor(connection)
@@ -151,7 +175,7 @@ class ConnectionManager:
     ) -> list[list[TupleRow]]:
         """Begin a transaction and run `queries`, in one round trip. Return their result sets."""
         self.rollback()  # an interrupt may have cut the previous rollback short
-        if self._is_connected():
+        if self.is_connected():
             try:
                 return self._send_begin(begin_sql, timeout_seconds, queries)
             except Unanswered:
@@ -179,15 +203,17 @@ class ConnectionManager:
         if connection.autocommit != autocommit:
             connection.autocommit = autocommit
         if self._has_response_timeout:
-            connection.limit = _statement_timeout(timeout_seconds) + RESPONSE_MARGIN_SECONDS
+            statement_seconds = _statement_timeout(timeout_seconds, self._slow_factor)
+            connection.limit = statement_seconds + RESPONSE_MARGIN_SECONDS
             self._began_at = time.monotonic()
         self._timeout_seconds = timeout_seconds
         self._server_timeout_seconds = timeout_seconds
         self._lock_deadline = time.monotonic() + timeout_seconds
 
-        setup = begin_sql + self._settings + _timeouts_sql(timeout_seconds, self._idle_factor)
+        setup = begin_sql + self._settings + _timeouts_sql(timeout_seconds, self._slow_factor)
         bound_queries = [self.bind(query, values) for query, values in queries]
-        cursor = self._send("; ".join([setup, *bound_queries]))
+        allowance = self._allow_transfer(sum(map(len, bound_queries)))
+        cursor = self._send("; ".join([setup, *allowance, *bound_queries]))
         if not queries:
             return []
         _settings_result, *results = _result_sets(cursor)
@@ -195,7 +221,7 @@ class ConnectionManager:
 
     def _is_connection_failure(self, error: psycopg.Error) -> bool:
         """Return whether `error` was caused by the connection rather than by a query."""
-        if not self._is_connected():
+        if not self.is_connected():
             return True
         if error.sqlstate:
             return error.sqlstate.startswith(RECONNECT_SQLSTATES)
@@ -218,20 +244,45 @@ class ConnectionManager:
             message = f"timed out after {self._timeout_seconds:g} s waiting for a database lock"
             raise psycopg.errors.LockNotAvailable(message) from error
 
+    def select(self, queries: Sequence[Statement], reply_bytes: int = 0) -> list[list[TupleRow]]:
+        """Run more queries together, with the full timeouts. Return their result sets."""
+        bound_queries = [self.bind(query, values) for query, values in queries]
+        return list(_result_sets(self._send_batch(bound_queries, reply_bytes)))
+
     def clear_lock_deadline(self) -> None:
         """Stop limiting the total time for which the current transaction waits for locks."""
         self._lock_deadline = math.inf
 
-    def lift_statement_timeout(self) -> None:
-        """Let the current transaction's remaining statements take any time, except on locks."""
-        self._send("SET LOCAL statement_timeout = 0")
-        self.connection.limit = math.inf
+    def extend_statement_timeout(self, seconds: float = math.inf) -> None:
+        """Let each remaining statement of the transaction take that long, except on locks."""
+        milliseconds = 0 if seconds == math.inf else to_milliseconds(seconds)
+        self._send(f"SET LOCAL statement_timeout = {milliseconds}")
+        self.connection.limit = seconds + RESPONSE_MARGIN_SECONDS
+
+    def _allow_transfer(self, size: int) -> list[str]:
+        """Wait longer for a large message, and return the statement that makes the server wait."""
+        if size < LARGE_MESSAGE_BYTES:
+            return []
+        base_seconds = _statement_timeout(self._timeout_seconds) * self._slow_factor
+        seconds = clamp_timeout(base_seconds + size / MIN_BYTES_PER_SECOND)
+        self.connection.limit = max(self.connection.limit, seconds + RESPONSE_MARGIN_SECONDS)
+        return [ALLOW_TRANSFER.format(ms=to_milliseconds(seconds))]
+
+    def _send_batch(
+        self, statements: Sequence[str], reply_bytes: int = 0
+    ) -> psycopg.Cursor[TupleRow]:
+        """Send statements together, in the open transaction."""
+        sql = "; ".join(statements)
+        # The server counts a client as idle until the whole message has arrived.
+        for allowance in self._allow_transfer(len(sql) + reply_bytes):
+            self._send(allowance)
+        return self._send(sql)
 
     def _lower_timeouts(self) -> None:
         remaining = max(MIN_LOCK_TIMEOUT_SECONDS, self._lock_deadline - time.monotonic())
         if remaining < self._server_timeout_seconds * TIMEOUT_UPDATE_THRESHOLD:
             self._server_timeout_seconds = remaining
-            self._send(_timeouts_sql(remaining, self._idle_factor))
+            self._send(_timeouts_sql(remaining, self._slow_factor))
 
     def _send(self, sql: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Make one round trip."""
@@ -254,7 +305,7 @@ class ConnectionManager:
     ) -> None:
         """Run statements and commit, in one round trip. Raise OutcomeUnknown as `commit` does."""
         with self._detect_lost_commit(describe_error):
-            self._send("; ".join([*statements, COMMIT]))
+            self._send_batch([*statements, COMMIT])
 
     @contextmanager
     def _detect_lost_commit(self, describe_error: Callable[[psycopg.Error], str]) -> Iterator[None]:
@@ -265,14 +316,14 @@ class ConnectionManager:
             # this error's SQLSTATE, so with them the outcome counts as unknown.
             raise
         except psycopg.Error as error:
-            if self._is_connected():
+            if self.is_connected():
                 raise
             message = f"the reply to COMMIT was lost: {describe_error(error)}"
             raise OutcomeUnknown(message) from error
 
     def rollback(self) -> None:
         """End any open transaction, by disconnecting if necessary. Do nothing in a forked child."""
-        self._adapt_idle_timeout()
+        self._adapt_timeouts()
         if self._is_idle() or os.getpid() != self._pid:
             return
         with suppress(psycopg.Error):
@@ -280,18 +331,18 @@ class ConnectionManager:
         if not self._is_idle():
             self.disconnect()
 
-    def _adapt_idle_timeout(self) -> None:
+    def _adapt_timeouts(self) -> None:
         began_at, self._began_at = self._began_at, None
         if began_at is None:
             return
         now = time.monotonic()
         needed_factor = 2 * (now - began_at) / _statement_timeout(self._timeout_seconds)
         if needed_factor > 1:
-            self._idle_reset_at = now + IDLE_RESET_SECONDS
-        elif now >= self._idle_reset_at:
-            self._idle_factor = 1
-        if needed_factor > self._idle_factor:
-            self._idle_factor = min(self._idle_factor * 2, MAX_IDLE_FACTOR)
+            self._slow_reset_at = now + SLOW_RESET_SECONDS
+        elif now >= self._slow_reset_at:
+            self._slow_factor = 1
+        if needed_factor > self._slow_factor:
+            self._slow_factor = min(self._slow_factor * 2, MAX_SLOW_FACTOR)
 
     def _is_idle(self) -> bool:
         if self._connection is None:
@@ -309,16 +360,16 @@ def to_milliseconds(seconds: float) -> int:
     return math.ceil(seconds * 1000)
 
 
-def _statement_timeout(lock_timeout_seconds: float) -> float:
-    return max(lock_timeout_seconds, MIN_STATEMENT_TIMEOUT_SECONDS)
+def _statement_timeout(lock_timeout_seconds: float, slow_factor: int = 1) -> float:
+    seconds = max(lock_timeout_seconds, MIN_STATEMENT_TIMEOUT_SECONDS)
+    return max(seconds, min(seconds * slow_factor, MAX_SLOW_STATEMENT_SECONDS))
 
 
-def _timeouts_sql(seconds: float, idle_factor: int) -> str:
-    statement_ms = to_milliseconds(_statement_timeout(seconds))
+def _timeouts_sql(seconds: float, slow_factor: int) -> str:
     return TIMEOUTS.format(
         lock_ms=to_milliseconds(seconds),
-        statement_ms=statement_ms,
-        idle_ms=statement_ms * idle_factor,
+        statement_ms=to_milliseconds(_statement_timeout(seconds, slow_factor)),
+        idle_ms=to_milliseconds(_statement_timeout(seconds)) * slow_factor,
     )
 
 

@@ -87,9 +87,10 @@ class LeaseTable(LeaseOperations, _StandaloneTable[LeaseRow]):
     Args:
         database: The name of an existing schema, at most 63 bytes in UTF-8.
         timeout: The total time that one call waits for locks, in seconds or as a `timedelta`.
-            Values below 1 ms are treated as 1 ms. It is also the connection timeout for each host,
-            with a minimum of 2 seconds. It does not limit the wait for a server that hangs with the
-            connection open, or for synchronous standbys at commit.
+            Values below 1 ms are treated as 1 ms. Unless libpq's `connect_timeout` is set, it is
+            also the connection timeout for each host, with a minimum of 2 seconds. It does not
+            limit the wait for a server that hangs with the connection open, or for synchronous
+            standbys at commit.
         server: A PostgreSQL URL or libpq connection string. Parameters that it omits come from
             libpq's environment variables and defaults.
 

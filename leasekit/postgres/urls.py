@@ -9,6 +9,7 @@ from urllib.parse import parse_qs, quote, unquote, urlencode
 from psycopg.conninfo import make_conninfo
 
 from leasekit.postgres.driver import parse
+from leasekit.postgres.options import effective_options
 from leases import PASSWORD_PATTERN, check_name
 
 MAX_SCHEMA_BYTES: Final = 63  # the server truncates longer names
@@ -34,6 +35,8 @@ def to_libpq(url: str) -> str:
         quote(unquote(match[part] or ""), safe="", errors="surrogatepass")
         for part in ("user", "password", "database")
     )
+    if "@" in match["database"]:  # it may follow the rest of a password, so `parse` must refuse it
+        database = database.replace("%40", "@")
     options = parse_qs(match["query"])
     hosts = options.get("host", [])
     is_server_list = len(hosts) > 1 or any(re.fullmatch(r"[^:/]*:\d+", host) for host in hosts)
@@ -45,23 +48,32 @@ def to_libpq(url: str) -> str:
     return f"postgresql://{user}:{password}@{match['host']}/{database}?{query}"
 
 
-def split_schema(conninfo: str) -> tuple[str, str]:
-    """Return the schema that the `search_path` option selects, and `conninfo` without the option.
+def split_search_path(conninfo: str) -> tuple[str | None, str]:
+    """Return any `search_path` in the startup options, and `conninfo` without that option.
 
-    The option is read as the server would read it. Raise ValueError if `conninfo` is invalid.
+    The options can also come from PGOPTIONS or a service file. They are read as the server would
+    read them.
     """
-    options = parse(conninfo).get("options", "")
+    options = effective_options(conninfo)["options"]
     search_paths = SEARCH_PATH.findall(options)
     if not search_paths:
-        return "public", conninfo
-    unescaped = re.sub(r"\\(.)", r"\1", search_paths[-1])
-    if not (match := IDENTIFIER.fullmatch(unescaped)):
+        return None, conninfo
+    other_options = SEARCH_PATH.sub("", options).strip()
+    return re.sub(r"\\(.)", r"\1", search_paths[-1]), make_conninfo(conninfo, options=other_options)
+
+
+def names_schema(conninfo: str) -> bool:
+    """Return whether `conninfo` itself sets `search_path`. Raise ValueError if it is invalid."""
+    return bool(SEARCH_PATH.search(parse(conninfo).get("options", "")))
+
+
+def parse_schema(search_path: str) -> str:
+    """Return the only schema in a search path, or raise ValueError."""
+    if not (match := IDENTIFIER.fullmatch(search_path)):
         raise ValueError("the URL must name exactly one schema: ?options=-csearch_path%3DNAME")
     if match["quoted"]:
-        schema = match["quoted"].replace('""', '"')
-    else:
-        schema = match["unquoted"].encode().lower().decode()  # the server folds only ASCII letters
-    return schema, make_conninfo(conninfo, options=SEARCH_PATH.sub("", options).strip())
+        return match["quoted"].replace('""', '"')
+    return match["unquoted"].encode().lower().decode()  # the server folds only ASCII letters
 
 
 def check_schema_name(name: str) -> None:

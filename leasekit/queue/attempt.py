@@ -17,7 +17,7 @@ from leasekit.blocks.held import Held
 from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.effects.intents import raise_if_intent_is_open
 from leasekit.errors import Taken
-from leasekit.events.model import EndingKind, NewEvent
+from leasekit.events.model import OUTPUT_TAKEN_DETAIL, STOPPED_DETAIL, EndingKind, NewEvent
 from leasekit.jobs import transitions, values
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import (
@@ -228,7 +228,7 @@ class Attempt:
                 if cause:
                     self._user_code.warn_if_discarded(cause)
                 briefly = RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
-                detail = "the worker stopped"
+                detail = STOPPED_DETAIL
                 if isinstance(cause, Exception):
                     detail += f": {cause}"
                 with suppress(*DATABASE_ERRORS):  # the lease expires instead
@@ -325,7 +325,8 @@ class Attempt:
         if is_transient(error):
             self.note_outage()
         if isinstance(error, (Taken, LeaseLost)) or is_transient(error):
-            job = self._end(requeue_later, "requeued", f"cannot start yet: {error}")
+            cause = "stopped by a database outage" if is_transient(error) else OUTPUT_TAKEN_DETAIL
+            job = self._end(requeue_later, "requeued", f"{cause}: {error}")
             return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED))
         if isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
             reason = Failure.from_exception(error).storable_reason()

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from leasekit.backends.base import worker_id
 from leasekit.events.model import (
+    REOPENED_DETAIL,
     EndingKind,
     JobKind,
     NewEvent,
@@ -92,7 +93,8 @@ def cancel_event(lease: LeaseRow) -> NewEvent:
 
 def describe_revival(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
     """Return the event for a job that is open again because an attempt was uncounted."""
-    return describe_retry(old, new) if old and old.state == "given up" else []
+    events = describe_retry(old, new) if old and old.state == "given up" else []
+    return [event._replace(detail=REOPENED_DETAIL) for event in events]
 
 
 def describe_retry(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:

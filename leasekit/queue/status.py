@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import FILE_SCHEME, Backend, Query, Row
+from leasekit.backends.base import Backend, Query, Row
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.jobs import schema, sql
@@ -100,20 +101,87 @@ class Status(NamedTuple):
     jobs: list[Job]
 
 
-class Report(NamedTuple):
-    """What `Status` and the metrics are derived from."""
+class Report:
+    """One snapshot: its totals and, if they were requested, its jobs.
 
-    jobs: list[Job]  # can include some that are done, even if they were not requested
-    unlisted_done: dict[str, int]  # the number of other jobs that are done, by queue
-    list_done: bool  # whether the jobs that are done were requested
+    Attributes:
+        totals: The number of names for each queue and state. The queue of a hold is None.
+        due_seconds: The highest `Job.due_seconds` of each queue.
+    """
 
-    def to_status(self) -> Status:
-        """Count the jobs."""
+    def __init__(self, now: int, intents: Iterable[Row], *, list_done: bool) -> None:
+        self.totals: Counter[tuple[str | None, str]] = Counter()
+        self.due_seconds: dict[str | None, float] = {}
+        self._now = now
+        self._list_done = list_done
+        self._lists: list[Iterable[Row]] = []
+        self._effects: dict[str, list[UnknownEffect]] = {}
+        for name, *fields in intents:
+            self._effects.setdefault(name, []).append(UnknownEffect(*fields))
+
+    def add_totals(self, rows: Iterable[Row]) -> None:
+        """Count the rows of a summary query."""
+        for queue, state, count, due_since in rows:
+            self.totals[queue, state] += count
+            self.due_seconds[queue] = max(self.due_seconds.get(queue, 0.0), self._age(due_since))
+
+    def add_list(self, rows: Iterable[Row], *, is_counted: bool) -> None:
+        """List the rows of a status query, and count them unless a summary does."""
+        self._lists.append(rows)
+        if not is_counted:
+            self.add_totals((row[6], row[1], 1, row[10]) for row in rows)
+
+    def counts(self) -> dict[str, int]:
+        """Return `Status.counts`."""
         counts = dict.fromkeys(STATES, 0)
-        counts["done"] = sum(self.unlisted_done.values())
-        for job in self.jobs:
-            counts[job.state] = counts.get(job.state, 0) + 1
-        return Status(counts, [job for job in self.jobs if self.list_done or job.state != "done"])
+        for (_, state), count in self.totals.items():
+            counts[state] = counts.get(state, 0) + count
+        return counts
+
+    def count_listed(self) -> int:
+        """Return the number of jobs that `jobs` yields."""
+        return sum(count for state, count in self.counts().items() if self._is_listed(state))
+
+    def jobs(self, *states: str) -> Iterator[Job]:
+        """Iterate over the listed jobs, or over those in one of `states`."""
+        present = {state for state, count in self.counts().items() if count}
+        wanted = set(filter(self._is_listed, present.intersection(states or present)))
+        for row in chain.from_iterable(self._lists if wanted else ()):
+            if row[1] in wanted:
+                yield self._describe_job(row)
+
+    def jobs_with_effects(self) -> list[Job]:
+        """Return the listed jobs that have an open intent."""
+        rows = chain.from_iterable(self._lists if self._effects else ())
+        return [
+            self._describe_job(row)
+            for row in rows
+            if row[0] in self._effects and self._is_listed(row[1])
+        ]
+
+    def _is_listed(self, state: str) -> bool:
+        return self._list_done or state != "done"
+
+    def _describe_job(self, row: Row) -> Job:
+        name, state, attempts, due, worker, reason, queue, priority, owner, deadline, due_since = (
+            row
+        )
+        is_held = state in ("running", "held")
+        seconds = None
+        if is_held:
+            worker, seconds = owner, max(0, deadline - self._now) / 1000
+        elif state == "waiting" and due_since is None:
+            seconds = max(0, due - self._now) / 1000
+        job = Job(name, state, worker, attempts, seconds, reason)
+        job.queue, job.priority, job.due_seconds = queue, priority, self._age(due_since)
+        if name in self._effects and not is_held:
+            job.effects = tuple(self._effects[name])
+        return job
+
+    def _age(self, due_since: int | None) -> float:
+        if due_since is None:
+            return 0.0
+        return max(0, self._now - due_since) / 1000 if due_since else math.inf
 
 
 def status(
@@ -139,86 +207,76 @@ def status(
     Raises:
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
-    return read_report(names, queue, db, done=done).to_status()
+    report = read_report(names, queue, db, done=done)
+    return Status(report.counts(), list(report.jobs()))
 
 
 def read_report(
-    names: Sequence[str], queue: str | None, db: str | os.PathLike[str] | None, *, done: bool
+    names: Sequence[str],
+    queue: str | None,
+    db: str | os.PathLike[str] | None,
+    *,
+    done: bool,
+    list_jobs: bool = True,
 ) -> Report:
-    """Read one snapshot. `status` describes the arguments."""
+    """Read one snapshot. `status` describes the arguments. The totals need no `list_jobs`."""
     if queue is not None:
         check_queue_name(queue)
     backend = locate_existing(db)
-    distinct_names = tuple(dict.fromkeys(names))
-    read = partial(_read_snapshot, backend, distinct_names, queue, list_done=done or bool(names))
+    selection = _Selection(tuple(dict.fromkeys(names)), queue, done or bool(names), list_jobs)
+    read = partial(_read_snapshot, backend, selection)
     with backend.keep_connected():
         return retry_briefly(partial(schema.read_any_version, backend, read))
 
 
-def _read_snapshot(
-    backend: Backend, names: tuple[str, ...], queue: str | None, version: int, *, list_done: bool
-) -> Report:
-    def select(one: str, every: str) -> list[Query]:
-        return [(one, {"name": name, "queue": queue}) for name in names] or [
-            (every, {"queue": queue})
-        ]
+class _Selection(NamedTuple):
+    names: tuple[str, ...]
+    queue: str | None
+    list_done: bool
+    list_jobs: bool
 
+    def queries(self, one: str, every: str) -> list[Query]:
+        """Return the query `one` for each name, or else the query `every`."""
+        if self.names:
+            return [(one, {"name": name, "queue": self.queue}) for name in self.names]
+        return [(every, {"queue": self.queue})]
+
+
+def _read_snapshot(backend: Backend, selection: _Selection, version: int) -> Report:
+    names, queue, list_done, list_jobs = selection
     has_queue = version != schema.NO_QUEUE
-    queries: list[Query] = []
-    if has_queue:
+    has_effects = version > schema.VERSION_WITHOUT_EFFECTS
+    summaries: list[Query] = []
+    jobs: list[Query] = []
+    holds: list[Query] = []
+    intents: list[Query] = []
+    if has_queue and not names:
+        summaries = [
+            (each, {"queue": queue}) for each in (sql.SUMMARIZE_JOBS_NOT_DONE, sql.COUNT_DONE)
+        ]
+    if has_queue and (names or list_jobs):
         all_jobs = sql.STATUS_OF_ALL_JOBS if list_done else sql.STATUS_OF_JOBS_NOT_DONE
-        queries += select(sql.STATUS_OF_JOB, all_jobs)
+        jobs = selection.queries(sql.STATUS_OF_JOB, all_jobs)
     if queue is None and backend.read((sql.HAS_LEASES, {})).results[0]:
-        queries += select(sql.STATUS_OF_LEASE, sql.STATUS_OF_HELD_LEASES)
-    intent_queries: list[Query] = []
-    if version > schema.VERSION_WITHOUT_EFFECTS:
-        if queue is None:
-            queries += select(sql.STATUS_OF_UNKNOWN_HOLD, sql.STATUS_OF_UNKNOWN_HOLDS)
-        intent_queries = select(sql.LIST_OPEN_INTENTS_OF_NAME, sql.LIST_OPEN_INTENTS)
-    queries += intent_queries
-    must_count_done = has_queue and not list_done
-    if must_count_done:
-        queries.append((sql.COUNT_DONE, {"queue": queue}))
-    now, results = backend.read(
-        *((schema.for_version(template, version), values) for template, values in queries)
-    )
+        end = f"{sql.IS_NOT_JOB if has_queue else ''} ORDER BY resource"
+        holds = selection.queries(sql.STATUS_OF_LEASE + end, sql.STATUS_OF_HELD_LEASES + end)
+        if has_effects:
+            unknown = sql.STATUS_OF_UNKNOWN_HOLD + end, sql.STATUS_OF_UNKNOWN_HOLDS + end
+            holds += selection.queries(*unknown)
+    if has_effects:
+        intents = selection.queries(sql.LIST_OPEN_INTENTS_OF_NAME, sql.LIST_OPEN_INTENTS)
 
-    unlisted_done: dict[str, int] = dict(results.pop()) if must_count_done else {}
-    effects: dict[str, list[UnknownEffect]] = {}
-    for _ in intent_queries:
-        for name, *fields in results.pop():
-            effects.setdefault(name, []).append(UnknownEffect(*fields))
-    jobs: dict[str, Job] = {}
-    for row in chain.from_iterable(results):
-        job = _describe_job(row, now)
-        # A running job is also among the leases, and so is its output file.
-        if job.name not in jobs and not job.name.startswith(FILE_SCHEME):
-            jobs[job.name] = job
-            if job.name in effects and job.state not in ("running", "held"):
-                job.effects = tuple(effects[job.name])
-    return Report(list(jobs.values()), unlisted_done, list_done)
-
-
-def _describe_job(row: Row, now: int) -> Job:
-    """Derive the state that users see from the stored state and the lease."""
-    name, state, attempts, due, worker, reason, queue, priority, owner, deadline = row[:10]
-    is_done, ready_at = row[10:]
-    until = None
-    due_seconds = 0.0
-    if is_done:
-        state = "done"
-    elif state == "open":
-        if deadline and deadline > now:
-            state, worker, until = "running", owner, deadline
-        elif due > now:
-            state, until = "waiting", due
-        else:
-            state = "free again" if attempts else "waiting"
-            due_since = max(due or ready_at, deadline or 0)
-            due_seconds = max(0, now - due_since) / 1000 if due_since else math.inf
-    elif state == "held":
-        worker, until = owner, deadline
-    seconds = None if until is None else (until - now) / 1000
-    job = Job(name, state, worker, attempts, seconds, reason)
-    job.queue, job.priority, job.due_seconds = queue, priority, due_seconds
-    return job
+    queries = [
+        (schema.for_version(template, version), values)
+        for template, values in (*intents, *summaries, *jobs, *holds)
+    ]
+    now, results = backend.read(*queries) if names else backend.scan(*queries)
+    remaining: Iterator[Iterable[Row]] = iter(results)
+    report = Report(now, chain.from_iterable(islice(remaining, len(intents))), list_done=list_done)
+    for rows in islice(remaining, len(summaries)):
+        report.add_totals(rows)
+    for rows in islice(remaining, len(jobs)):
+        report.add_list(rows, is_counted=bool(summaries))
+    for rows in remaining:
+        report.add_list(rows, is_counted=False)
+    return report

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import (
+    MAX_BATCH_BYTES,
     BulkChange,
     Parameters,
     Query,
@@ -14,11 +15,12 @@ from leasekit.backends.base import (
     Session,
     Transaction,
     clock,
+    with_list,
     worker_id,
 )
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.events.logger import log_event
-from leasekit.events.model import NO_EPOCH, NewEvent
+from leasekit.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import schema, sql, transitions, values
 from leasekit.jobs.admission import Admission
@@ -47,6 +49,14 @@ class Claim(NamedTuple):
     lease: Lease  # with a deadline by this machine's clock
     payload: str | None
     event: NewEvent  # "started" or "taken_over"
+
+
+class _Candidate(NamedTuple):
+    """A row of LOCK_NEXT_JOBS."""
+
+    job: JobRecord
+    payload_bytes: int
+    payload: str | None  # None also if it is too long for that query
 
 
 class ClaimRequest(NamedTuple):
@@ -170,11 +180,13 @@ class JobStore:
     ) -> QueueStep:
         """Complete `jobs`, and claim from those that the transaction's first query has locked."""
         self.pending = None  # from a transaction that ended in a conflict
-        candidates = [(parse_job(row[4:]), row[3]) for row in sorted(transaction.results[0])]
+        candidates = [
+            _Candidate(parse_job(row[5:]), row[3], row[4]) for row in sorted(transaction.results[0])
+        ]
         changes = Changes(transaction, self._recorder)
         completions = _complete(changes, successes, jobs)
 
-        if any(job.due for job, _ in candidates):
+        if any(candidate.job.due for candidate in candidates):
             # The next step ignores jobs that become due later, or a steady stream of delayed jobs
             # would prevent all claims.
             self._due_by = transaction.now
@@ -184,8 +196,10 @@ class JobStore:
         self._due_by = None
 
         claims, given_up, excluded_count = _claim(changes, candidates, request, started_ms)
+        claims = _with_long_payloads(transaction, claims, candidates)
         changes.save()
         has_more = len(candidates) == request.slots + self._excluded_count
+        has_more |= len(candidates) > len(claims) + len(given_up) + excluded_count
         self._excluded_count = excluded_count
         self.pending = QueueStep(completions, claims, given_up, has_more)
         return self.pending
@@ -208,7 +222,7 @@ class JobStore:
         """Undo the pending step's claims if it was committed, and return the jobs it gave up."""
         step = self._recover_pending() or QueueStep(())
         for claim in step.claims:
-            ending = Ending(claim.job, claim.lease, "requeued", "the worker did not start it")
+            ending = Ending(claim.job, claim.lease, "requeued", NOT_STARTED_DETAIL)
             requeue = transitions.end_attempt(claim.lease, transitions.requeue)
             self.update(claim.job.name, requeue, ending.describe)
         self.pending = None
@@ -285,8 +299,7 @@ class JobStore:
     def add(self, names: Sequence[str], options: JobOptions) -> int:
         """Add jobs, and return how many are new. Raise JobConflict if an existing one differs."""
         check = sql.LIST_DIFFERING_JOBS, partial(_refuse_conflicts, options)
-        # Calls that add one name each cannot deadlock, so a service's requests need not take turns.
-        change = BulkChange(names, [sql.ADD], options._asdict(), check, is_exclusive=len(names) > 1)
+        change = BulkChange(names, [sql.ADD], options._asdict(), check, is_insert=True)
         (count,) = self.session.execute_for_names(change)
         return count
 
@@ -385,18 +398,19 @@ def _complete_one(changes: Changes, success: Success, old: JobRecord | None) -> 
 
 def _claim(
     changes: Changes,
-    candidates: list[tuple[JobRecord, str | None]],
+    candidates: list[_Candidate],
     request: ClaimRequest,
     started_ms: int,
 ) -> tuple[list[Claim], list[JobRecord], int]:
-    """Claim jobs with their payloads. Also return those given up, and the number excluded."""
+    """Claim a batch of jobs. Also return those given up, and the number excluded."""
     now = changes.now
     claims: list[Claim] = []
     given_up = []
     excluded_count = 0
     admission = request.admission
-    for old, payload in candidates:
-        if len(claims) == request.slots:
+    batch_bytes = 0
+    for old, payload_bytes, payload in candidates:
+        if len(claims) == request.slots or batch_bytes >= MAX_BATCH_BYTES:
             break
         new = request.transition(old, now)
         if old.name in request.excluded or (new.is_open() and not admission.admits(new)):
@@ -405,6 +419,7 @@ def _claim(
         changes.replace_job(old, new)
         if new.is_open():
             admission = admission.beside(new)
+            batch_bytes += payload_bytes
             # Count from before the call, so that a slow one makes the lease seem to end sooner.
             deadline = started_ms + new.lease.deadline - now
             lease = Lease(new.name, new.lease.owner, new.epoch, deadline)
@@ -415,6 +430,20 @@ def _claim(
             changes.add_events([final_event(new)])
             given_up.append(new)
     return claims, given_up, excluded_count
+
+
+def _with_long_payloads(
+    transaction: Transaction, claims: list[Claim], candidates: list[_Candidate]
+) -> list[Claim]:
+    """Add the payloads that LOCK_NEXT_JOBS left out."""
+    unread = {claim.job.name for claim in claims if claim.payload is None}
+    sizes = {job.name: size for job, size, _ in candidates if size and job.name in unread}
+    if not sizes:
+        return claims
+    payloads: dict[str, str] = dict(
+        transaction.select(with_list(sql.LIST_PAYLOADS, sizes), sum(sizes.values()))
+    )
+    return [claim._replace(payload=payloads.get(claim.job.name, claim.payload)) for claim in claims]
 
 
 def _refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:

@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import Final, Protocol
 
-from leasekit.backends.base import worker_id
+from leasekit.backends.base import MAX_BATCH_BYTES, worker_id
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep
 from leasekit.events.logger import get_logger, log_event
 from leasekit.events.model import NewEvent
@@ -36,7 +36,7 @@ from leases import LARGEST
 FILE_POLL_SECONDS: Final = 0.05
 SERVER_POLL_SECONDS: Final = 0.04
 POLLS_PER_DRAIN_CHECK: Final = 4  # how often an idle worker checks whether it can exit
-MAX_BATCH_SIZE: Final = 16  # completions, and claims, per transaction; each can carry 1 MiB
+MAX_BATCH_SIZE: Final = 16  # completions, and claims, per transaction
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
 MIN_STUCK_HANDLERS: Final = 8  # a worker tolerates this many, or as many as it has slots
@@ -311,7 +311,7 @@ class Worker:
 
     def _flush(self) -> None:
         """Record the successes. In an outage their leases expire, as they would after a crash."""
-        while batch := self._succeeded[:MAX_BATCH_SIZE]:
+        while batch := self._next_successes(MAX_BATCH_SIZE):
             complete = partial(self._open_store().complete, [each.success() for each in batch])
             try:
                 completions = self._retry_briefly().call(complete)
@@ -360,9 +360,21 @@ class Worker:
             admission = admission.beside(attempt.claimed)
         return admission
 
+    def _next_successes(self, max_count: int) -> list[Attempt]:
+        """Return the successes that fit in one transaction."""
+        batch: list[Attempt] = []
+        batch_bytes = 0
+        for attempt in self._succeeded[:max_count]:
+            batch.append(attempt)
+            if isinstance(attempt.outcome, JobResult):
+                batch_bytes += len(attempt.outcome.json or "")
+            if batch_bytes >= MAX_BATCH_BYTES:
+                break
+        return batch
+
     def _complete_and_claim(self) -> QueueStep:
         store = self._open_store()
-        batch = self._succeeded[: self._batch_size]
+        batch = self._next_successes(self._batch_size)
         successes = [attempt.success() for attempt in batch]
         slots = min(self._count_free_slots(), self._batch_size)
         try:

@@ -42,7 +42,8 @@ def create_tables(connection: object) -> None:
     """Create the tables `leases_fence` and `leases_operation`, unless they exist.
 
     Several processes can call this function at once. If a transaction is open, the tables are
-    created in it, and the caller must commit. Otherwise, the function commits.
+    created in it, and the caller must commit. Otherwise, the function commits. On PostgreSQL, a
+    table exists if any schema in the search path has it.
 
     Args:
         connection: A connection or session of the application's database.
@@ -95,8 +96,9 @@ def seal(connection: object, held: Held) -> None:
         held: What the `hold` block or the queue's handler received.
 
     Raises:
-        ValueError: A transaction is already open. A `sqlite3` connection with `autocommit=False`
-            always has one, so that transaction is committed instead.
+        ValueError: A transaction is already open, including one on the connection to which a
+            SQLAlchemy session is bound. A `sqlite3` connection with `autocommit=False` always has
+            one, so that transaction is committed instead.
     """
     run_synchronously(protocol.seal(adapt(connection, is_async=False), held))
 

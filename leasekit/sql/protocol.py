@@ -26,6 +26,7 @@ from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import statements
 from leasekit.sql.adapters.base import Adapter
+from leasekit.sql.one_database import confirm_in_transaction
 from leasekit.sql.state import FencedTransaction, state_of
 from leases import LeaseLost, check_name
 
@@ -44,7 +45,7 @@ async def create_tables(adapter: Adapter) -> None:
 
 async def seal(adapter: Adapter, held: Held) -> None:
     """Implement `leasekit.sql.seal`."""
-    if adapter.has_transaction():
+    if adapter.has_transaction() or adapter.would_join_transaction():
         raise ValueError("seal commits a transaction of its own; first end the one that is open")
     await adapter.run_in_transaction(partial(fence, adapter, held))
 
@@ -85,7 +86,8 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     first_token = state.first_tokens.setdefault(database, token)
 
     gate.check_is_running()  # again, because the wait for the lock can be long
-    await gate.call_database(partial(_confirm, gate), is_async=adapter.is_async)
+    if not await confirm_in_transaction(adapter, gate):
+        await gate.call_database(partial(_confirm, gate), is_async=adapter.is_async)
 
     # A lease database that was restored or recreated can confirm a stale worker. Any other holder
     # that has written since this one's first call is its successor.

@@ -30,13 +30,13 @@ They are the same for SQLite and PostgreSQL.
 # On PostgreSQL, concurrent CREATE ... IF NOT EXISTS statements can fail. A single statement keeps
 # its lock even in autocommit mode. The key differs from the one that the lease tables use.
 # Looking first lets a role without the CREATE privilege call `create_tables` on existing tables.
+# IF NOT EXISTS looks only in the first schema, where a new table would hide one in a later schema.
 _CREATE_ON_POSTGRES: Final = f"""
 DO $$ BEGIN
-    IF (
-        SELECT count(*) FROM pg_tables
-        WHERE schemaname = current_schema() AND tablename IN ('leases_fence', 'leases_operation')
-    ) < 2 THEN
-        PERFORM pg_advisory_xact_lock(7809632219779426); {"; ".join(DDL)};
+    IF to_regclass('leases_fence') IS NULL OR to_regclass('leases_operation') IS NULL THEN
+        PERFORM pg_advisory_xact_lock(7809632219779426);
+        IF to_regclass('leases_fence') IS NULL THEN {DDL[0]}; END IF;
+        IF to_regclass('leases_operation') IS NULL THEN {DDL[1]}; END IF;
     END IF;
 END $$
 """

@@ -71,9 +71,13 @@ class HealthyTest(DatabaseTestCase):
         for expression in "custom(x)", "x COLLATE custom":
             self.populate()
             self.execute(f"CREATE TABLE app (x); CREATE INDEX i ON app ({expression})")
-            self.assertEqual(self.run_in_process("check")[0], 0)
-            self.corrupt_index()
-            self.assert_damaged("missing from index")
+            exit_status, stdout, _ = self.run_in_process("check")
+            self.assertEqual(exit_status, 0)
+            if sqlite3.sqlite_version_info < (3, 33):
+                self.assertIn("requires SQLite 3.33", stdout)
+            else:
+                self.corrupt_index()
+                self.assert_damaged("missing from index")
             self.db.unlink()
 
     def test_all_checks_read_one_snapshot(self):

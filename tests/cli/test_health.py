@@ -3,14 +3,20 @@
 import json
 import math
 import os
+import sqlite3
 import unittest
 from importlib.util import find_spec
+from unittest import mock
 
 from leasekit import add, cancel, hold, resolve, status
+from leasekit.blocks.held import gate_of
+from leasekit.lease.shared_session import SharedSession
+from leasekit.lease.synchronous import run_synchronously
 from tests.events.support import HistoryTestCase, fail, succeed
 from tests.support.commands import CommandTest
 from tests.support.slow import slow
 
+OUTAGE = sqlite3.OperationalError("database is locked")
 QUEUE_NAMES = 'a"b', "a\\b", "a\nb", "a\\nb", "é\x1b[2J", "{x},y=1"
 
 
@@ -55,6 +61,39 @@ class CheckTest(HealthTestCase):
         add("job")
         self.work(lambda held: held.effect("mail", self.send_and_time_out))
         self.assertEqual(self.check(), 1)
+
+    def run_until_stopped(self, *endings):
+        """Run a worker whose attempts end with these exceptions, and then with an interrupt."""
+        remaining = [*endings, KeyboardInterrupt()]
+
+        def handler(held):
+            error = remaining.pop(0)
+            if error is OUTAGE:
+                with mock.patch.object(SharedSession, "call", side_effect=error):
+                    run_synchronously(gate_of(held).call_database(print, is_async=False))
+            raise error
+
+        self.assertRaises(KeyboardInterrupt, self.work, handler)
+
+    def test_repeated_requeues_fail_the_check(self):
+        add("job", "next")
+        self.run_until_stopped(OUTAGE, OUTAGE)
+        self.assertEqual(self.check(), 0)
+        self.run_until_stopped(OUTAGE)
+        exit_status, _, stderr = self.leases("--check", "--prometheus")
+        self.assertEqual(exit_status, 1)
+        self.assertRegex(stderr, "1 requeued .*'job'")
+        self.assertEqual((self.check("job"), self.check("next")), (1, 0))
+        self.assertEqual(self.check("--queue", "other"), 0)
+        self.work(succeed)
+        self.assertEqual(self.check(), 0)
+
+    def test_requeues_before_a_failure_or_for_a_shutdown_pass_the_check(self):
+        add("job")
+        self.run_until_stopped(OUTAGE, OUTAGE, OUTAGE, ValueError(), OUTAGE)
+        for _ in range(3):
+            self.run_until_stopped()
+        self.assertEqual(self.check(), 0)
 
     def assert_due_for(self, seconds):
         self.assertAlmostEqual(self.job().due_seconds, seconds, delta=300)

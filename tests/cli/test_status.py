@@ -224,6 +224,26 @@ class TableTest(CommandTest):
             self.assertLessEqual(_width(line), 80, line)
         return lines
 
+    def test_password_in_a_misplaced_url_is_not_printed(self):
+        add("job", db=self.db)
+        for subcommand in "status", "cancel", "retry", "forget", "result", "log":
+            _, stdout, stderr = self.run_in_process(subcommand, "postgresql://me:s3cret@db/jobs")
+            self.assertNotIn("s3cret", stdout + stderr)
+
+    def test_lists_of_several_pages_are_complete_and_in_order(self):
+        names = [f"job/{number}" for number in range(7, 0, -1)]
+        add(*names, db=self.db)
+        cancel(names[3], db=self.db)
+        with mock.patch("leasekit.backends.spool.PAGE_ROWS", 2):
+            with mock.patch("leasekit.cli.status.PAGE_ROWS", 2):
+                listed = json.loads(self.run_in_process("status", "--json")[1])["jobs"]
+            table = self.run_in_process("status")[1]
+            with mock.patch("tempfile.TemporaryFile", side_effect=FileNotFoundError):
+                self.assertEqual([job.name for job in status(db=self.db).jobs], names)
+        self.assertEqual([job["name"] for job in listed], names)
+        rows = [line.split()[0] for line in table.splitlines() if line.startswith("job/")]
+        self.assertEqual(rows, [names[3], *names[:3], *names[4:]])
+
     def test_short_queue_is_listed_in_full(self) -> None:
         self.assertEqual(
             self.add_and_show("a", "b", "c"),

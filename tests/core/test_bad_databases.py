@@ -180,7 +180,7 @@ class BadDatabaseTest(DatabaseTest):
         schemas = {
             "is a view": "CREATE TABLE a ({}); CREATE VIEW lease AS SELECT * FROM a;"
             "CREATE TABLE b ({}); CREATE VIEW sink AS SELECT * FROM b",
-            "UPSERT": "CREATE TABLE a ({}); CREATE VIEW lease AS SELECT * FROM a;"
+            "UPSERT|not match": "CREATE TABLE a ({}); CREATE VIEW lease AS SELECT * FROM a;"
             "CREATE TABLE b ({}); CREATE VIEW sink AS SELECT * FROM b;"
             "CREATE TRIGGER c INSTEAD OF INSERT ON lease BEGIN SELECT 1; END;"
             "CREATE TRIGGER d INSTEAD OF INSERT ON sink BEGIN SELECT 1; END",

@@ -2,6 +2,7 @@
 
 import os
 import sqlite3
+import unittest
 from contextlib import closing
 from pathlib import Path
 
@@ -22,6 +23,7 @@ class OnlineBackupTest(MultiprocessTestCase):
         (program,) = code_blocks(manual, "python")
         exec(program, {})
 
+    @unittest.skipIf(sqlite3.sqlite_version_info < (3, 27), "SQLite is too old for VACUUM INTO")
     def test_backup_of_an_open_database_has_all_completed_work(self):
         table = self.table()
         sink = self.sink()

@@ -7,6 +7,7 @@ from unittest import mock
 
 from leasekit import Cancelled, LeasesError, NotPerformed, cancel, history, sql
 from tests.events.support import HistoryTestCase
+from tests.project.documentation import requires_leasekit_sql
 
 
 class StepHistoryTest(HistoryTestCase):
@@ -50,6 +51,7 @@ class StepHistoryTest(HistoryTestCase):
         self.assertEqual(self.kinds()[2:], ["effect_rejected", "effect_rejected", "rejected"])
         self.assertIn("'mail'", history()[2].detail)
 
+    @requires_leasekit_sql
     def test_rejected_transactions(self):
         with self.assertRaises(Cancelled), self.hold() as held, self.connect() as connection:
             sql.fence(connection, held)
@@ -59,6 +61,7 @@ class StepHistoryTest(HistoryTestCase):
             self.assertRaises(Cancelled, sql.record_once, connection, held, "step")
         self.assertEqual(self.attempts()[2:], [(1, "transaction_rejected")] * 2 + [(1, "rejected")])
 
+    @requires_leasekit_sql
     def test_failure_to_record_does_not_hide_a_rejection(self):
         error = sqlite3.OperationalError("database is locked")
         with suppress(Cancelled), self.hold() as held, self.connect() as connection:

@@ -110,6 +110,15 @@ class TransientErrorTest(ServerTestCase):
         with self.pending_claim():
             self.admin_query("DROP FUNCTION fill CASCADE")
 
+    def test_claim_waits_for_the_end_of_maintenance(self) -> None:
+        with psycopg.connect(user="leases", dbname="template1", autocommit=True) as connection:
+            connection.execute("ALTER DATABASE postgres ALLOW_CONNECTIONS false")
+            with self.pending_claim():
+                connection.execute("ALTER DATABASE postgres ALLOW_CONNECTIONS true")
+
+    def test_missing_socket_is_transient_whatever_its_path(self) -> None:
+        self.assertTrue(is_transient(self.connection_error(PGHOST=f"{self.folder}/certificate")))
+
     def test_session_type_mismatch_with_a_password_is_transient(self) -> None:
         variables = {"PGTARGETSESSIONATTRS": "standby", "PGUSER": "app", "PGPASSWORD": "right"}
         self.assertTrue(is_transient(self.connection_error(**variables)))
@@ -180,11 +189,69 @@ class PermanentErrorTest(ServerTestCase):
             ({"PGUSER": "app", "PGPASSFILE": os.devnull}, "no password supplied"),
             ({"PGUSER": "ghost"}, "pg_hba.conf rejects"),
             ({"PGUSER": "nobody"}, 'role "nobody" does not exist'),
+            ({"PGUSER": "reserved"}, 'role "reserved" does not exist'),
             ({"PGOPTIONS": "-c nonsense=1"}, 'parameter "nonsense"'),
+            ({"PGOPTIONS": "nonsense"}, "invalid command-line argument"),
+            ({"PGOPTIONS": "-c max_connections=1"}, "cannot be changed"),
+            ({"PGSSLMODE": "nonsense"}, "invalid sslmode"),
+            ({"PGPORT": "99999"}, "invalid port number"),
+            ({"PGSERVICE": "nonsense"}, "service"),
+            ({"PGCHANNELBINDING": "require"}, "channel binding"),
         ):
             error = self.connection_error(**variables)
-            self.assertFalse(is_transient(error))
+            self.assertFalse(is_transient(error), error)
             self.assertIn(message, str(error))
+
+    def test_unverified_certificate_is_not_transient(self) -> None:
+        with servers.postgres(tls=True) as first, servers.postgres(tls=True) as second:
+            for certificate in second.environment["PGSSLROOTCERT"], str(self.folder / "missing"):
+                error = self.connection_error(**first.environment | {"PGSSLROOTCERT": certificate})
+                self.assertFalse(is_transient(error), error)
+
+    def test_failed_statements_are_not_transient(self) -> None:
+        for query in (
+            "SELECT count(*) FROM pg_class FOR UPDATE",  # 0A000, which a standby also reports
+            "SELECT lastval()",  # 55000, which a database in maintenance also reports
+        ):
+            with self.assertRaises(ServerError) as caught:
+                locate(URL).read((query, {}))
+            self.assertFalse(is_transient(caught.exception), caught.exception)
+
+
+class TranslatedErrorTest(ServerTestCase):
+    """The server reports its errors in German."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.admin_query("ALTER SYSTEM SET lc_messages = 'C.UTF-8'")
+        cls.admin_query("CREATE DATABASE closed ALLOW_CONNECTIONS false")
+        cls.admin_query("ALTER ROLE app CONNECTION LIMIT 0")
+        with mock.patch.dict(os.environ, LANGUAGE="de"):
+            cls.server.end()
+            cls.server.start()
+
+    def test_sqlstate_decides(self) -> None:
+        if "existiert nicht" not in str(self.connection_error(PGUSER="nobody")):
+            self.skipTest("the server has no translations")
+        for url, is_expected in (
+            ("postgresql:///closed", True),
+            ("postgresql://app:right@/postgres", True),  # too many connections
+            ("postgresql://app:wrong@/postgres", False),
+            ("postgresql:///missing", False),
+            ("postgresql:///postgres?options=nonsense", False),
+        ):
+            with self.assertRaises(ServerError) as caught:
+                locate(url).exists()
+            self.assertEqual(is_transient(caught.exception), is_expected, caught.exception)
+
+
+class StandbyTest(unittest.TestCase):
+    def test_write_to_a_standby_is_transient(self) -> None:
+        with servers.postgres(2) as cluster, mock.patch.dict(os.environ, cluster.environment):
+            with self.assertRaisesRegex(ServerError, "during recovery") as caught:
+                locate(f"{URL}?target_session_attrs=standby").session(1)
+        self.assertTrue(is_transient(caught.exception))
 
 
 if __name__ == "__main__":

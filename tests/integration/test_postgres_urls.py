@@ -64,6 +64,8 @@ class ParsingTest(unittest.TestCase):
         for url in (
             f"postgresql://me:a@{SECRET}@h/d",
             f"postgresql://me:1/{SECRET}@h/d",
+            f"postgresql://me:a@b/{SECRET}@h/d",
+            f"postgresql+psycopg://me:a@b/{SECRET}@h/d",
             f"postgresql://me:{SECRET}/d",
             f"postgresql://me:{SECRET}%@h/d",
             f"postgresql://me:{SECRET}%ff@h/d",
@@ -96,7 +98,7 @@ class PasswordTest(CommandTest):
         cls.addClassCleanup(stack.close)
         cls.server = stack.enter_context(servers.postgres())
         stack.enter_context(mock.patch.dict(os.environ, cls.server.environment))
-        with psycopg.connect() as admin:
+        with psycopg.connect(user=servers.SUPERUSER) as admin:
             admin.execute(sql.SQL("CREATE ROLE app LOGIN PASSWORD {}").format(PASSWORD))
             admin.execute("GRANT ALL ON SCHEMA public TO app; CREATE SCHEMA jobs AUTHORIZATION app")
             rules = Path(admin.execute("SHOW hba_file").fetchone()[0])

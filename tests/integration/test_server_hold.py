@@ -53,10 +53,9 @@ CONNECTION_ERRORS = (
     ("Connection refused\n\tIs the server running on that host?", True),
     ("server is in hot standby mode", True),
 )
-# The server is unavailable, a standby, busy, full or failing.
+# The server is unavailable, read-only, busy, full or failing.
 TRANSIENT_ERRORS = (
     errors.ConnectionFailure,
-    errors.FeatureNotSupported,
     errors.ReadOnlySqlTransaction,
     errors.IdleInTransactionSessionTimeout,
     errors.DeadlockDetected,
@@ -163,15 +162,15 @@ class ConnectionErrorTest(CommandTest):
         self.assertEqual((status, stderr.count("\n")), (125, 1), stderr)
         self.assertIn(f"host 127.0.0.1, port {self.port}, database jobs", stderr)
 
-    def test_backend_makes_one_connection_attempt_with_the_call_timeout(self) -> None:
+    def test_backend_makes_one_connection_attempt_with_its_default_timeout(self) -> None:
         backend = locate(f"postgresql://127.0.0.1:{self.port}/jobs")
         with mock.patch(
             "leasekit.postgres.connection.connect", side_effect=TRANSIENT_ERRORS[0]
         ) as mock_connect:
             self.assertRaises(ServerError, backend.exists)
-            self.assertRaises(ServerError, backend.session, 3.5)
             self.assertRaises(ServerError, backend.session, 0.1)
-        self.assertEqual([call.args[1] for call in mock_connect.mock_calls], [5, 4, 2])
+            self.assertRaises(ServerError, locate("postgresql://127.0.0.1,127.0.0.1").exists)
+        self.assertEqual([call.args[1] for call in mock_connect.mock_calls], [15, 15, 5])
 
     def test_errors_are_classified_by_sqlstate(self) -> None:
         transient = {
@@ -186,7 +185,7 @@ class ConnectionErrorTest(CommandTest):
         text = f'connection failed: connection to server at "::1", port 5432 failed: {message}'
         with mock.patch.object(Connection, "connect", side_effect=psycopg.OperationalError(text)):
             with self.assertRaises(ServerError) as caught:
-                locate("postgresql://h/d").exists()
+                locate(f"postgresql://127.0.0.1:{self.port}/jobs").exists()
         return caught.exception
 
     def test_connection_errors_are_classified_in_any_locale(self) -> None:
@@ -319,7 +318,7 @@ class PostgresHoldTest(PostgresMixin, HoldTestCase):
 
     def test_search_path_is_parsed_as_the_server_parses_it(self) -> None:
         for schema in ("jobs", '"Jobs"', "other", '"a ""b"""', '"Über"'):
-            self.run_sql(f"CREATE SCHEMA {schema}")
+            self.run_sql(f"CREATE SCHEMA {schema} AUTHORIZATION {os.environ['PGUSER']}")
             self.addCleanup(self.run_sql, f"DROP SCHEMA {schema}")
         for options in SEARCH_PATH_OPTIONS:
             url = f"postgresql:///postgres?options={quote(options)}"
@@ -369,7 +368,8 @@ class PostgresHoldTest(PostgresMixin, HoldTestCase):
         query = "SELECT extract(epoch FROM current_setting('statement_timeout')::interval)::int"
         for timeout, limit in (0.1, 2), (3, 4):
             with closing(PostgresBackend(self.url).session(timeout)) as session:
-                self.assertEqual(session.read((query, {})).results, [[(limit - 1,)]])
+                with session.transaction((query, {})) as transaction:
+                    self.assertEqual(transaction.results, [[(limit - 1,)]])
                 self.assertEqual(session.leases._manager.connection.limit, limit)
 
     def test_server_error_is_reported_in_one_line(self) -> None:

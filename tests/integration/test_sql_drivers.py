@@ -118,6 +118,19 @@ class SessionOnSQLiteTest(test_contract.ContractTest):
         return self.connect(isolation_level="AUTOCOMMIT")
 
 
+class JoinedSessionTest(SqlTestCase):
+    def test_seal_refuses_the_transaction_of_the_sessions_connection(self):
+        engine = sqlalchemy.create_engine(f"sqlite:///{self.app_file}")
+        self.addCleanup(engine.dispose)
+        with engine.connect() as connection, self.hold() as held:
+            for mode in "conditional_savepoint", "create_savepoint":
+                with connection.begin(), Session(connection, join_transaction_mode=mode) as session:
+                    self.assertRaisesRegex(ValueError, "open", sql.seal, session, held)
+            with Session(connection) as session:
+                sql.seal(session, held)
+            self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
+
+
 class ScopedSessionOnSQLiteTest(SessionOnSQLiteTest):
     def wrap(self, engine):
         return scoped_session(sessionmaker(engine))

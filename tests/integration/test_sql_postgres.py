@@ -228,6 +228,7 @@ class OneDatabaseTest(PostgresMixin, PostgresApplicationMixin, test_operations.O
         async def main():
             connection = await psycopg.AsyncConnection.connect(options=self.options)
             async with connection, coroutines.hold("job") as held:
+                self.expire_leases()  # so that `fence` needs the lease database's own connection
                 sealing = asyncio.create_task(async_sql.seal(connection, held))
                 await asyncio.to_thread(is_confirming.wait, TIMEOUT_SECONDS)
                 self.assertTrue(sealing.cancel())

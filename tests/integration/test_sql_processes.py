@@ -5,6 +5,7 @@ python3 -m unittest tests.integration.test_sql_processes
 
 from __future__ import annotations
 
+import os
 import random
 import signal
 import tempfile
@@ -17,6 +18,7 @@ from functools import partial
 from itertools import count, product
 from pathlib import Path
 from typing import Any, Final
+from unittest import mock
 
 from leasekit import add
 from leasekit.backends.retry import RetryPolicy
@@ -326,10 +328,16 @@ class ContentionTest(ProcessTestCase):
     def test_postgres(self) -> None:
         self.run_contention(POSTGRESQL, seed=2)
 
-    def run_contention(self, engine: str, seed: int) -> None:
+    def test_postgres_with_the_leases_in_the_same_database(self) -> None:
+        self.run_contention(POSTGRESQL, seed=3, has_one_database=True)
+
+    def run_contention(self, engine: str, seed: int, *, has_one_database: bool = False) -> None:
         self.seed, self.random = seed, random.Random(seed)
         self.leases = self.enter_context(lease_database(engine))
         self.database = self.enter_context(application_database(engine, *contention.TABLES))
+        if has_one_database:
+            self.leases = self.database
+            self.enter_context(mock.patch.dict(os.environ, LEASES_DB=self.database.url))
         directory = self.enter_context(tempfile.TemporaryDirectory(prefix="leases-test-"))
         self.reports = contention.Reports(Path(directory, "reports"))
         self.jobs: list[str] = []

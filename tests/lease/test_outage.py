@@ -119,10 +119,10 @@ class OutageReportTest(HoldTestCase):
         session = SQLiteBackend.session
         errors = [LOCKED]
 
-        def fail_once(backend, timeout):
+        def fail_once(backend, *timeouts):
             if errors:
                 raise errors.pop()
-            return session(backend, timeout)
+            return session(backend, *timeouts)
 
         with (
             mock.patch.object(SQLiteBackend, "session", fail_once),

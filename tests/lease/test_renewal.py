@@ -111,7 +111,9 @@ class RenewalThreadTest(RenewalTestCase):
         )
         with hold("job", ttl=4.5), opening as open_session:
             self.wait_for_renewal()
-        open_session.assert_called_once_with(mock.ANY, 1)  # leaving the block waits for that call
+        open_session.assert_called_once_with(
+            mock.ANY, 1, mock.ANY
+        )  # leaving the block waits for that call
 
 
 class ReclaimTest(RenewalTestCase):

@@ -25,6 +25,7 @@ from leasekit import (
 )
 from leasekit.backends.urls import locate
 from leasekit.jobs.values import MAX_JSON_BYTES
+from leasekit.queue.store import JobStore
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
@@ -62,6 +63,22 @@ class PayloadTest(QueueTestCase):
         self.assertEqual([repr(result(str(n))) for n in range(len(VALUES))], [*map(repr, VALUES)])
 
     @slow
+    def test_batches_are_bounded_by_the_size_of_their_payloads_and_results(self):
+        def record_sizes(store, successes, request):
+            step = complete_and_claim(store, successes, request)
+            sizes.extend([len(successes), len(step.claims)])
+            return step
+
+        sizes, complete_and_claim = [], JobStore.complete_and_claim
+        payloads = {name: name * 600_000 for name in "abcde"}
+        for name, payload in payloads.items():
+            add(name, payload=payload)
+        barrier = threading.Barrier(len(payloads), timeout=TIMEOUT_SECONDS)
+        with mock.patch.object(JobStore, "complete_and_claim", record_sizes):
+            self.work(lambda held: (barrier.wait(), held.payload)[1], concurrency=8, attempts=1)
+        self.assertEqual({name: result(name) for name in payloads}, payloads)
+        self.assertEqual(max(sizes), 2)
+
     def test_size_limit_counts_utf8_bytes(self):
         largest = "я" * (MAX_JSON_BYTES // 2 - 1)  # and two quotes
         self.assertRaisesRegex(ValueError, "1 MiB", add, "a", payload=largest + "x")

@@ -15,7 +15,9 @@ from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
 from leasekit.lease.client import LeaseClient
 from leasekit.output.publish import StagedFile
+from leasekit.queue.attempt import Attempt
 from leasekit.queue.outage import OutagePolicy
+from leasekit.queue.requeues import find_requeued
 from leasekit.queue.store import ClaimRequest, JobStore
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, write_output
@@ -127,10 +129,10 @@ class LongOutageTest(QueueTestCase):
 class RivalAfterOutageTest(QueueTestCase):
     """An outage outlasts the lease, and the handler is still running when the database is back."""
 
-    def run_through_outage(self, afterwards, **options):
-        """Call `afterwards` from the first attempt, once the outage has stopped it."""
+    def run_through_outage(self, afterwards, outages=1, **options):
+        """Call `afterwards` from each of the first attempts, once the outage has stopped it."""
         add("a")
-        is_down = threading.Event()
+        is_down, numbers = threading.Event(), itertools.count()
         transaction = SQLiteSession.transaction
 
         def fail_in_outage(method):
@@ -142,7 +144,7 @@ class RivalAfterOutageTest(QueueTestCase):
             return call
 
         def handler(held):
-            if held.epoch == 1:
+            if next(numbers) < outages:
                 is_down.set()
                 self.assertTrue(held.lost.wait(TIMEOUT_SECONDS))
                 is_down.clear()
@@ -178,6 +180,24 @@ class RivalAfterOutageTest(QueueTestCase):
         events = self.run_through_outage(partial(self.claim_as_rival, 1), attempts=1)
         self.assertEqual(events, ["started", "given_up", "requeued", "started", "succeeded"])
         self.assertEqual(self.jobs(), [("a", "done", 1)])
+
+    @slow
+    def test_job_that_is_reopened_again_and_again_counts_as_requeued(self):
+        def give_up_and_wait_until_reopened():
+            self.claim_as_rival(1)
+            self.wait_until(lambda: self.jobs() == [("a", "open", 0)])
+            found.append(list(find_requeued(locate(), None)))
+
+        def uncount_after_the_rival(attempt, retry):
+            if self.jobs()[0][1] == "given up":
+                uncount(attempt, retry)
+
+        found, uncount = [], Attempt.uncount
+        with mock.patch.object(Attempt, "uncount", uncount_after_the_rival):
+            events = self.run_through_outage(
+                give_up_and_wait_until_reopened, 4, attempts=1, concurrency=2
+            )
+        self.assertEqual((events.count("retried"), found), (4, [[], [], [], ["a"]]))
 
     @slow
     def test_attempt_that_a_rival_took_over_is_uncounted_and_not_reported_as_requeued(self):

@@ -6,7 +6,8 @@ next holder can take over, and the lease can be cancelled or its database replac
 
 The application's database behaves like PostgreSQL. A row that a transaction writes stays locked
 until it ends. At REPEATABLE READ, a write fails if another transaction has committed a write to the
-same row since the snapshot.
+same row since the snapshot. If the leases are in the same database, so does a lock on the lease's
+row. SERIALIZABLE only adds failures, and a holder can already roll back at any time.
 
 Three reductions keep the search small, and lose no behavior:
 
@@ -69,6 +70,7 @@ class Witness(Enum):
     COMMIT_AFTER_LOSS = "a transaction that has passed fence commits after a takeover or cancel"
     ADMITTED_AFTER_RECLAIM = "a holder is admitted after its epoch rose"
     ADMITTED_AFTER_ROLLBACK = "a holder is admitted after its first transaction rolled back"
+    CONFIRMED_INSIDE = "a transaction confirms the lease without a second connection"
     SERIALIZATION_FAILURE = "a statement has a serialization failure"
     SUCCESSOR_DISPLACED = "a stale holder's claim ends the expired lease of the latest holder"
 
@@ -101,6 +103,7 @@ class _OpenTransaction(NamedTuple):
     written: frozenset[str] = NO_ROWS
     missed: frozenset[str] | None = None  # rows written by the commits since its snapshot, if any
     is_late: bool = False  # whether the holder had already lost its lease when `fence` started
+    lease_row: LeaseRow | None = None  # in its snapshot, if the leases are in the same database
 
 
 class _ApplicationDatabase(NamedTuple):
@@ -277,17 +280,30 @@ class _ModelSearch:
         if transaction is None:
             transaction = _OpenTransaction(state.application.token)
             if self._settings.is_repeatable_read:  # the snapshot precedes any wait for the lock
+                if self._settings.program.has_one_database:
+                    transaction = transaction._replace(lease_row=state.leases.row)
                 event = HOLDERS[holder], "takes a snapshot"
                 yield event, _with_transaction(state, holder, transaction)
         locked = NO_ROWS if self._defect is Defect.NO_LOCK else frozenset([FENCE_ROW])
         written = NO_ROWS if self._defect is Defect.ADVISORY_LOCK else locked
         token = NEW_ROW_TOKEN if self._defect is Defect.NO_TOKEN_CHECK else transaction.token
         is_late = state.leases.rightful != holder
-        transaction = _OpenTransaction(
-            transaction.token, locked, written, transaction.missed, is_late
-        )
+        transaction = transaction._replace(locked=locked, written=written, is_late=is_late)
         action = "locks" if locked else "reads the token"
         yield from self._run_statement(state, holder, action, transaction, token)
+
+    def _confirm_inside(self, state: _ModelState, holder: int, grant: tuple[str, int]) -> _Moves:
+        transaction, row = state.transactions[holder], state.leases.row
+        is_current = not self._settings.is_repeatable_read or transaction.lease_row == row
+        if self._defect is Defect.TRUSTED_SNAPSHOT:
+            row, is_current = transaction.lease_row, True
+        state = _with_transaction(state, holder, transaction._replace(lease_row=None))
+        # The lease may have expired or have been renewed, or the role may lack a privilege.
+        yield (HOLDERS[holder], "cannot confirm inside"), self._respond(state, holder)
+        if is_current and row and (row.owner, row.epoch, row.deadline) == (*grant, UNEXPIRED):
+            self._observe(Witness.CONFIRMED_INSIDE)
+            successor = self._respond(state, holder, state.leases.installation)
+            yield (HOLDERS[holder], "confirms inside"), successor
 
     def _set_token(self, state: _ModelState, holder: int, token: int) -> _Moves:
         transaction = _with_write(state.transactions[holder], FENCE_ROW, token)

@@ -12,7 +12,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
-from leasekit.backends.base import Parameters, Query, Row, Snapshot
+from leasekit.backends.base import Parameters, Query, Row, ServerLocation, Snapshot
 from leasekit.blocks.held import Held
 from leasekit.jobs import schema, sql
 from leasekit.lease.cancellation import Cancellation
@@ -20,7 +20,7 @@ from leasekit.lease.client import LeaseClient
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
-from leasekit.sql import protocol, statements
+from leasekit.sql import one_database, protocol, statements
 from leasekit.sql.adapters.base import Adapter, DriverConnection, TransactionWatch
 from leasekit.sql.state import state_of
 from leases import LARGEST, Lease, LeaseLost, LeaseRow
@@ -28,6 +28,7 @@ from leases import LARGEST, Lease, LeaseLost, LeaseRow
 NAME: Final = "job"
 STEP: Final = "rows"
 ENGINE: Final = "postgresql"
+LOCATION: Final = ServerLocation("application", "public")
 TTL_MS: Final = 1000
 # With these two deadlines, the real clock has no effect.
 EXPIRED: Final = 0
@@ -43,6 +44,7 @@ class Defect(Enum):
     NO_CONFIRMATION = auto()  # the lease table always shows the holder its own lease
     EARLY_CONFIRMATION = auto()  # the same, except in a confirmation just before `fence`
     NO_TOKEN_CHECK = auto()  # the first statement always returns the token of a new row
+    TRUSTED_SNAPSHOT = auto()  # a confirmation inside the transaction does not lock the lease's row
 
 
 class HolderProgram(NamedTuple):
@@ -51,6 +53,7 @@ class HolderProgram(NamedTuple):
     transactions: int = 2  # each calls `fence` and `record_once`, and writes if that returns True
     seals: bool = False  # whether `seal` comes first; each retry uses up one of the transactions
     defect: Defect | None = None
+    has_one_database: bool = False  # whether the application's transactions can read the lease
 
 
 class DatabaseCall(NamedTuple):
@@ -138,7 +141,7 @@ class _HolderRun:
         self._program = program
         self._responses = list(reversed(history))
         self._adapter = _ModelAdapter(self._call)
-        self._session: Any = _ModelLeaseSession(self._call)
+        self._session: Any = _ModelLeaseSession(self._call, program.has_one_database)
         self._client = LeaseClient(self._session, lease, TTL_MS, Cancellation())
         shared_session = SharedSession(self._session.backend, 0, self._session)
         gate = _GateWithoutHistory(self._client, shared_session, "once")
@@ -209,6 +212,8 @@ class _ModelAdapter(Adapter):
         self.has_written = False
         self._call = call
         self._is_open = False
+        self._grant = ("", 0)
+        self._answer = ""
 
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         self._is_open = True
@@ -219,6 +224,15 @@ class _ModelAdapter(Adapter):
             return []
         if template == statements.INSERT_OPERATION[ENGINE]:
             return [(self.transaction_id,)] if self._call("insert", parameters["id"]) else []
+        if template == one_database.SET_ARGUMENTS:
+            self._grant = parameters["owner"], int(parameters["epoch"])
+            return [(LOCATION.database,)]
+        if template == one_database.CONFIRM:
+            installation = self._call("confirm_inside", self._grant)
+            self._answer = f"{one_database.HELD} {installation} " if installation else ""
+            return []
+        if template == one_database.GET_ANSWER:
+            return [(self._answer,)]
         raise AssertionError(f"the model does not know this statement: {template}")
 
     async def describe_connection(self) -> DriverConnection:
@@ -250,10 +264,11 @@ class _ModelLeaseSession:
         forged_row: If set, `get` returns it without reading the database.
     """
 
-    backend = SimpleNamespace(is_server=True)
     busy_timeout_seconds = 0.0
 
-    def __init__(self, call: Callable[..., Any]) -> None:
+    def __init__(self, call: Callable[..., Any], has_one_database: bool) -> None:
+        location = LOCATION if has_one_database else None
+        self.backend = SimpleNamespace(is_server=True, location=location)
         self.leases = self
         self.forged_row: LeaseRow | None = None
         self._call = call

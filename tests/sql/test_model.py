@@ -12,6 +12,8 @@ from tests.support.slow import slow
 ONLY_TAKEOVERS: Final = ModelSettings()
 READ_COMMITTED: Final = ModelSettings(expiries=1, cancels=1)
 REPEATABLE_READ: Final = ModelSettings(expiries=1, is_repeatable_read=True)
+ONE_DATABASE: Final = ModelSettings(HolderProgram(has_one_database=True), expiries=1, cancels=1)
+ONE_SNAPSHOT: Final = ONE_DATABASE._replace(expiries=0, cancels=0, is_repeatable_read=True)
 RESTORED: Final = ModelSettings(HolderProgram(seals=True), can_restore=True)
 RECREATED: Final = ModelSettings(HolderProgram(transactions=1, seals=True), can_recreate=True)
 
@@ -42,6 +44,14 @@ class FenceModelTest(unittest.TestCase):
 
     def test_repeatable_read(self):
         self.check(REPEATABLE_READ, witnesses=RECOVERY_WITNESSES | {Witness.SERIALIZATION_FAILURE})
+
+    def test_one_database_at_read_committed(self):
+        self.check(ONE_DATABASE, witnesses=RECOVERY_WITNESSES | {Witness.CONFIRMED_INSIDE})
+
+    def test_one_database_at_repeatable_read(self):
+        self.check(
+            ONE_SNAPSHOT, witnesses={Witness.CONFIRMED_INSIDE, Witness.SERIALIZATION_FAILURE}
+        )
 
     def test_takeover_between_the_read_and_the_claim_of_an_expired_lease(self):
         self.check(ModelSettings(expiries=2), witnesses={Witness.SUCCESSOR_DISPLACED})
@@ -82,3 +92,7 @@ class FenceModelControlTest(unittest.TestCase):
     @slow
     def test_advisory_lock_admits_an_old_snapshot(self):
         self.check(REPEATABLE_READ, Defect.ADVISORY_LOCK, Violation.STALE_SNAPSHOT)
+
+    @slow
+    def test_confirmation_from_an_old_snapshot_admits_a_stale_holder(self):
+        self.check(ONE_SNAPSHOT, Defect.TRUSTED_SNAPSHOT, Violation.STALE_ADMITTED)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import threading
@@ -9,11 +10,26 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, OLD_QUEUE_TABLE, Query, Snapshot
+from leasekit.backends.base import (
+    BUSY_TIMEOUT_SECONDS,
+    OLD_QUEUE_TABLE,
+    Query,
+    ServerLocation,
+    Snapshot,
+)
 from leasekit.backends.passwords import redact
-from leasekit.backends.server.session import PostgresSession, read_snapshot
+from leasekit.backends.server.errors import translate_errors
+from leasekit.backends.server.schema_choice import OLD_SCHEMA, choose_schema
+from leasekit.backends.server.session import PostgresSession, read_snapshot, scan_snapshot
+from leasekit.backends.spool import RowSpool
 from leasekit.postgres.connection import ConnectionManager
-from leasekit.postgres.urls import check_schema_name, split_schema, to_libpq
+from leasekit.postgres.urls import (
+    check_schema_name,
+    names_schema,
+    parse_schema,
+    split_search_path,
+    to_libpq,
+)
 
 HAS_TABLES: Final = f"SELECT 1 FROM {{tables}} WHERE name IN ('lease', '{OLD_QUEUE_TABLE}')"
 
@@ -23,6 +39,8 @@ class _ThreadConnections(threading.local):
 
     def __init__(self) -> None:
         self._managers: dict[tuple[int, str, str], ConnectionManager] = {}
+        # The managers that each backend has used inside `keep_connected`.
+        self.kept: dict[PostgresBackend, set[ConnectionManager]] = {}
 
     def get(self, conninfo: str, schema: str) -> ConnectionManager:
         """Return the calling thread's manager. A forked child gets a new one."""
@@ -30,6 +48,20 @@ class _ThreadConnections(threading.local):
         if key not in self._managers:
             self._managers[key] = ConnectionManager(conninfo, schema, has_response_timeout=True)
         return self._managers[key]
+
+    def choose_schema(self, conninfo: str, path: str | None, timeout_seconds: float) -> str:
+        """Ask the server for the schema. A new connection is kept for that schema's manager."""
+        for (pid, other, _), manager in self._managers.items():
+            if (pid, other) == (os.getpid(), conninfo) and manager.is_connected():
+                return choose_schema(manager, path, timeout_seconds)
+        manager = ConnectionManager(conninfo, OLD_SCHEMA, has_response_timeout=True)
+        try:
+            manager.select_schema(choose_schema(manager, path, timeout_seconds))
+        except BaseException:
+            manager.disconnect()
+            raise
+        self._managers[os.getpid(), conninfo, manager.schema] = manager
+        return manager.schema
 
 
 _connections = _ThreadConnections()
@@ -43,32 +75,64 @@ class PostgresBackend:
     def __init__(self, address: str) -> None:
         self.address = redact(address)
         self.local_host = socket.gethostname()
+        self.location: ServerLocation | None = None
+        conninfo = to_libpq(address)
+        is_named = names_schema(conninfo)
         # The connection string includes the password: never print or store it.
-        self._schema, self._conninfo = split_schema(to_libpq(address))
+        self._path, self._conninfo = split_search_path(conninfo)
+        # Once chosen, it stays the same, so that a hold or a worker never moves to other tables.
+        self._schema = parse_schema(self._path or "") if is_named else None
 
     def exists(self) -> bool:
         """Return whether the schema has a lease table or a queue, without creating either."""
         (rows,) = self.read((HAS_TABLES, {})).results
         return bool(rows)
 
-    def session(self, timeout_seconds: float) -> PostgresSession:
+    def session(
+        self, timeout_seconds: float, max_connect_seconds: float = math.inf
+    ) -> PostgresSession:
         """Open a session on the calling thread's connection."""
-        check_schema_name(self._schema)
-        manager = _connections.get(self._conninfo, self._schema)
+        if self._schema is not None:
+            check_schema_name(self._schema)
+        manager = self._get_manager(timeout_seconds)
+        manager.max_connect_seconds = max_connect_seconds
         return PostgresSession(self, manager, timeout_seconds)
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table."""
-        with self.keep_connected() as manager:
-            return read_snapshot(manager, queries, BUSY_TIMEOUT_SECONDS)
+        with self.keep_connected():
+            manager = self._get_manager(BUSY_TIMEOUT_SECONDS)
+            return read_snapshot(self, manager, queries, BUSY_TIMEOUT_SECONDS)
+
+    def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
+        """Like `read`, for queries that can take long or have any number of rows."""
+        with self.keep_connected():
+            manager = self._get_manager(BUSY_TIMEOUT_SECONDS)
+            return scan_snapshot(self, manager, queries, BUSY_TIMEOUT_SECONDS)
 
     @contextmanager
-    def keep_connected(self) -> Iterator[ConnectionManager]:
+    def keep_connected(self) -> Iterator[None]:
         """Keep the calling thread's connection open during the block, once it has been opened."""
-        manager = _connections.get(self._conninfo, self._schema)
-        user = object()
+        kept = _connections.kept
+        if self in kept:
+            yield
+            return
         try:
-            manager.add_user(user)
-            yield manager
+            kept[self] = set()
+            yield
         finally:
-            manager.remove_user(user)
+            for manager in kept.pop(self, ()):
+                manager.remove_user(self)
+
+    def _get_manager(self, timeout_seconds: float) -> ConnectionManager:
+        """Return the calling thread's manager. It stays open until its last user is removed."""
+        if self._schema is None:
+            with translate_errors():
+                self._schema = _connections.choose_schema(
+                    self._conninfo, self._path, timeout_seconds
+                )
+        manager = _connections.get(self._conninfo, self._schema)
+        if self in _connections.kept:
+            _connections.kept[self].add(manager)
+            manager.add_user(self)
+        return manager

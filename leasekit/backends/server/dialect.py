@@ -6,7 +6,7 @@ import re
 from functools import cache
 from typing import Final
 
-from leasekit.backends.base import Dialect
+from leasekit.backends.base import DATABASE_IDENTITY, Dialect
 from leasekit.postgres.base import LOCK_FOR_CREATE
 
 _MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
@@ -20,6 +20,7 @@ DIALECT: Final = Dialect(
     text='text COLLATE "C"',  # job names are compared with the lease table's, which use "C"
     now=_MILLISECONDS.format("statement_timestamp"),
     clock=_MILLISECONDS.format("clock_timestamp"),
+    ascii_length="octet_length",  # which does not read the value
     tables=f'({_TABLES}) AS "all"',
     can_write=" AND ".join(
         f"has_table_privilege(name::text, '{action}')" for action in ("SELECT", "INSERT", "DELETE")
@@ -33,6 +34,7 @@ DIALECT: Final = Dialect(
     in_names=f"IN (SELECT added.name FROM {_NAMES})",
 )
 READ_CLOCK: Final = "SELECT {clock}"
+READ_CLOCK_AND_IDENTITY: Final = f"{READ_CLOCK}, {DATABASE_IDENTITY}"
 
 
 @cache

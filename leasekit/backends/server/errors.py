@@ -10,18 +10,25 @@ import psycopg
 
 from leasekit.errors import ServerBusy, ServerError, Unfit
 from leasekit.postgres.driver import Refused, one_line
+from leasekit.postgres.rejections import POOLER_MISCONFIGURATION
 
 TRANSIENT_SQLSTATES: Final = (  # codes, or classes of codes
     "08",  # connection exception
-    "0A000",  # feature not supported: a standby's response to BEGIN READ WRITE
     "25006",  # read-only transaction
     "25P03",  # idle-in-transaction timeout
     "25P04",  # transaction timeout
     "40",  # transaction rollback, such as a deadlock
-    "53",  # insufficient resources, such as disk space or connections
-    "55",  # object not in prerequisite state, such as a lock timeout
+    "53000",  # insufficient resources; the rest of the class is a configured limit
+    "53100",  # disk full
+    "53200",  # out of memory
+    "53300",  # too many connections
+    "55006",  # object in use
+    "55P03",  # lock timeout
     "57",  # operator intervention, such as a shutdown or a statement timeout
     "58",  # system error, such as an I/O error
+)
+POOL_HINT: Final = (
+    "its default_pool_size must exceed the number of transactions that your code keeps open at once"
 )
 HINTS: Final = {  # each is appended to a message that contains its key
     "permission denied for schema": "ask its owner to GRANT USAGE, CREATE ON SCHEMA",
@@ -29,8 +36,9 @@ HINTS: Final = {  # each is appended to a message that contains its key
     "must be owner of": "run `leases add` or `leases work` once as the owner, to migrate the queue",
     "index row": "the name is too long",
     "unsupported startup parameter": "pgbouncer needs ignore_startup_parameters = options",
-    "query_wait_timeout": "pgbouncer had no free connection: increase its default_pool_size",
-    "no response from": "it may be hung, or pgbouncer has no free connection (default_pool_size)",
+    "query_wait_timeout": f"pgbouncer had no free connection: {POOL_HINT}",
+    "no response from": f"it may be hung, or pgbouncer has no free connection: {POOL_HINT}",
+    "statement pooling": "pgbouncer needs pool_mode = transaction or session",
     "no equivalent in encoding": "use a database created with ENCODING 'UTF8'",
 }
 
@@ -62,6 +70,14 @@ def describe_error(error: psycopg.Error) -> str:
 
 
 def _is_transient(error: psycopg.Error) -> bool:
-    if error.sqlstate:
-        return error.sqlstate.startswith(TRANSIENT_SQLSTATES)
-    return isinstance(error, psycopg.OperationalError) and not isinstance(error, Refused)
+    match error.sqlstate:
+        case None:
+            return isinstance(error, psycopg.OperationalError) and not isinstance(error, Refused)
+        case "08P01":  # protocol violation, which PgBouncer reports for each of its errors
+            return not POOLER_MISCONFIGURATION.search(str(error))
+        case "0A000":  # feature not supported: only a standby's refusal of READ WRITE will pass
+            return error.diag.source_function == "call_bool_check_hook"
+        case "55000":  # object not in prerequisite state: a pooler can relay a refused connection
+            return error.diag.severity_nonlocalized == "FATAL"
+        case sqlstate:
+            return sqlstate.startswith(TRANSIENT_SQLSTATES)

@@ -11,41 +11,44 @@ import json
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import chain
 from typing import Final
 
 import psycopg
 
 from leasekit.backends.base import (
-    QUEUE_TABLE,
     Backend,
     BulkChange,
     Parameters,
     Query,
+    Row,
     RowUpdate,
+    ServerLocation,
     Snapshot,
     Values,
     clock,
 )
-from leasekit.backends.server.dialect import READ_CLOCK, remove_index_hints, render_sql
+from leasekit.backends.server import bulk
+from leasekit.backends.server.dialect import READ_CLOCK_AND_IDENTITY, remove_index_hints, render_sql
 from leasekit.backends.server.errors import describe_error, translate_errors
 from leasekit.backends.server.probe import Probe
 from leasekit.backends.server.server_clock import ServerClockLeases
+from leasekit.backends.spool import RowSpool
 from leasekit.errors import TransactionConflict
-from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager
+from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager, Statement
 from leasekit.postgres.tables import SinkOperations
 from leases import Lease, next_epoch
 
 # Without statistics for a new table, the planner would sort all jobs to find the first.
 BEGIN_WRITE: Final = BEGIN + "SET LOCAL enable_sort = off;"
 BEGIN_SNAPSHOT: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;"
+# The statement timeout includes the time to send the rows, whose size is not known in advance. The
+# response timeout still ends a read during which the server is silent.
+ALLOW_SLOW_LINK: Final[Query] = "SET LOCAL statement_timeout = '60s'", {}
+SCAN_TIMEOUT_SECONDS: Final = 600.0  # to produce each page of rows
+PLAN_FOR_ALL_ROWS: Final[Query] = "SET LOCAL cursor_tuple_fraction = 1", {}
 
-# Two bulk changes of the same names in different orders would deadlock. An advisory lock, unlike a
-# table lock, blocks neither workers nor autovacuum. Its first key is "leas" in ASCII.
-_BULK_CHANGE_KEY: Final = f"1818583411, '{QUEUE_TABLE}'::regclass::oid::integer"
-LOCK_BULK_CHANGES: Final = f"SELECT pg_advisory_xact_lock({_BULK_CHANGE_KEY})"
-SHARE_BULK_CHANGES: Final = f"SELECT pg_advisory_xact_lock_shared({_BULK_CHANGE_KEY})"
-COUNT_CHANGES: Final = "WITH changed AS ({} RETURNING 1) SELECT count(*) FROM changed"
 # If a compare-and-swap misses a row, a division by zero aborts the transaction before the COMMIT
 # in the same round trip.
 REQUIRE_CHANGES: Final = """
@@ -97,7 +100,7 @@ class PostgresSession:
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without locking any row."""
-        return read_snapshot(self._manager, queries, self.busy_timeout_seconds)
+        return read_snapshot(self.backend, self._manager, queries, self.busy_timeout_seconds)
 
     def has_rows(self, template: str, parameters: Parameters) -> bool:
         """Return whether a query has any rows, without locking them."""
@@ -109,7 +112,9 @@ class PostgresSession:
         """Begin a transaction and run `queries`. Commit its updates when the block ends."""
         with translate_errors():
             try:
-                snapshot = _begin(self._manager, BEGIN_WRITE, queries, self.busy_timeout_seconds)
+                snapshot = _begin(
+                    self.backend, self._manager, BEGIN_WRITE, queries, self.busy_timeout_seconds
+                )
                 transaction = PostgresTransaction(self._manager, snapshot)
                 yield transaction
                 transaction.commit()
@@ -136,23 +141,33 @@ class PostgresSession:
             statement,
             {"leases": json.dumps(records, ensure_ascii=False), "ttl_ms": ttl_ms},
         )
-        snapshot = _run_and_commit(self._manager, BEGIN_WRITE, [query], self.busy_timeout_seconds)
+        snapshot = _run_and_commit(
+            self.backend, self._manager, BEGIN_WRITE, [query], self.busy_timeout_seconds
+        )
         return [Lease(name, owner, epoch, deadline) for name, owner, epoch in snapshot.results[0]]
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
-        parameters = {**change.parameters, "names": json.dumps(change.names)}
-        templates = [COUNT_CHANGES.format(statement) for statement in change.statements]
-        if change.check:
-            templates.append(change.check[0])
-        lock: Query = (LOCK_BULK_CHANGES if change.is_exclusive else SHARE_BULK_CHANGES, {})
-        queries = [(template, parameters) for template in templates]
-        with self.transaction(lock, *queries) as transaction:
-            _, *results = transaction.results
+        first, *others = bulk.split_names(change)
+        lock = bulk.lock_query(change, 1 + len(others))
+        counts = [0] * len(change.statements)
+
+        def run_pieces(first_results: list[list[Row]]) -> Iterator[Row]:
+            """Add up the counts, and yield the rows of the check."""
+            statements = (_render(bulk.piece_queries(change, names)) for names in others)
+            for results in chain([first_results], map(self._manager.select, statements)):
+                for index, ((count,),) in enumerate(results[: len(counts)]):
+                    counts[index] += count
+                yield from chain.from_iterable(results[len(counts) :])
+
+        with self.transaction(lock, *bulk.piece_queries(change, first)) as transaction:
+            rows = run_pieces(transaction.results[1:])
             if change.check:
-                change.check[1](results.pop())
+                change.check[1](rows)
+            for _ in rows:  # run any pieces that the check did not ask for
+                pass
             transaction.queries_changed_rows = True
-            return [count for ((count,),) in results]
+            return counts
 
 
 class PostgresTransaction:
@@ -165,9 +180,14 @@ class PostgresTransaction:
         self._manager = manager
         self._pending: list[str] = []
 
+    def select(self, query: Query, reply_bytes: int) -> list[Row]:
+        """Run a query now."""
+        (rows,) = self._manager.select(_render([query]), reply_bytes)
+        return rows
+
     def change_schema(self, statements: Iterable[str]) -> None:
         """Run DDL at the commit. Waits for locks keep their timeout."""
-        self._manager.lift_statement_timeout()
+        self._manager.extend_statement_timeout()
         self._pending += map(render_sql, statements)
 
     def execute(self, statement: str, parameters: Parameters) -> None:
@@ -201,29 +221,66 @@ class PostgresTransaction:
 
 
 def read_snapshot(
-    manager: ConnectionManager, queries: Sequence[Query], timeout_seconds: float
+    backend: Backend, manager: ConnectionManager, queries: Sequence[Query], timeout_seconds: float
 ) -> Snapshot:
     """Run queries in one read-only transaction, which takes one round trip."""
-    return _run_and_commit(manager, BEGIN_SNAPSHOT, queries, timeout_seconds)
+    queries = [ALLOW_SLOW_LINK, *queries]
+    return _run_and_commit(backend, manager, BEGIN_SNAPSHOT, queries, timeout_seconds)
+
+
+def scan_snapshot(
+    backend: Backend, manager: ConnectionManager, queries: Sequence[Query], timeout_seconds: float
+) -> tuple[int, list[RowSpool]]:
+    """Run queries in one read-only transaction, and fetch their rows a page at a time."""
+
+    def fetch(cursor: str, count: int) -> list[Row]:
+        return manager.select([(f"FETCH {count} FROM {cursor}", {})])[0]
+
+    with translate_errors():
+        try:
+            now, _ = _begin(backend, manager, BEGIN_SNAPSHOT, [PLAN_FOR_ALL_ROWS], timeout_seconds)
+            manager.extend_statement_timeout(SCAN_TIMEOUT_SECONDS)
+            results = []
+            for number, (template, parameters) in enumerate(queries):
+                cursor = f"leases_{number}"
+                # Otherwise, the time would differ from one round trip to the next.
+                declare = f"DECLARE {cursor} CURSOR FOR {template.replace('{now}', '{began}')}"
+                manager.select(_render([(declare, {**parameters, "began": now})]))
+                results.append(RowSpool(partial(fetch, cursor)))
+            return now, results
+        finally:
+            manager.rollback()
 
 
 def _run_and_commit(
-    manager: ConnectionManager, begin_sql: str, queries: Sequence[Query], timeout_seconds: float
+    backend: Backend,
+    manager: ConnectionManager,
+    begin_sql: str,
+    queries: Sequence[Query],
+    timeout_seconds: float,
 ) -> Snapshot:
     """Run a transaction in one round trip. It is sent again if the connection was lost."""
     with translate_errors():
         try:
-            return _begin(manager, begin_sql, [*queries, (COMMIT, {})], timeout_seconds)
+            return _begin(backend, manager, begin_sql, [*queries, (COMMIT, {})], timeout_seconds)
         finally:
             manager.rollback()
 
 
 def _begin(
-    manager: ConnectionManager, begin_sql: str, queries: Sequence[Query], timeout_seconds: float
+    backend: Backend,
+    manager: ConnectionManager,
+    begin_sql: str,
+    queries: Sequence[Query],
+    timeout_seconds: float,
 ) -> Snapshot:
     """Begin a transaction, read the server's clock and run `queries`, in one round trip."""
-    templates: list[Query] = [(READ_CLOCK, {}), *queries]
-    statements = [(render_sql(template), parameters) for template, parameters in templates]
-    clock_rows, *results = manager.begin(begin_sql, timeout_seconds, statements)
-    ((now,),) = clock_rows
+    statements = _render([(READ_CLOCK_AND_IDENTITY, {}), *queries])
+    ((now, database),), *results = manager.begin(begin_sql, timeout_seconds, statements)
+    # Each transaction updates it, because a pooler hides restarts and failovers.
+    backend.location = ServerLocation(database, manager.quoted_schema)
     return Snapshot(now, results)
+
+
+def _render(queries: Iterable[Query]) -> list[Statement]:
+    return [(render_sql(template), parameters) for template, parameters in queries]

@@ -75,6 +75,10 @@ class Adapter(ABC):
     def has_transaction(self) -> bool:
         """Return whether the caller has begun a transaction, which is then the caller's to end."""
 
+    def would_join_transaction(self) -> bool:
+        """Return whether `run_in_transaction` would leave the commit to an outer transaction."""
+        return False
+
     @abstractmethod
     async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
         """Begin a transaction, run `operation` and commit. Roll back after an exception."""

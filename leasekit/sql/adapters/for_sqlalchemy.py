@@ -78,6 +78,11 @@ class SQLAlchemyAdapter(Adapter):
         """Return whether SQLAlchemy has begun a transaction."""
         return self._target.in_transaction()
 
+    def would_join_transaction(self) -> bool:
+        """Return whether a session is bound to a connection that has begun a transaction."""
+        bind = self._target.get_bind() if isinstance(self._target, Session) else None
+        return isinstance(bind, Connection) and bind.in_transaction()
+
     async def run_in_transaction(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
         """Run `operation` and commit."""
         await self._call(self._target.begin)

@@ -1,0 +1,110 @@
+"""Confirm a lease inside the application's transaction, if its database has the lease tables.
+
+A second connection may never be available, because open transactions can fill a pool that both
+share. This confirmation only ever admits a holder. In any other case, such as an expired lease or a
+missing privilege, the caller asks the lease database as usual.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from leasekit.backends.base import DATABASE_IDENTITY, Parameters
+from leasekit.jobs.operations import OperationScope
+from leasekit.jobs.schema import GET_VERSION, VERSION
+from leasekit.jobs.sql import GET_OPERATION_SCOPE, IS_LATEST_ATTEMPT
+from leasekit.lease.write_gate import WriteGate
+from leasekit.sql.adapters.base import Adapter
+from leasekit.sql.state import state_of
+
+HELD: Final = "held"
+
+# A DO block has neither parameters nor a result, so settings of the transaction carry both. The
+# schema is in hexadecimal, because another database may be unable to represent its name.
+SET_ARGUMENTS: Final = f"""
+SELECT {DATABASE_IDENTITY}, set_config('leases.schema', {{schema}}, true),
+    set_config('leases.name', {{name}}, true), set_config('leases.owner', {{owner}}, true),
+    set_config('leases.epoch', {{epoch}}, true), set_config('leases.attempt', {{attempt}}, true)
+"""
+_IS_HELD: Final = """EXISTS (
+    SELECT FROM lease WHERE resource = held_name AND owner = current_setting('leases.owner')
+    AND epoch = current_setting('leases.epoch')::bigint AND result IS NULL
+    AND deadline > extract(epoch FROM clock_timestamp()) * 1000
+)"""
+_IS_LATEST_ATTEMPT: Final = IS_LATEST_ATTEMPT.format(name="held_name", epoch="attempt_epoch")
+_GET_SCOPE: Final = GET_OPERATION_SCOPE.format(name="held_name")
+# The inner block always rolls back. That restores the settings and releases its locks within this
+# one statement, so a worker that is paused later blocks neither a renewal nor a takeover.
+#
+# Above READ COMMITTED, the transaction's snapshot can precede a takeover. Locking the row fails if
+# it has changed since.
+CONFIRM: Final = f"""
+DO $$ DECLARE
+    held_name text := current_setting('leases.name');
+    attempt_epoch bigint := nullif(current_setting('leases.attempt'), '');
+    answer text := '';
+BEGIN
+    BEGIN
+        PERFORM set_config('row_security', 'off', true), set_config(
+            'search_path',
+            convert_from(decode(current_setting('leases.schema'), 'hex'), 'UTF8') || ', pg_temp',
+            true
+        );
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+            PERFORM FROM lease WHERE resource = held_name FOR SHARE NOWAIT;
+        END IF;
+        IF attempt_epoch IS NOT NULL THEN
+            IF NOT EXISTS ({_IS_LATEST_ATTEMPT}) THEN RAISE no_data_found; END IF;
+        END IF;
+        IF {_IS_HELD} THEN
+            answer := '{HELD}';
+            answer := concat_ws(' ', answer, (
+                SELECT id || ' ' || generation FROM ({_GET_SCOPE}) AS scope (id, generation)
+                WHERE {_IS_HELD} AND ({GET_VERSION}) = {VERSION}
+            ));
+        END IF;
+        RAISE no_data_found;
+    EXCEPTION WHEN no_data_found OR serialization_failure OR lock_not_available
+        OR insufficient_privilege OR undefined_table THEN NULL;
+    END;
+    PERFORM set_config('leases.answer', answer, true);
+END $$
+"""
+# Empty, or HELD. If the queue's tables exist, the installation ID and the generation follow.
+GET_ANSWER: Final = "SELECT current_setting('leases.answer')"
+
+
+async def confirm_in_transaction(adapter: Adapter, gate: WriteGate) -> bool:
+    """Return True if the application's own database shows that the lease is held now.
+
+    If possible, also store the scope that `record_once` needs.
+    """
+    location = gate.session.backend.location
+    if location is None or adapter.engine != "postgresql":
+        return False
+    client = gate.client
+    lease = client.lease
+    # While its lease was expired, a job can have been given up and then forgotten.
+    was_reclaimed = gate.kind == "job" and lease.epoch != client.initial_epoch
+    arguments: Parameters = {
+        "schema": location.quoted_schema.encode().hex(),
+        "name": lease.resource,
+        "owner": lease.owner,
+        "epoch": str(lease.epoch),
+        "attempt": str(client.initial_epoch) if was_reclaimed else "",
+    }
+    ((database, *_),) = await adapter.execute(SET_ARGUMENTS, arguments)
+    # psycopg returns bytes if the client's encoding is SQL_ASCII.
+    if os.fsdecode(database) != location.database:
+        return False
+    await adapter.execute(CONFIRM, {})
+    ((answer,),) = await adapter.execute(GET_ANSWER, {})
+    verdict, *scope = os.fsdecode(answer).split(" ")
+    if verdict != HELD or not client.needs_renewal():
+        return False
+    if scope:
+        installation, generation = scope
+        state = state_of(gate)
+        state.scope = state.scope or OperationScope(installation, lease.resource, generation)
+    return True
