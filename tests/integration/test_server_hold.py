@@ -48,7 +48,11 @@ CONNECTION_ERRORS = (
     ("FATAL:  sorry, too many clients already", True),
     ("FATAL:  das Datenbanksystem startet", True),
     ('FATAL:  too many connections for role "app"', True),
-    ('FATAL:  ... with privileges of the "pg_use_reserved_connections" role', True),
+    (
+        "FATAL:  remaining connection slots are reserved for roles with privileges of the "
+        '"pg_use_reserved_connections" role',
+        True,
+    ),
     ("FATAL:  no more connections allowed (max_client_conn)", True),
     ("Connection refused\n\tIs the server running on that host?", True),
     ("server is in hot standby mode", True),
