@@ -214,7 +214,8 @@ class Handler:
             if not held.lost.is_set():
                 raise
         while held.lost.is_set() and self._stubborn.exists():
-            await asyncio.sleep(STALL_POLL_SECONDS)
+            with suppress(asyncio.CancelledError):  # which can arrive after `held.lost` is set
+                await asyncio.sleep(STALL_POLL_SECONDS)
         return self._finish(held, result)
 
     def _start(self, held):
