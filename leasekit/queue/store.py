@@ -106,6 +106,7 @@ class QueueStep(NamedTuple):
     claims: Sequence[Claim] = ()
     given_up: Sequence[JobRecord] = ()  # had no attempts left; some may be in the state unknown
     has_more: bool = False  # whether the next call may find jobs that this one did not reach
+    is_recovered: bool = False  # whether the claims are those of an earlier call that failed
 
 
 class JobStore:
@@ -143,7 +144,8 @@ class JobStore:
         error.
         """
         if recovered := self._recover_pending():
-            return recovered._replace(completions=self.complete(successes), has_more=True)
+            completions = self.complete(successes)
+            return recovered._replace(completions=completions, has_more=True, is_recovered=True)
 
         parameters: Parameters = {
             "queue": request.queue,

@@ -239,6 +239,8 @@ class Worker:
         for attempt in attempts:
             if self._is_interrupted:
                 raise _Stopped
+            if step.is_recovered:  # its lease was not renewed in the meantime
+                attempt.note_outage()
             if outcome := attempt.start():
                 self._running.remove(attempt)
                 self._handle_outcome(attempt.events, outcome)

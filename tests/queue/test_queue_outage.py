@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import add, history, retry
+from leasekit import OutcomeUnknown, add, history, retry
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
@@ -224,6 +224,24 @@ class RivalAfterOutageTest(QueueTestCase):
         events = self.run_through_outage(stop_as_rival)
         self.assertEqual(events[:4], ["started", "taken_over", "requeued", "rejected"])
         self.assertEqual(self.jobs(), [("a", "done", 1)])
+
+    def test_attempt_that_started_late_after_a_lost_reply_is_uncounted(self):
+        def lose_first_reply(store, *arguments):
+            step = complete_and_claim(store, *arguments)
+            if replies_to_lose:
+                raise replies_to_lose.pop()
+            return step
+
+        def handler(held):
+            if held.epoch == 1:
+                self.expire_leases()
+                self.claim_as_rival(3)
+
+        complete_and_claim, replies_to_lose = JobStore.complete_and_claim, [OutcomeUnknown("lost")]
+        add("a")
+        with mock.patch.object(JobStore, "complete_and_claim", lose_first_reply):
+            self.assertEqual(self.work(handler), [])
+        self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
 
     def test_success_that_was_taken_over_while_it_waited_to_be_recorded_is_uncounted(self):
         outages = [LOCKED]
