@@ -132,6 +132,8 @@ class Audit:
         # A hold sees its rejection. A job needs a rival, or a lost reply to its own reclaim.
         if kind == "rejected" and name in self._jobs:
             rivals = self._of_name(name, *STARTING_KINDS, "cancelled")
+            # A rival's claim makes the job unknown instead of starting it, if no attempt is left.
+            rivals += [each for each in self._of_name(name, "unknown") if each["worker"] != worker]
             has_rival = any(start["number"] < each["number"] < ending["number"] for each in rivals)
             is_explained = has_rival or self._use_excuse(worker, "reply lost")
             self._require(is_explained, key, "it was rejected, but nothing superseded it")
