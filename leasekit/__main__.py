@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Final
 
-from leasekit.backends.passwords import redact
 from leasekit.backends.suspension import defer_suspension
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, exit_by_signal
 from leasekit.cli.messages import describe_error, print_message
@@ -114,7 +113,7 @@ def _dispatch(argv: Sequence[str]) -> int:
     if subcommand not in SUBCOMMANDS:
         choices = ", ".join(SUBCOMMANDS)
         raise CommandError(
-            ExitStatus.USAGE, f"unknown subcommand {redact(subcommand)!r} (choose from {choices})"
+            ExitStatus.USAGE, f"unknown subcommand {subcommand!r} (choose from {choices})"
         )
     module = import_module(f"leasekit.cli.{subcommand}")
     function: Callable[[Sequence[str]], int] = getattr(module, subcommand)

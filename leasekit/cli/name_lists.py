@@ -86,8 +86,9 @@ def _split(chunks: Iterable[str], separator: str) -> Iterator[str]:
     for chunk in chunks:
         *records, incomplete = (incomplete + chunk).split(separator)
         length += len(chunk)
-        empty_count += records.count("")
-        name_count += len(records) - records.count("")
+        empty_in_chunk = records.count("")
+        empty_count += empty_in_chunk
+        name_count += len(records) - empty_in_chunk
         if max(name_count + bool(incomplete), empty_count) > MAX_NAMES or length > MAX_LIST_LENGTH:
             raise _ListTooLong(
                 f"a list can have at most {MAX_NAMES:,} names and {MAX_LIST_LENGTH:,} characters; "

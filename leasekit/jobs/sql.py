@@ -17,7 +17,7 @@ from leasekit.events.model import (
     REOPENED_DETAIL,
     STOPPED_DETAIL,
 )
-from leasekit.events.sql import EVENT_TABLE, INSERT_EVENT, has_name
+from leasekit.events.sql import INSERT_EVENT, has_name
 from leasekit.jobs.schema import EFFECT_TABLE, VERSION
 from leasekit.jobs.transitions import WORKER_DIED_REASON
 
@@ -355,8 +355,7 @@ STATUS_OF_UNKNOWN_HOLDS: Final = f"""
 STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
 IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
 
-MAX_REQUEUES: Final = 2  # in a row; a single outage can cause two
-HAS_HISTORY: Final = f"SELECT 1 FROM {{tables}} WHERE name = '{EVENT_TABLE}'"
+MAX_REQUEUES: Final = 2  # in a row, before `leases status --check` fails
 _EVENTS_OF_JOB: Final = f"FROM leases_event AS event WHERE {has_name('job.name', 'event')}"
 # An attempt that another worker took over during an outage ends as "rejected". Each attempt has an
 # epoch, so only a job with more epochs than counted attempts needs a look at its history.

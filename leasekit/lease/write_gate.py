@@ -62,6 +62,10 @@ class WriteGate:
         if self.has_ended:
             raise self.client.describe_end()
 
+    def may_have_been_forgotten(self) -> bool:
+        """Return whether this job could have been given up while its lease was expired."""
+        return self.kind == "job" and self.client.lease.epoch != self.client.initial_epoch
+
     def check_can_have_steps(self, function: str) -> None:
         """Raise ValueError for a recurring hold, whose runs would all share their operation IDs."""
         if self.kind == "recurring":

@@ -44,6 +44,7 @@ from leases import LeaseLost
 # The job's name cannot be the path of a file, on any worker.
 INVALID_PATH_ERRNOS: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
 REQUEUE_DELAY_MS: Final = 1000  # for a job that cannot start yet
+OUTAGE_DETAIL: Final = "stopped by a database outage"
 SUCCEEDED: Final = AttemptOutcome(OutcomeKind.SUCCEEDED)
 
 
@@ -325,7 +326,7 @@ class Attempt:
         if is_transient(error):
             self.note_outage()
         if isinstance(error, (Taken, LeaseLost)) or is_transient(error):
-            cause = "stopped by a database outage" if is_transient(error) else OUTPUT_TAKEN_DETAIL
+            cause = OUTAGE_DETAIL if is_transient(error) else OUTPUT_TAKEN_DETAIL
             job = self._end(requeue_later, "requeued", f"{cause}: {error}")
             return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED))
         if isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
@@ -346,9 +347,7 @@ class Attempt:
         cause = self._cancellation.reason or failure.error
         if self.was_stopped_by_outage() or (cause is not None and cause is self._gate.outage):
             self.note_outage()
-            job = self._end(
-                transitions.requeue, "requeued", f"stopped by a database outage: {cause}"
-            )
+            job = self._end(transitions.requeue, "requeued", f"{OUTAGE_DETAIL}: {cause}")
             message = f"{name} was stopped by a database outage and will be retried: {cause}"
             return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
         if self.is_pending:

@@ -85,14 +85,12 @@ async def confirm_in_transaction(adapter: Adapter, gate: WriteGate) -> bool:
         return False
     client = gate.client
     lease = client.lease
-    # While its lease was expired, a job can have been given up and then forgotten.
-    was_reclaimed = gate.kind == "job" and lease.epoch != client.initial_epoch
     arguments: Parameters = {
         "schema": location.quoted_schema.encode().hex(),
         "name": lease.resource,
         "owner": lease.owner,
         "epoch": str(lease.epoch),
-        "attempt": str(client.initial_epoch) if was_reclaimed else "",
+        "attempt": str(client.initial_epoch) if gate.may_have_been_forgotten() else "",
     }
     ((database, *_),) = await adapter.execute(SET_ARGUMENTS, arguments)
     # psycopg returns bytes if the client's encoding is SQL_ASCII.

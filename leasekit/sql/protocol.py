@@ -181,8 +181,7 @@ def _confirm(gate: WriteGate, session: Session) -> None:
     client = gate.client
     try:
         client.confirm_while_running(session)
-        # While its lease was expired, a job can have been given up and then forgotten.
-        if gate.kind == "job" and client.lease.epoch != client.initial_epoch:
+        if gate.may_have_been_forgotten():
             attempt: Parameters = {"name": client.lease.resource, "epoch": client.initial_epoch}
             if not session.read((IS_LATEST_ATTEMPT, attempt)).results[0]:
                 raise client.describe_end()
