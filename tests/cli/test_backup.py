@@ -42,6 +42,14 @@ class BackupTest(CommandTest):
             self.assertEqual(self.run_in_process("backup", str(self.copy))[0], 0)
             self.assertEqual(self.copy.stat().st_mode & 0o777, after)
 
+    @unittest.skipUnless(os.name == "posix" and os.geteuid() == 0, "requires root")
+    def test_backup_of_another_group_gives_that_group_no_access(self) -> None:
+        self.db.chmod(0o640)
+        self.copy.touch(0o640)
+        os.chown(self.copy, -1, self.db.stat().st_gid + 1)
+        self.assertEqual(self.run_in_process("backup", str(self.copy))[0], 0)
+        self.assertEqual(self.copy.stat().st_mode & 0o777, 0o600)
+
     def test_only_a_previous_backup_is_overwritten(self) -> None:
         os.link(self.db, self.folder / "hard.db")
         (self.folder / "soft.db").symlink_to("jobs.db")

@@ -95,6 +95,22 @@ class CheckTest(HealthTestCase):
             self.run_until_stopped()
         self.assertEqual(self.check(), 0)
 
+    def test_waiting_for_another_workers_output_file_passes_the_check(self):
+        def sleep_until_requeued_often(seconds):
+            if self.kinds("job").count("requeued") > 3:
+                raise KeyboardInterrupt
+            sleep(1)
+
+        sleep = self.clock.sleep
+        add("job")
+        with (
+            self.assertRaises(KeyboardInterrupt),
+            hold("writer", output=self.folder / "job", ttl=600),
+            mock.patch.object(self.clock, "sleep", sleep_until_requeued_often),
+        ):
+            self.work(succeed, output=self.folder / "{name}")
+        self.assertEqual(self.check(), 0)
+
     def assert_due_for(self, seconds):
         self.assertAlmostEqual(self.job().due_seconds, seconds, delta=300)
         self.assertEqual((self.check(), self.check("--max-age", str(seconds + 600))), (0, 0))

@@ -13,7 +13,7 @@ from psycopg import IsolationLevel
 from leasekit import Cancelled, LeaseLost, add, cancel, forget, history, hold, status, work
 from leasekit.backends.retry import is_transient
 from leasekit.blocks.held import gate_of
-from leasekit.errors import ServerError
+from leasekit.errors import SchemaTooNew, ServerError
 from leasekit.lease.shared_session import SharedSession
 from leasekit.sql import fence, record_once
 from tests.integration import test_sql_drivers, test_sql_postgres
@@ -66,6 +66,18 @@ class ReadCommittedTest(OneConnectionMixin, PostgresMixin, test_sql_postgres.Sch
             self.execute("UPDATE lease SET deadline = deadline + 1")
             self.app.call("fence", held)
             self.app.connection.commit()
+
+    def test_lease_of_another_owner_or_with_a_result_is_not_held(self):
+        for name, change in ("restored", "owner = 'other'"), ("completed", "result = 'done'"):
+            with self.losing_hold(name) as held:
+                self.execute(f"UPDATE lease SET {change} WHERE resource = '{name}'")
+                self.assertRaises(LeaseLost, self.app.write, held, "stale")
+
+    def test_record_once_refuses_the_queue_of_a_later_release(self):
+        add("job")
+        with self.failing_hold() as held:
+            self.execute("UPDATE leases_schema SET version = version + 1")
+            self.assertRaises(SchemaTooNew, self.app.write_once, held, "step")
 
     def test_expired_lease_is_claimed_again(self):
         with self.hold() as held:
