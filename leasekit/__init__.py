@@ -11,9 +11,10 @@ Durations are numbers of seconds or `datetime.timedelta` objects. The database s
 milliseconds of Unix time, so code that uses `leases` directly on the same database must use those
 as its ticks.
 
-Every function takes `db`: the path of a SQLite file, a `sqlite:///` URL or a `postgresql://` URL.
-It defaults to the `LEASES_DB` environment variable, in which a path must be absolute or start with
-`~`. Only `edit` works without a database.
+Every function takes `db`: the path of a SQLite file, a `sqlite:///` URL, a `postgresql://` URL, or
+a handle from `connect`, which keeps its connections open between calls. It defaults to the
+`LEASES_DB` environment variable, in which a path must be absolute or start with `~`. Only `edit`
+works without a database.
 
 In addition to the exceptions that it lists, every function can raise:
 
@@ -31,6 +32,7 @@ pickled.
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
+from leasekit.backends.handle import Database
 from leasekit.blocks.held import Held
 from leasekit.blocks.hold import hold
 from leasekit.errors import (
@@ -58,12 +60,13 @@ from leasekit.errors import (
 from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:
+    from leasekit.backends.pool import connect
     from leasekit.events.reader import history
     from leasekit.events.retention import retention
     from leasekit.files.edit import edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
-    from leasekit.queue.api import add, cancel, forget, resolve, retry
+    from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry
     from leasekit.queue.results import result
     from leasekit.queue.status import status
     from leasekit.queue.work import work
@@ -72,6 +75,7 @@ __all__ = [
     "Cancelled",
     "Changed",
     "Closed",
+    "Database",
     "Done",
     "EffectResultUnavailable",
     "EffectUnknown",
@@ -95,7 +99,9 @@ __all__ = [
     "TransactionConflict",
     "Unfit",
     "add",
+    "add_many",
     "cancel",
+    "connect",
     "edit",
     "forget",
     "history",
@@ -110,8 +116,9 @@ __all__ = [
 
 # These are imported on first use, so that `leases run` starts faster.
 _LAZY_EXPORTS: Final = {
+    "connect": "backends.pool",
     "edit": "files.edit",
-    **dict.fromkeys(("add", "cancel", "forget", "resolve", "retry"), "queue.api"),
+    **dict.fromkeys(("add", "add_many", "cancel", "forget", "resolve", "retry"), "queue.api"),
     "history": "events.reader",
     "retention": "events.retention",
     "result": "queue.results",

@@ -1,4 +1,4 @@
-"""Versions of `hold`, `edit`, `add`, `work` and `result` for asyncio.
+"""Versions of `hold`, `edit`, `add`, `add_many`, `work` and `result` for asyncio.
 
     from leasekit.coroutines import hold, work
 
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from datetime import timedelta
@@ -31,6 +31,7 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
 
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import RetryPolicy
 from leasekit.blocks.held import Held
 from leasekit.blocks.hold import hold as blocking_hold
@@ -45,7 +46,7 @@ from leasekit.queue.settings import check_concurrency, check_settings
 from leasekit.queue.sigterm import handle_sigterm
 from leasekit.queue.worker import LogReporter, Worker
 
-__all__ = ["Done", "Held", "Taken", "add", "edit", "hold", "result", "work"]
+__all__ = ["Done", "Held", "Taken", "add", "add_many", "edit", "hold", "result", "work"]
 
 _Result = TypeVar("_Result")
 _Held = TypeVar("_Held", bound=Held, covariant=True)
@@ -192,7 +193,7 @@ async def add(
     queue: str = DEFAULT_QUEUE,
     delay: float | timedelta = 0.0,
     priority: int = 0,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> int:
     """Add jobs to a queue in one transaction, as `leasekit.add` does, with the same exceptions.
 
@@ -204,7 +205,7 @@ async def add(
         queue: Name of the queue.
         delay: Seconds until the jobs become due.
         priority: Of the jobs that are due, those with the highest priority run first.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         The number of jobs that were added.
@@ -214,9 +215,34 @@ async def add(
     )
 
 
-async def result(
-    name: str, *, wait: float | timedelta = 0.0, db: str | os.PathLike[str] | None = None
-) -> Any:
+async def add_many(
+    jobs: Mapping[str, object],
+    *,
+    queue: str = DEFAULT_QUEUE,
+    delay: float | timedelta = 0.0,
+    priority: int = 0,
+    db: DatabaseArgument = None,
+) -> int:
+    """Add jobs with a payload each, as `leasekit.add_many` does, with the same exceptions.
+
+    If the call is cancelled, the jobs may still be added. Repeating it is safe.
+
+    Args:
+        jobs: Maps the name of each job to its payload.
+        queue: Name of the queue.
+        delay: Seconds until the jobs become due.
+        priority: Of the jobs that are due, those with the highest priority run first.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The number of jobs that were added.
+    """
+    return await asyncio.to_thread(
+        api.add_many, jobs, queue=queue, delay=delay, priority=priority, db=db
+    )
+
+
+async def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgument = None) -> Any:
     """Return the result of a job, as `leasekit.result` does, with the same exceptions.
 
     Waiting can be cancelled. The calls that wait on one database take turns on one thread, so they
@@ -225,7 +251,7 @@ async def result(
     Args:
         name: Name of the job, in any queue.
         wait: Seconds to wait for an unfinished job or an unavailable database.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         The job's result, decoded from JSON.
@@ -255,7 +281,7 @@ async def work(
     attempts: int = 5,
     ttl: float | timedelta = 30.0,
     limit: float | timedelta | None = None,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
     together: int = DEFAULT_CONCURRENCY,
 ) -> list[str]:
     """Await `function` for each job in a queue, running up to `concurrency` jobs at once.
@@ -281,7 +307,7 @@ async def work(
         ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
         limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
             `held.lost` is set, the handler's task is cancelled, and the attempt fails.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
         together: An alias of `concurrency`.
 
     Returns:

@@ -12,7 +12,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from leasekit.backends.spool import RowSpool
 from leases import Lease, Leases, Sink
@@ -32,6 +32,7 @@ Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
 Query = tuple[str, Parameters]  # a SQL template (see `Dialect`) and its parameters
 Row = tuple[Any, ...]
+_Result = TypeVar("_Result")
 
 
 class Dialect(dict[str, str]):
@@ -46,10 +47,11 @@ class Dialect(dict[str, str]):
         {for_update}                  locks the selected rows until the transaction ends
         {skip_locked}                 the same, but skips rows that are already locked
         {lock_schema}                 a query that excludes other schema changes
+        {schema}                      nothing, because a session selects its schema itself
 
-    Statements for `Session.execute_for_names` can also use `SELECT {each_name} {from_names}` and
-    `WHERE column {in_names}`. Any other placeholder is a parameter of that name. PostgreSQL's
-    backend removes SQLite's `INDEXED BY` clause.
+    Statements for `Session.execute_for_names` can also use `WHERE column {in_names}` and
+    `SELECT {each_name}, {each_value} {from_names}`. Any other placeholder is a parameter of that
+    name. PostgreSQL's backend removes SQLite's `INDEXED BY` clause.
     """
 
     def __init__(self, *, parameter_format: str, **fragments: str) -> None:
@@ -84,6 +86,7 @@ class BulkChange(NamedTuple):
     # roll back. They may be omitted if the first statement skipped no name.
     check: tuple[str, Callable[[Iterable[Row]], None]] | None = None
     is_insert: bool = False  # if so, it can run at the same time as other inserts
+    values: Sequence[str | None] = ()  # one for each name; without them, `{each_value}` is NULL
 
 
 class RowUpdate(NamedTuple):
@@ -173,13 +176,14 @@ class Session(Protocol):
 
 
 class Backend(Protocol):
-    """The location of a database. It has no open connection, and any thread can use it."""
+    """The location of a database. Any thread can use it."""
 
     address: str  # an absolute path, or a URL with its passwords redacted
     is_server: bool
     # Qualifies the lease names of this machine's files. Empty unless machines share the database.
     local_host: str
     location: ServerLocation | None  # as of the latest transaction of any thread; None on SQLite
+    is_pooled: bool  # whether it keeps connections open between calls
 
     def exists(self) -> bool:
         """Return whether the database has been set up, without creating anything."""
@@ -189,6 +193,9 @@ class Backend(Protocol):
 
         `max_connect_seconds` lowers the default connection timeout of a server for this thread.
         """
+
+    def call(self, operation: Callable[[Session], _Result]) -> _Result:
+        """Call `operation` once, with a session that it must neither close nor keep."""
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""

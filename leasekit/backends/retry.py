@@ -24,9 +24,10 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable
+from contextlib import closing
 from typing import Final, TypeVar, cast
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Session
 from leasekit.errors import ServerBusy
 from leases import Leases, LeasesError, OutcomeUnknown, Sink
 
@@ -113,6 +114,12 @@ def retry_briefly(operation: Callable[[], _Result], seconds: float | None = None
     """
     busy_timeout = BUSY_TIMEOUT_SECONDS if seconds is None else seconds
     return RetryPolicy(0, busy_timeout_seconds=busy_timeout).call(operation)
+
+
+def call_in_new_session(backend: Backend, operation: Callable[[Session], _Result]) -> _Result:
+    """Implement `Backend.call` for a backend that keeps no connection."""
+    with closing(retry_briefly(lambda: backend.session(BUSY_TIMEOUT_SECONDS))) as session:
+        return operation(session)
 
 
 def retrying_tables(session: Session) -> tuple[Leases, Sink]:

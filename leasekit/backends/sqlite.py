@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache
+from itertools import zip_longest
 from typing import Final, TypeVar
 
 from leasekit.backends.base import (
@@ -26,6 +27,7 @@ from leasekit.backends.base import (
     Values,
     clock,
 )
+from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.spool import RowSpool
 from leasekit.errors import TransactionConflict
 from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseTable, is_mounted
@@ -51,8 +53,10 @@ DIALECT: Final = Dialect(
     for_update="",
     skip_locked="",
     lock_schema="SELECT 1",
+    schema="",
     # Each statement runs once per name.
     each_name=":name",
+    each_value=":value",
     from_names="",
     in_names="= :name",
 )
@@ -68,8 +72,10 @@ class SQLiteBackend:
     """Implements `Backend` for a database file."""
 
     is_server = False
+    is_pooled = False
     local_host = ""
     location: ServerLocation | None = None
+    call = call_in_new_session
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -166,6 +172,8 @@ class SQLiteSession:
             raise
         self._thread_id = threading.get_ident()
         self._file_id = _file_id(backend.address)
+        self._wal_path = f"{os.path.realpath(backend.address)}-wal"
+        self._wal_id = _file_id(self._wal_path)
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot; if possible on this connection, which keeps its locks."""
@@ -191,7 +199,8 @@ class SQLiteSession:
             shared = {**change.parameters, "now": clock()}
 
             def for_each_name() -> Iterator[Parameters]:
-                return ({**shared, "name": name} for name in change.names)
+                pairs = zip_longest(change.names, change.values)
+                return ({**shared, "name": name, "value": value} for name, value in pairs)
 
             counts = [
                 self.leases.execute_in_block(render_sql(statement), for_each_name())
@@ -229,6 +238,11 @@ class SQLiteSession:
         """Return whether the calling thread owns this session, and the file was not replaced."""
         is_same_file = _file_id(self.backend.address) == self._file_id
         return is_same_file and threading.get_ident() == self._thread_id
+
+    def has_left_wal_behind(self) -> bool:
+        """Return whether the file was removed or replaced, but its WAL is still in place."""
+        is_same_wal = self._wal_id is not None and _file_id(self._wal_path) == self._wal_id
+        return is_same_wal and _file_id(self.backend.address) != self._file_id
 
     def close(self) -> None:
         """Close the connection."""

@@ -8,6 +8,7 @@ import re
 from typing import Final
 
 from leasekit.backends.base import Backend
+from leasekit.backends.handle import Database, DatabaseArgument
 from leasekit.backends.passwords import redact
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend
@@ -22,12 +23,14 @@ IGNORED_SQLITE_OPTIONS: Final = frozenset(
 )
 
 
-def locate(db: str | os.PathLike[str] | None = None) -> Backend:
+def locate(db: DatabaseArgument = None) -> Backend:
     """Return the backend for `db`, or for $LEASES_DB if `db` is None.
 
     Raise ValueError if neither is set. There is no default, because workers that resolved it to
     different databases would not exclude each other.
     """
+    if isinstance(db, Database):
+        return db._backend
     source = DB_VARIABLE if db is None else "db"
     if db is None:
         db = os.environ.get(DB_VARIABLE, "")
@@ -102,12 +105,17 @@ def _sqlite_path(source: str, url: str) -> str:
     return path or ":memory:"
 
 
-def locate_existing(db: str | os.PathLike[str] | None = None) -> Backend:
-    """Like `locate`, but raise FileNotFoundError if the database does not exist.
+def locate_pooled(db: DatabaseArgument = None) -> Backend:
+    """Like `locate`, but use the open connections of a `Database`. This suits short calls."""
+    return db._pool if isinstance(db, Database) else locate(db)
+
+
+def locate_existing(db: DatabaseArgument = None) -> Backend:
+    """Like `locate_pooled`, but raise FileNotFoundError if the database does not exist.
 
     Otherwise a mistyped path would look like an empty database.
     """
-    backend = locate(db)
+    backend = locate_pooled(db)
     retry_briefly(lambda: require_existing(backend))
     return backend
 

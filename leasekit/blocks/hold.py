@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
@@ -45,7 +46,7 @@ def hold(
     ttl: float | timedelta = 30.0,
     wait: float | timedelta = 0.0,
     limit: float | timedelta | None = None,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> HoldContextManager:
     """Return a context manager that holds the lease on `name` while its block runs.
 
@@ -84,7 +85,7 @@ def hold(
             forever. Waiters poll, and are not served in order of arrival.
         limit: Maximum run time of the block in seconds, or `None` for no limit. When it passes,
             `held.lost` is set and renewal stops.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Yields:
         A `Held` with the name, the epoch, the `lost` event and the path to write the output to.

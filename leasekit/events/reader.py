@@ -10,6 +10,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend, Parameters, Query, Row, Snapshot
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.events import sql
@@ -53,7 +54,7 @@ class Event(NamedTuple):
 def history(
     *names: str,
     since: float | timedelta | datetime | None = None,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> list[Event]:
     """Return what happened to jobs, holds and edits, without modifying the database.
 
@@ -67,7 +68,7 @@ def history(
             also selects the edits of that file.
         since: Return only the events of that many seconds before now, or those at or after a
             `datetime`. A naive `datetime` is in local time.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         A list of `Event` tuples, oldest first.

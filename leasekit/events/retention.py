@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import math
-import os
-from contextlib import closing
 from datetime import timedelta
 from functools import partial
 from typing import Final, NamedTuple
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Parameters, Row, Session, worker_id
+from leasekit.backends.base import Parameters, Row, Session, worker_id
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.urls import locate, locate_existing
+from leasekit.backends.urls import locate_existing, locate_pooled
 from leasekit.events import sql
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent, format_seconds
@@ -42,7 +41,7 @@ def retention(
     *,
     max_age: float | timedelta | None = None,
     max_events: int | None = None,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> Retention:
     """Return the limits of the history, after setting those that are given.
 
@@ -54,7 +53,7 @@ def retention(
     Args:
         max_age: Seconds for which to keep an event, at least 1. `math.inf` sets no limit.
         max_events: The number of events to keep, at least 1.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         A `Retention` with both limits.
@@ -72,10 +71,13 @@ def retention(
     if max_events is not None:
         check_int("max_events", max_events, 1)
     max_age_ms = None if max_age is None else _to_milliseconds(max_age)
-    with closing(retry_briefly(partial(locate(db).session, BUSY_TIMEOUT_SECONDS))) as session:
+
+    def set_and_prune(session: Session) -> Retention:
         limits = retry_briefly(partial(_set_limits, session, max_age_ms, max_events))
         retry_briefly(partial(prune_expired, session))
-    return limits
+        return limits
+
+    return locate_pooled(db).call(set_and_prune)
 
 
 def _set_limits(session: Session, max_age_ms: int | None, max_events: int | None) -> Retention:

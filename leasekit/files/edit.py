@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO
 
 from leasekit.backends.base import FILE_SCHEME
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.urls import DB_VARIABLE, locate
 from leasekit.blocks.held import Held
 from leasekit.blocks.hold import HoldContextManager
@@ -31,7 +32,7 @@ def edit(
     ttl: float | timedelta = 30.0,
     wait: float | timedelta = 10.0,
     limit: float | timedelta | None = None,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> EditContextManager:
     """Return a context manager for changing a file without overwriting concurrent changes.
 
@@ -61,8 +62,8 @@ def edit(
             forever.
         limit: Maximum run time of the block in seconds, or `None` for no limit. When it passes,
             `held.lost` is set; the block is not interrupted.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable. If neither is
-            set, no lease is taken.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable. If
+            neither is set, no lease is taken.
 
     Yields:
         A `HeldCopy`, whose `output` is the copy to change and whose `input` is a read-only copy of

@@ -22,6 +22,11 @@ from leasekit.jobs.schema import EFFECT_TABLE, VERSION
 from leasekit.jobs.transitions import WORKER_DIED_REASON
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
+# False once a later release has migrated the queue.
+_IS_SUPPORTED_IN_SCHEMA: Final = (
+    f"NOT EXISTS (SELECT 1 FROM {{schema}}leases_schema WHERE version > {VERSION})"
+)
+_IS_SUPPORTED: Final = _IS_SUPPORTED_IN_SCHEMA.format(schema="")
 
 # ---- Intents that keep a name from finishing; see `leasekit.effects`
 
@@ -54,13 +59,13 @@ SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.re
     job.epoch
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
+GET_RESULT_IF_SUPPORTED: Final = f"{GET_RESULT} AND {_IS_SUPPORTED}"
 
 # ---- Updating a batch of jobs
 #
 # Every update is a compare-and-swap, because `hold` changes a lease without locking the job's row.
 # After a later release has migrated the queue, no job matches, and the retry reports the version.
 
-_IS_SUPPORTED: Final = f"NOT EXISTS (SELECT 1 FROM leases_schema WHERE version > {VERSION})"
 _SET_ONE_ATTEMPT: Final = f"""
 attempts = ?, epoch = ?, owner = ?, place = ?, reason = ?
 WHERE name = ? AND state = ? AND epoch = ? AND attempts = ? AND {_IS_SUPPORTED}
@@ -200,18 +205,26 @@ HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND nam
 
 # ---- `add`, `retry` and `forget`
 
+# `leasekit.sql.add` runs these two on the application's connection. The casts are for drivers that
+# send parameters separately, and `{schema}` qualifies a table there.
+_NEW_PAYLOAD: Final = "coalesce({each_value}, CAST({payload} AS text))"
+_DELAY: Final = "CAST({delay_ms} AS bigint)"
 # A job without a delay is ready at once, so that a clock that is wrong cannot hold it back.
-ADD: Final = """
-INSERT INTO leases_queue (name, state, queue, priority, payload, ready_at, due)
-SELECT {each_name}, 'open', {queue}, {priority}, {payload}, {now},
-    CASE WHEN {delay_ms} > 0 THEN {now} + {delay_ms} ELSE 0 END
-{from_names} WHERE TRUE
+ADD: Final = f"""
+INSERT INTO {{schema}}leases_queue (name, state, queue, priority, payload, ready_at, due)
+SELECT {{each_name}}, 'open', CAST({{queue}} AS text), CAST({{priority}} AS bigint), {_NEW_PAYLOAD},
+    {{now}}, CASE WHEN {_DELAY} > 0 THEN {{now}} + {_DELAY} ELSE 0 END
+{{from_names}} WHERE {_IS_SUPPORTED_IN_SCHEMA}
 ON CONFLICT (name) DO NOTHING
 """
-LIST_DIFFERING_JOBS: Final = """
-SELECT min(name), queue, payload FROM leases_queue
-WHERE name {in_names} AND (queue <> {queue} OR coalesce(payload, '') <> coalesce({payload}, ''))
-GROUP BY queue, payload
+# The queue is NULL for a name that is not a job, and for all names after a later migration.
+LIST_DIFFERING_JOBS: Final = f"""
+SELECT min(new.name), queue, payload, new_payload
+FROM (SELECT {{each_name}} AS name, {_NEW_PAYLOAD} AS new_payload {{from_names}}) AS new
+LEFT JOIN {{schema}}leases_queue AS job ON job.name = new.name AND {_IS_SUPPORTED_IN_SCHEMA}
+WHERE coalesce(queue, '') <> CAST({{queue}} AS text)
+OR coalesce(payload, '') <> coalesce(new_payload, '')
+GROUP BY queue, payload, new_payload
 """
 LIST_GIVEN_UP: Final = "SELECT name FROM leases_queue WHERE state = 'given up' ORDER BY number"
 LIST_COMPLETED_PAGE: Final = """

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from leasekit.backends.base import Backend, Session
 from leasekit.backends.retry import retry_briefly
+from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.lease.lazy_session import LazySession
-from leasekit.lease.threads import start_with_signals_blocked
 
 if TYPE_CHECKING:  # slow to import
     from concurrent.futures import Future

@@ -2,35 +2,37 @@
 
 from __future__ import annotations
 
-import math
 import os
-from contextlib import closing, suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, clock
+from leasekit.backends.base import Backend, clock
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
-from leasekit.backends.urls import locate, locate_existing
+from leasekit.backends.urls import locate_existing, locate_pooled
 from leasekit.effects.intents import list_open_intents
 from leasekit.effects.store import check_step_name, resolve_step
 from leasekit.errors import Done
 from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
 from leasekit.jobs import transitions, values
-from leasekit.jobs.names import check_job_name, check_queue_name
+from leasekit.jobs.names import quoted
+from leasekit.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.transitions import JobRecord, Transition
 from leasekit.lease.client import CANCEL_OWNER
 from leasekit.queue.events import Describe, describe_cancel, describe_retry
-from leasekit.queue.store import JobOptions, JobStore
+from leasekit.queue.store import JobStore
 from leases import LARGEST, check_int, check_name, to_seconds
 
-MAX_PRIORITY: Final = 2**31 - 1
-MAX_DELAY_SECONDS: Final = 100 * 366 * 86400
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks
 _OMITTED: Final[Any] = object()  # not None: a mistaken `retry(name=None)` must not retry every job
+
+_Result = TypeVar("_Result")
 
 
 def add(
@@ -39,7 +41,7 @@ def add(
     queue: str = DEFAULT_QUEUE,
     delay: float | timedelta = 0.0,
     priority: int = 0,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> int:
     """Add jobs to a queue in one transaction.
 
@@ -57,7 +59,7 @@ def add(
         delay: Seconds until the jobs become due.
         priority: An integer from -(2**31) to 2**31 - 1. Of the jobs that are due, those with the
             highest priority run first, in the order in which they became due.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         The number of jobs that were added.
@@ -70,29 +72,50 @@ def add(
             levels deep, or contains NaN or infinity. No job is added.
         Unfit: PostgreSQL cannot store a name. No job is added.
     """
-    backend = locate(db)
-    for name in names:
-        check_job_name(name)
-    check_queue_name(queue)
-    _check_priority(priority)
-    delay_seconds = to_seconds("delay", delay)
-    if delay_seconds > MAX_DELAY_SECONDS:
-        raise ValueError("delay must not be longer than 100 years")
-    options = JobOptions(
-        queue, int(priority), math.ceil(delay_seconds * 1000), values.encode("payload", payload)
+    backend = locate_pooled(db)
+    return _add(backend, names, check_new_jobs(names, payload, queue, delay, priority))
+
+
+def add_many(
+    jobs: Mapping[str, object],
+    *,
+    queue: str = DEFAULT_QUEUE,
+    delay: float | timedelta = 0.0,
+    priority: int = 0,
+    db: DatabaseArgument = None,
+) -> int:
+    """Add jobs with a payload each, in one transaction. The limits and exceptions are as in `add`.
+
+        add_many({"mail/43": {"to": "a@example.com"}, "mail/44": {"to": "b@example.com"}})
+
+    Args:
+        jobs: Maps the name of each job to its payload.
+        queue: Name of the queue.
+        delay: Seconds until the jobs become due.
+        priority: Of the jobs that are due, those with the highest priority run first.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        The number of jobs that were added.
+    """
+    backend = locate_pooled(db)
+    if not isinstance(jobs, Mapping):
+        raise TypeError(f"jobs must map names to payloads, and cannot be a {type(jobs).__name__}")
+    names = list(jobs)
+    options = check_new_jobs(names, None, queue, delay, priority)
+    payloads = [values.encode(f"the payload of {quoted(name)}", jobs[name]) for name in names]
+    return _add(backend, names, options, payloads)
+
+
+def _add(
+    backend: Backend, names: Sequence[str], options: JobOptions, payloads: Sequence[str | None] = ()
+) -> int:
+    return backend.call(
+        lambda session: retry_briefly(lambda: JobStore(session).add(names, options, payloads))
     )
-    with _open_store(backend) as store:
-        return retry_briefly(partial(store.add, names, options))
 
 
-def _check_priority(priority: int) -> None:
-    if type(priority) is bool or not isinstance(priority, int):
-        raise TypeError(f"priority must be an int, not {type(priority).__name__}")
-    if not -MAX_PRIORITY - 1 <= priority <= MAX_PRIORITY:
-        raise ValueError(f"priority must be from {-MAX_PRIORITY - 1} to {MAX_PRIORITY}")
-
-
-def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
+def cancel(name: str, *, db: DatabaseArgument = None) -> None:
     """Cancel a job, or revoke a lease that is held outside the queue.
 
     A cancelled job does not run again until `retry`. A name that is not a job, such as one held by
@@ -106,7 +129,7 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
 
     Args:
         name: Name of the job or lease, or the path of a file that is being edited.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:
         Done: The name is already done.
@@ -117,11 +140,9 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
     """
     check_name("name", name)
     backend = locate_existing(db)
-    with _open_store(backend) as store:
-        job = _update(store, name, transitions.cancel, describe_cancel)
-        if job is None:
-            retry_briefly(partial(_revoke_lease, store, name))
-            return
+    job = _call_with_store(backend, partial(_cancel, name))
+    if job is None:
+        return
     if job.state == "done":
         raise Done(name, job.lease.result or "")  # its lease row may have been deleted
     if not job.staging_dir:
@@ -131,6 +152,13 @@ def cancel(name: str, *, db: str | os.PathLike[str] | None = None) -> None:
         from leasekit.output.publish import remove_staging_dir  # slow to import
 
         remove_staging_dir(job.staging_dir)
+
+
+def _cancel(name: str, store: JobStore) -> JobRecord | None:
+    job = _update(store, name, transitions.cancel, describe_cancel)
+    if job is None:
+        retry_briefly(partial(_revoke_lease, store, name))
+    return job
 
 
 def _revoke_lease(store: JobStore, name: str) -> None:
@@ -144,7 +172,7 @@ def _revoke_lease(store: JobStore, name: str) -> None:
         raise ValueError(f"{name!r} is not in the queue and is not held")
 
 
-def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None = None) -> list[str]:
+def retry(*names: str, name: str = _OMITTED, db: DatabaseArgument = None) -> list[str]:
     """Requeue jobs that were cancelled or given up, and reset their attempt counts.
 
     A job that is waiting for its retry delay becomes available immediately. A running job
@@ -154,7 +182,7 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
     Args:
         *names: Jobs to requeue. The default is all jobs that were given up, but no cancelled ones.
         name: One more job to requeue: `retry(name="a")` is the same as `retry("a")`.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         The names of the requeued jobs.
@@ -166,17 +194,20 @@ def retry(*names: str, name: str = _OMITTED, db: str | os.PathLike[str] | None =
     """
     if name is not _OMITTED:
         names = (*names, name)
-    with _open_store(locate_existing(db)) as store:
-        requeued = list(names) or retry_briefly(store.list_given_up)
-        for name in requeued:
-            check_name("name", name)
-            job = _update(store, name, transitions.retry, describe_retry)
-            if job is None:
-                raise ValueError(f"{name!r} is not in the queue")
-            if job.state == "done":
-                raise Done(name, job.lease.result or "")
-            if job.state == "unknown":
-                raise _unresolved_error("retry", name)
+    return _call_with_store(locate_existing(db), partial(_retry, names))
+
+
+def _retry(names: Sequence[str], store: JobStore) -> list[str]:
+    requeued = list(names) or retry_briefly(store.list_given_up)
+    for name in requeued:
+        check_name("name", name)
+        job = _update(store, name, transitions.retry, describe_retry)
+        if job is None:
+            raise ValueError(f"{name!r} is not in the queue")
+        if job.state == "done":
+            raise Done(name, job.lease.result or "")
+        if job.state == "unknown":
+            raise _unresolved_error("retry", name)
     return requeued
 
 
@@ -187,7 +218,7 @@ def resolve(
     attempt: int,
     done: object = _OMITTED,
     again: bool = False,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> None:
     """Record what became of a step of `Held.effect` whose outcome is unknown.
 
@@ -207,7 +238,7 @@ def resolve(
         again: The step did not take effect, so the next attempt may call it, with the same key.
             This is safe only if the earlier worker and its children are dead, and no request is in
             flight.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:
         TypeError: Neither or both of `done` and `again` were given, or JSON cannot represent a type
@@ -223,8 +254,11 @@ def resolve(
     if again == (done is not _OMITTED):
         raise TypeError("resolve() requires either done=RESULT or again=True")
     result = None if again else JobResult(values.encode("done", done))
-    with _open_store(locate_existing(db)) as store:
+
+    def record(store: JobStore) -> None:
         retry_briefly(partial(resolve_step, store.session, name, step, attempt, result))
+
+    _call_with_store(locate_existing(db), record)
 
 
 def _unresolved_error(action: str, name: str) -> ValueError:
@@ -235,7 +269,7 @@ def _unresolved_error(action: str, name: str) -> ValueError:
 
 
 def forget(
-    *names: str, before: float | timedelta | None = None, db: str | os.PathLike[str] | None = None
+    *names: str, before: float | timedelta | None = None, db: DatabaseArgument = None
 ) -> int:
     """Remove the records of finished work, so that its names can be used again.
 
@@ -252,7 +286,7 @@ def forget(
             by `hold(once=True)`. Age is measured from the deadline of the last lease, which is up
             to `ttl` after completion; 0 selects completed names of any age. Jobs that were given up
             or cancelled are not selected.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         The number of names that were forgotten.
@@ -266,16 +300,19 @@ def forget(
         before = to_seconds("before", before)
     if not names and before is None:
         raise ValueError("forget() requires at least one name, or before=")
-    with _open_store(locate_existing(db)) as store:
-        for name in names:
-            check_name("name", name)
-            if not retry_briefly(partial(store.forget, [name])):
-                if retry_briefly(partial(list_open_intents, store.session, name)):
-                    raise _unresolved_error("forget", name)
-                raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
-        count = len(names) if before is None else len(names) + _forget_completed(store, before)
-        with suppress(*DATABASE_ERRORS):  # the names are forgotten, and workers prune too
-            prune_expired(store.session)
+    return _call_with_store(locate_existing(db), partial(_forget, names, before))
+
+
+def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
+    for name in names:
+        check_name("name", name)
+        if not retry_briefly(partial(store.forget, [name])):
+            if retry_briefly(partial(list_open_intents, store.session, name)):
+                raise _unresolved_error("forget", name)
+            raise ValueError(f"cannot forget {name!r}: it does not exist or is unfinished")
+    count = len(names) if before is None else len(names) + _forget_completed(store, before)
+    with suppress(*DATABASE_ERRORS):  # the names are forgotten, and workers prune too
+        prune_expired(store.session)
     return count
 
 
@@ -303,5 +340,5 @@ def _update(
     return job
 
 
-def _open_store(backend: Backend) -> closing[JobStore]:
-    return closing(retry_briefly(lambda: JobStore(backend.session(BUSY_TIMEOUT_SECONDS))))
+def _call_with_store(backend: Backend, operation: Callable[[JobStore], _Result]) -> _Result:
+    return backend.call(lambda session: operation(retry_briefly(partial(JobStore, session))))

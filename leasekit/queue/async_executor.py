@@ -10,9 +10,9 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 
+from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.blocks.held import Held, gate_of
 from leasekit.jobs.outcomes import NO_RESULT, HandlerOutcome, Unfinished
-from leasekit.lease.threads import start_with_signals_blocked
 from leasekit.queue import handlers
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.executors import wait_for_batch

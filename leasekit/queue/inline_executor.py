@@ -16,8 +16,8 @@ from contextvars import copy_context
 from types import FrameType
 from typing import Final
 
+from leasekit.backends.threads import are_threads_greenlets, start_with_signals_blocked
 from leasekit.blocks.held import Held
-from leasekit.lease.threads import are_threads_greenlets, start_with_signals_blocked
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.handlers import end_handler, run_handler
 from leasekit.queue.settings import WorkerSettings

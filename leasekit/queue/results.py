@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import time
 from datetime import timedelta
 from typing import Any, Final
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Row
-from leasekit.backends.retry import POLL_SECONDS, RetryPolicy
-from leasekit.backends.urls import locate, require_existing
+from leasekit.backends.handle import DatabaseArgument
+from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS, RetryPolicy, is_transient
+from leasekit.backends.urls import locate_pooled, require_existing
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerBusy
 from leasekit.jobs import schema, sql, values
 from leasekit.lease.durations import wait_seconds
@@ -19,9 +19,7 @@ MIN_POLL_SECONDS: Final = 0.01
 POLL_FRACTION: Final = 1 / 10  # of the time waited so far, which is then the most that polling adds
 
 
-def result(
-    name: str, *, wait: float | timedelta = 0.0, db: str | os.PathLike[str] | None = None
-) -> Any:
+def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgument = None) -> Any:
     """Return the result of a job, without modifying the database.
 
     The result is committed together with the job's completion, so it always comes from the attempt
@@ -31,7 +29,7 @@ def result(
         name: Name of the job, in any queue.
         wait: Seconds to wait for an unfinished job or an unavailable database. `math.inf` waits
             forever. The call does not wait for a job to be added.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         What the handler returned, or what the command wrote to `$LEASE_RESULT`, decoded from JSON.
@@ -57,16 +55,14 @@ class ResultPoller:
 
     value: Any = None
 
-    def __init__(
-        self, name: str, wait: float | timedelta, db: str | os.PathLike[str] | None
-    ) -> None:
+    def __init__(self, name: str, wait: float | timedelta, db: DatabaseArgument) -> None:
         check_name("name", name)
-        self.backend = locate(db)
+        self.backend = locate_pooled(db)
         self._name = name
         self._retry = RetryPolicy(wait_seconds(wait))
         self._busy_retry = RetryPolicy(BUSY_TIMEOUT_SECONDS)
         self._started = time.monotonic()
-        self._has_queue_table = False
+        self._expects_queue = self.backend.is_pooled
 
     def poll(self) -> float | None:
         """Set `value` and return None, or return the seconds to sleep before the next call."""
@@ -87,15 +83,21 @@ class ResultPoller:
         return min(interval, self._retry.next_delay())
 
     def _read(self) -> list[Row]:
-        if self._has_queue_table:
-            return self._read_version(schema.VERSION)
+        if self._expects_queue:  # so one query is usually enough
+            try:
+                query = sql.GET_RESULT_IF_SUPPORTED, {"name": self._name}
+                if rows := self.backend.read(query).results[0]:
+                    return rows
+            except (*DATABASE_ERRORS, OSError) as error:
+                if is_transient(error):
+                    raise
         require_existing(self.backend)
         return schema.read_any_version(self.backend, self._read_version)
 
     def _read_version(self, version: int) -> list[Row]:
         if version == schema.NO_QUEUE:
             return []
-        self._has_queue_table = version > schema.OLD_VERSION
+        self._expects_queue = version > schema.OLD_VERSION
         query = schema.for_version(sql.GET_RESULT, version), {"name": self._name}
         return self.backend.read(query).results[0]
 

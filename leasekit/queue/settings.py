@@ -7,6 +7,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from leasekit.backends.base import Backend
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.urls import locate
 from leasekit.jobs.names import check_queue_name
 from leasekit.lease.client import busy_timeout_seconds
@@ -45,7 +46,7 @@ def check_settings(
     attempts: int,
     ttl: float | timedelta,
     limit: float | timedelta | None,
-    db: str | os.PathLike[str] | None,
+    db: DatabaseArgument,
 ) -> WorkerSettings:
     """Validate the arguments of `leasekit.work`, which describes them."""
     if type(attempts) is not int:

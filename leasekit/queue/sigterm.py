@@ -14,7 +14,7 @@ from queue import SimpleQueue
 from types import FrameType
 from typing import Any, Final
 
-from leasekit.lease.threads import start_with_signals_blocked
+from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.queue.settings import WorkerSettings
 from leasekit.queue.wakeup import Wakeup
 from leasekit.queue.worker import Worker

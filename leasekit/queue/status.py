@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -11,6 +10,7 @@ from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend, Query, Row
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.jobs import schema, sql
@@ -188,7 +188,7 @@ def status(
     *names: str,
     done: bool = False,
     queue: str | None = None,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> Status:
     """Return a snapshot of the jobs and of other held leases, without modifying the database.
 
@@ -198,7 +198,7 @@ def status(
         done: Whether to list the jobs that are done. By default, they are only counted.
         queue: Count and list only the jobs of this queue. The default is all queues, and the names
             that are held outside them.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         A `Status`. Its `counts` maps each state to a number of names, and its `jobs` is a list of
@@ -214,7 +214,7 @@ def status(
 def read_report(
     names: Sequence[str],
     queue: str | None,
-    db: str | os.PathLike[str] | None,
+    db: DatabaseArgument,
     *,
     done: bool,
     list_jobs: bool = True,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
+from weakref import WeakSet
 
 from leasekit.backends.base import (
     MAX_BATCH_BYTES,
@@ -18,12 +19,13 @@ from leasekit.backends.base import (
     with_list,
     worker_id,
 )
-from leasekit.errors import JobConflict, TransactionConflict
+from leasekit.errors import TransactionConflict
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.events.recorder import recorder_for
-from leasekit.jobs import schema, sql, transitions, values
+from leasekit.jobs import schema, sql, transitions
 from leasekit.jobs.admission import Admission
+from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
 from leasekit.jobs.outcomes import NO_RESULT, JobResult
 from leasekit.jobs.rows import Changes, job_queries, join_jobs, parse_job, transact
 from leasekit.jobs.transitions import JobRecord, Transition
@@ -31,15 +33,7 @@ from leasekit.queue.events import Describe, Ending, cancel_event, claim_event, f
 from leases import Lease, LeaseRow, SinkRow
 
 ADMIT_ALL: Final = Admission()
-
-
-class JobOptions(NamedTuple):
-    """The validated options of `add`."""
-
-    queue: str
-    priority: int
-    delay_ms: int
-    payload: str | None  # as `values.encode` returns it
+_migrated_sessions: Final[WeakSet[Session]] = WeakSet()
 
 
 class Claim(NamedTuple):
@@ -110,7 +104,7 @@ class QueueStep(NamedTuple):
 
 
 class JobStore:
-    """One thread's access to the queue. The store creates or migrates it, and owns the session.
+    """One thread's access to the queue. The store creates or migrates it.
 
     Methods repeat a transaction after a conflict with another worker. They leave outages to the
     caller's retry policy.
@@ -125,12 +119,10 @@ class JobStore:
         self.pending: QueueStep | None = None
         self._due_by: int | None = None  # set while delayed jobs are being promoted
         self._excluded_count = 0  # of the jobs that the previous step found
-        try:
+        if session not in _migrated_sessions:
             schema.migrate(session)
-            self._recorder = recorder_for(session)
-        except BaseException:
-            session.close()
-            raise
+            _migrated_sessions.add(session)
+        self._recorder = recorder_for(session)
 
     def close(self) -> None:
         """Close the session."""
@@ -298,15 +290,27 @@ class JobStore:
             log_event(event)
         return stored
 
-    def add(self, names: Sequence[str], options: JobOptions) -> int:
-        """Add jobs, and return how many are new. Raise JobConflict if an existing one differs."""
-        check = sql.LIST_DIFFERING_JOBS, partial(_refuse_conflicts, options)
-        change = BulkChange(names, [sql.ADD], options._asdict(), check, is_insert=True)
-        (count,) = self.session.execute_for_names(change)
+    def add(
+        self, names: Sequence[str], options: JobOptions, payloads: Sequence[str | None] = ()
+    ) -> int:
+        """Add jobs, and return how many are new. Raise JobConflict if an existing one differs.
+
+        `payloads` has one for each name, unless they share that of `options`.
+        """
+        check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
+        change = BulkChange(
+            names, [sql.ADD], options._asdict(), check, is_insert=True, values=payloads
+        )
+        try:
+            (count,) = self.session.execute_for_names(change)
+        except TransactionConflict:
+            schema.read_version(self.session)  # a later release may have migrated the queue
+            raise
         return count
 
     def forget(self, names: Sequence[str]) -> bool:
         """Remove the records of the finished names, and return whether there were any."""
+        schema.read_version(self.session)  # these statements do not check it
         forgotten = list(names)
 
         def select_forgotten(rows: Iterable[Row]) -> None:
@@ -446,11 +450,3 @@ def _with_long_payloads(
         transaction.select(with_list(sql.LIST_PAYLOADS, sizes), sum(sizes.values()))
     )
     return [claim._replace(payload=payloads.get(claim.job.name, claim.payload)) for claim in claims]
-
-
-def _refuse_conflicts(options: JobOptions, rows: Iterable[Row]) -> None:
-    for name, queue, payload in rows:
-        if queue != options.queue:
-            raise JobConflict(name, f"in queue {queue!r}")
-        if not values.is_same_value(payload, options.payload):
-            raise JobConflict(name, "with a different payload")

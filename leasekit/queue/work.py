@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable
 from datetime import timedelta
 
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue.executors import ThreadExecutor
@@ -27,7 +28,7 @@ def work(
     attempts: int = 5,
     ttl: float | timedelta = 30.0,
     limit: float | timedelta | None = None,
-    db: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
 ) -> list[str]:
     """Call `function` for each job in a queue, until none is waiting or running.
 
@@ -87,7 +88,7 @@ def work(
             `held.lost` is set and the attempt fails. A handler that keeps running loses its slot
             to the next job or, with `concurrency=1` on the main thread, is interrupted with an
             exception 3 seconds later.
-        db: Database path or URL. Defaults to the `LEASES_DB` environment variable.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
         The names of the jobs that this call gave up or made unknown. Jobs that other workers ended

@@ -338,10 +338,17 @@ class Worker:
 
     def _open_store(self) -> JobStore:
         if self._store is None:
-            backend, timeout = self._settings.backend, self._settings.busy_timeout_seconds
-            self._store = self.retry.call(lambda: JobStore(backend.session(timeout)))
+            self._store = self.retry.call(self._new_store)
             self._shared_session.owner_session = self._store.session
         return self._store
+
+    def _new_store(self) -> JobStore:
+        session = self._settings.backend.session(self._settings.busy_timeout_seconds)
+        try:
+            return JobStore(session)
+        except BaseException:
+            session.close()
+            raise
 
     def _count_free_slots(self) -> int:
         if self._is_stopping or self.is_draining():

@@ -26,9 +26,9 @@ exceptions. `leasekit.sql.coroutines` has the same functions for asynchronous co
 
 from __future__ import annotations
 
-import os
 from datetime import timedelta
 
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.sql import protocol, pruning
@@ -129,9 +129,7 @@ def record_once(connection: object, held: Held, step: str) -> bool:
     return run_synchronously(protocol.record_once(adapt(connection, is_async=False), held, step))
 
 
-def prune(
-    connection: object, *, before: float | timedelta, db: str | os.PathLike[str] | None = None
-) -> int:
+def prune(connection: object, *, before: float | timedelta, db: DatabaseArgument = None) -> int:
     """Delete old rows of `record_once` whose work is done or was forgotten.
 
     The rows of work that can still run are kept at any age, including those of jobs that were given
@@ -145,7 +143,8 @@ def prune(
         before: Delete only rows that were recorded at least this many seconds ago. Restoring a
             backup of the lease database can run finished work again, so choose more than the age of
             your oldest backup plus the time that a job can take to finish.
-        db: Path or URL of the lease database. Defaults to the `LEASES_DB` environment variable.
+        db: Path, URL or handle of the lease database. Defaults to the `LEASES_DB` environment
+            variable.
 
     Returns:
         The number of rows that were deleted.

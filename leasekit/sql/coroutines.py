@@ -16,9 +16,9 @@ block the event loop. After a cancellation, the caller must roll back, as `async
 
 from __future__ import annotations
 
-import os
 from datetime import timedelta
 
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
 from leasekit.sql import protocol, pruning
 from leasekit.sql.adapters import adapt
@@ -70,14 +70,15 @@ async def record_once(connection: object, held: Held, step: str) -> bool:
 
 
 async def prune(
-    connection: object, *, before: float | timedelta, db: str | os.PathLike[str] | None = None
+    connection: object, *, before: float | timedelta, db: DatabaseArgument = None
 ) -> int:
     """Delete old rows of `record_once` whose work is done or was forgotten.
 
     Args:
         connection: A connection or session of the application's database.
         before: Delete only rows that were recorded at least this many seconds ago.
-        db: Path or URL of the lease database. Defaults to the `LEASES_DB` environment variable.
+        db: Path, URL or handle of the lease database. Defaults to the `LEASES_DB` environment
+            variable.
 
     Returns:
         The number of rows that were deleted.

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
 from typing import TypeVar
 
 from leasekit.backends.base import Parameters, Row, clock, with_list
+from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.jobs.operations import read_installation, read_name_states
@@ -19,9 +19,7 @@ from leases import to_seconds
 _Result = TypeVar("_Result")
 
 
-async def prune(
-    adapter: Adapter, before: float | timedelta, db: str | os.PathLike[str] | None
-) -> int:
+async def prune(adapter: Adapter, before: float | timedelta, db: DatabaseArgument) -> int:
     """Implement `leasekit.sql.prune`."""
     latest_ms = max(0, clock() - round(to_seconds("before", before) * 1000))
     backend = await _run_blocking(adapter, partial(locate_existing, db))

@@ -10,8 +10,9 @@ from leasekit.backends.urls import locate
 from leasekit.effects.store import read_step, update_step
 from leasekit.events.recorder import Recorder
 from leasekit.jobs import schema
+from leasekit.jobs.new_jobs import JobOptions
 from leasekit.jobs.rows import Changes
-from leasekit.queue.store import JobOptions, JobStore
+from leasekit.queue.store import JobStore
 from leases import LeaseRow, SinkRow
 from test_leases import TIMEOUT_SECONDS, temporary_databases
 from tests.effects import model_database

@@ -15,6 +15,7 @@ from leasekit import (
     ResultUnavailable,
     ServerBusy,
     add,
+    add_many,
     cancel,
     coroutines,
     forget,
@@ -78,6 +79,26 @@ class PayloadTest(QueueTestCase):
             self.work(lambda held: (barrier.wait(), held.payload)[1], concurrency=8, attempts=1)
         self.assertEqual({name: result(name) for name in payloads}, payloads)
         self.assertEqual(max(sizes), 2)
+
+    def test_add_many_gives_each_job_its_payload(self):
+        jobs = {f"job {number}": value for number, value in enumerate(VALUES)}
+        add("job 1", payload=False, queue="q")
+        self.assertEqual(add_many(jobs, queue="q"), len(jobs) - 1)
+        self.assertEqual(asyncio.run(coroutines.add_many(jobs, queue="q")), 0)
+        self.work(echo, queue="q")
+        self.assertEqual(repr({name: result(name) for name in jobs}), repr(jobs))
+
+    def test_add_many_adds_nothing_after_a_conflict_or_an_invalid_job(self):
+        add_many({"a": {"x": 1, "y": 2}, "b": 2})
+        self.assertEqual(add_many({"a": {"y": 2, "x": 1}}), 0)
+        for jobs, error, message in (
+            ({"new": 2, "b": None}, JobConflict, "'b'"),
+            ({"new": 1, "bad": {1}}, TypeError, "'bad'"),
+            ({"new": 1, "": 1}, ValueError, "empty"),
+            (["new"], TypeError, "list"),
+        ):
+            self.assertRaisesRegex(error, message, add_many, jobs)
+        self.assertEqual(self.jobs("name"), [("a",), ("b",)])
 
     def test_size_limit_counts_utf8_bytes(self):
         largest = "я" * (MAX_JSON_BYTES // 2 - 1)  # and two quotes

@@ -18,6 +18,7 @@ from leasekit.backends.base import (
     Snapshot,
 )
 from leasekit.backends.passwords import redact
+from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.server.errors import translate_errors
 from leasekit.backends.server.schema_choice import OLD_SCHEMA, choose_schema
 from leasekit.backends.server.session import PostgresSession, read_snapshot, scan_snapshot
@@ -71,6 +72,8 @@ class PostgresBackend:
     """A `Backend` for one schema on a server. Raises ValueError if the URL is invalid."""
 
     is_server = True
+    is_pooled = False
+    call = call_in_new_session
 
     def __init__(self, address: str) -> None:
         self.address = redact(address)

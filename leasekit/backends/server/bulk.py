@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from itertools import zip_longest
 from typing import Final
 
 from leasekit.backends.base import QUEUE_TABLE, BulkChange, Query
@@ -21,23 +22,19 @@ EXCLUDE_SHORT_INSERTS: Final = f"{_SHARE_CHANGES}, pg_advisory_xact_lock(1818583
 EXCLUDE_LONG_INSERTS: Final = f"{_SHARE_CHANGES}, pg_advisory_xact_lock(1818583413, {_TABLE_KEY})"
 
 
-def split_names(change: BulkChange) -> list[Sequence[str]]:
-    """Return the names in at least one piece."""
-    return list(_split(change)) or [()]
+def split_names(change: BulkChange) -> list[slice]:
+    """Return the positions of the names in at least one piece."""
+    return list(_split(change)) or [slice(0)]
 
 
-def _split(change: BulkChange) -> Iterator[Sequence[str]]:
+def _split(change: BulkChange) -> Iterator[slice]:
     shared_size = sum(len(str(value)) for value in change.parameters.values())
-    piece: list[str] = []
-    size = 0
-    for name in change.names:
-        piece.append(name)
-        size += len(name) + shared_size
-        if len(piece) == MAX_PIECE_NAMES or size >= MAX_PIECE_BYTES:
-            yield piece
-            piece, size = [], 0
-    if piece:
-        yield piece
+    start = size = 0
+    for end, (name, value) in enumerate(zip_longest(change.names, change.values), 1):
+        size += len(name) + len(value or "") + shared_size
+        if end - start == MAX_PIECE_NAMES or size >= MAX_PIECE_BYTES or end == len(change.names):
+            yield slice(start, end)
+            start, size = end, 0
 
 
 def lock_query(change: BulkChange, piece_count: int) -> Query:
@@ -53,10 +50,11 @@ def lock_query(change: BulkChange, piece_count: int) -> Query:
     return EXCLUDE_SHORT_INSERTS if piece_count == 1 else EXCLUDE_LONG_INSERTS, {}
 
 
-def piece_queries(change: BulkChange, names: Sequence[str]) -> list[Query]:
+def piece_queries(change: BulkChange, piece: slice) -> list[Query]:
     """Return a query for each statement's changed row count, followed by any check."""
     # A SQL_ASCII database refuses JSON's escapes for other characters.
-    parameters = {**change.parameters, "names": json.dumps(names, ensure_ascii=False)}
+    names = json.dumps(change.names[piece], ensure_ascii=False)
+    parameters = {**change.parameters, "names": names, "values": json.dumps(change.values[piece])}
     templates = [COUNT_CHANGES.format(statement) for statement in change.statements]
     if change.check:
         templates.append(change.check[0])

@@ -10,7 +10,10 @@ from leasekit.backends.base import DATABASE_IDENTITY, Dialect
 from leasekit.postgres.base import LOCK_FOR_CREATE
 
 _MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
-_NAMES: Final = "json_array_elements_text(%(names)s::json) AS added (name)"
+_NAMES: Final = """
+ROWS FROM (json_array_elements_text(%(names)s::json), json_array_elements_text(%(values)s::json))
+AS added (name, value)
+"""
 _TABLES: Final = "SELECT tablename AS name FROM pg_tables WHERE schemaname = current_schema()"
 
 DIALECT: Final = Dialect(
@@ -29,7 +32,9 @@ DIALECT: Final = Dialect(
     for_update="FOR UPDATE",
     skip_locked="FOR UPDATE SKIP LOCKED",
     lock_schema=LOCK_FOR_CREATE,
+    schema="",
     each_name="added.name",
+    each_value="added.value",
     from_names=f"FROM {_NAMES}",
     in_names=f"IN (SELECT added.name FROM {_NAMES})",
 )

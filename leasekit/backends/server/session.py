@@ -154,7 +154,7 @@ class PostgresSession:
 
         def run_pieces(first_results: list[list[Row]]) -> Iterator[Row]:
             """Add up the counts, and yield the rows of the check."""
-            statements = (_render(bulk.piece_queries(change, names)) for names in others)
+            statements = (_render(bulk.piece_queries(change, piece)) for piece in others)
             for results in chain([first_results], map(self._manager.select, statements)):
                 for index, ((count,),) in enumerate(results[: len(counts)]):
                     counts[index] += count
