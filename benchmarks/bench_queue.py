@@ -7,6 +7,7 @@
     python3 benchmarks/bench_queue.py [PART ...] [--quick] [--jobs N] [--folder FOLDER]
 
 parts (default: all):
+  service        `add`, `work` and `result` for each job, relative to huey and procrastinate
   huey           throughput relative to huey and litequeue, with 1 and 8 processes
   threads        throughput relative to huey, with 8 threads in one process
   procrastinate  throughput relative to procrastinate on PostgreSQL, at concurrency 8
@@ -40,9 +41,11 @@ from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
 from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
 from benchmarks.queue_scaling import measure_backlog, measure_folder
+from benchmarks.queue_service import compare_services
 from benchmarks.queue_throughput import compare_processes, compare_procrastinate, compare_threads
 
 PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
+    "service": compare_services,
     "huey": compare_processes,
     "threads": compare_threads,
     "procrastinate": compare_procrastinate,
