@@ -1,4 +1,4 @@
-"""Fence the transactions of the application's own database, and run a step of a job only once.
+"""Fence the application's own transactions, run a step only once, and add jobs in a transaction.
 
     from leasekit.sql import create_tables, fence, record_once, seal
 
@@ -11,8 +11,9 @@
                 if record_once(session, held, f"order/{order.id}"):
                     session.add(order)
 
-The application's database is SQLite 3.35 or later, or PostgreSQL. It need not be the lease
-database, and cannot be the same SQLite file. Each function takes one of these as `connection`:
+The application's database is SQLite 3.35 or later, or PostgreSQL. For `add`, it must be the lease
+database. For `fence` it need not be, and cannot be the same SQLite file. Each function takes one of
+these as `connection`:
 
 - A `sqlite3.Connection` or a `psycopg.Connection`. The latter must not be in pipeline mode.
 - A SQLAlchemy 2 `Connection`, `Session` or `scoped_session` that uses `sqlite3`, psycopg or
@@ -30,12 +31,56 @@ from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
+from leasekit.jobs.new_jobs import check_new_jobs
+from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.synchronous import run_synchronously
-from leasekit.sql import protocol, pruning
+from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 from leasekit.sql.statements import DDL
 
-__all__ = ["DDL", "create_tables", "fence", "prune", "record_once", "seal"]
+__all__ = ["DDL", "add", "create_tables", "fence", "prune", "record_once", "seal"]
+
+
+def add(
+    connection: object,
+    *names: str,
+    payload: object = None,
+    queue: str = DEFAULT_QUEUE,
+    delay: float | timedelta = 0.0,
+    priority: int = 0,
+    schema: str | None = None,
+) -> int:
+    """Add jobs in the current transaction, so that they exist if and only if it commits.
+
+        with transaction.atomic():
+            order.save()
+            add(connection, f"confirm/{order.id}", payload=order.id)
+
+    The arguments and limits are those of `leasekit.add`. The queue must already exist in the
+    connection's database or SQLite file. The function runs no DDL and opens no other connection.
+
+    Args:
+        connection: A connection or session of the database that has the queue.
+        *names: Job names.
+        payload: The input of each job, as JSON of at most 1 MiB.
+        queue: Name of the queue.
+        delay: Seconds from this call until the jobs become due.
+        priority: Of the jobs that are due, those with the highest priority run first.
+        schema: The PostgreSQL schema of the queue, if the connection's search path omits it.
+
+    Returns:
+        The number of jobs that were added.
+
+    Raises:
+        JobConflict: A name exists with a different payload or queue. No job is added, and the
+            transaction remains usable.
+        ValueError: The database has no queue of the current version, the connection is in
+            autocommit mode, or an argument is invalid. The transaction remains usable.
+        SchemaTooNew: A later release has migrated the queue.
+    """
+    adapter = adapt(connection, is_async=False)
+    options = check_new_jobs(names, payload, queue, delay, priority)
+    return run_synchronously(adding.add(adapter, names, options, schema))
 
 
 def create_tables(connection: object) -> None:

@@ -20,10 +20,40 @@ from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
-from leasekit.sql import protocol, pruning
+from leasekit.jobs.new_jobs import check_new_jobs
+from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
 
-__all__ = ["create_tables", "fence", "prune", "record_once", "seal"]
+__all__ = ["add", "create_tables", "fence", "prune", "record_once", "seal"]
+
+
+async def add(
+    connection: object,
+    *names: str,
+    payload: object = None,
+    queue: str = DEFAULT_QUEUE,
+    delay: float | timedelta = 0.0,
+    priority: int = 0,
+    schema: str | None = None,
+) -> int:
+    """Add jobs in the current transaction, so that they exist if and only if it commits.
+
+    Args:
+        connection: A connection or session of the database that has the queue.
+        *names: Job names.
+        payload: The input of each job, as JSON of at most 1 MiB.
+        queue: Name of the queue.
+        delay: Seconds from this call until the jobs become due.
+        priority: Of the jobs that are due, those with the highest priority run first.
+        schema: The PostgreSQL schema of the queue, if the connection's search path omits it.
+
+    Returns:
+        The number of jobs that were added.
+    """
+    adapter = adapt(connection, is_async=True)
+    options = check_new_jobs(names, payload, queue, delay, priority)
+    return await adding.add(adapter, names, options, schema)
 
 
 async def create_tables(connection: object) -> None:

@@ -102,6 +102,9 @@ class PostgresApplicationMixin:
         self.options = f"-csearch_path={self.app_schema}"
         super().setUp()
 
+    def address_of_application(self):
+        return f"postgresql:///postgres?options=-csearch_path%3D{self.app_schema}"
+
     def create_schema(self):
         schemas = fresh()
         schema, _ = schemas.__enter__()

@@ -55,10 +55,15 @@ class SqlTestCase(QueueTestCase):
     def setUp(self):
         super().setUp()
         self.app_file = self.folder / "app.db"
+        self.app_address = self.address_of_application()
         self.app = self.connect()
         self.app.call("create_tables")
         with self.app.begin():
             self.app.execute("CREATE TABLE item (value text)")
+
+    def address_of_application(self):
+        """Return the `db` of a queue in the application's database."""
+        return self.app_file
 
     def connect(self, **options):
         """Return a new `Application`."""

@@ -9,10 +9,11 @@ from unittest import mock
 
 from leasekit import Cancelled, Done, LeaseLost, add, cancel, coroutines, sql
 from tests.sql.support import Application, SqlTestCase
+from tests.sql.test_add import AddContract
 from tests.support.holds import TIMEOUT_SECONDS
 
 
-class ContractTest(SqlTestCase):
+class ContractTest(AddContract, SqlTestCase):
     def connect_in_autocommit_mode(self):
         return Application(self.connect_sqlite(self.app_file, isolation_level=None))
 

@@ -1,0 +1,133 @@
+"""Add jobs in the application's transaction, with the statements that `leasekit.add` uses."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from leasekit.backends.base import MAX_CONFLICTS, QUEUE_TABLE, Dialect, Parameters, Row, clock
+from leasekit.errors import JobConflict, TransactionConflict
+from leasekit.jobs import sql
+from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
+from leasekit.jobs.schema import EFFECT_TABLE, check_version
+from leasekit.sql.adapters.base import Adapter
+from leases import check_name
+
+MAX_PIECE_NAMES: Final = 500  # each is a parameter, of which a statement can have only so many
+SAVEPOINT: Final = "leases_add"
+# The table of effects came with the queue's current version.
+LOCK_SQLITE: Final = f"DELETE FROM main.{EFFECT_TABLE} WHERE 0"
+LIST_SCHEMAS: Final = f"""
+SELECT CAST(nspname AS text), pg_table_is_visible(queue.oid)
+FROM pg_catalog.pg_class AS queue
+JOIN pg_catalog.pg_namespace AS schema ON schema.oid = relnamespace
+WHERE relname = '{QUEUE_TABLE}' AND EXISTS (
+    SELECT FROM pg_catalog.pg_class WHERE relname = '{EFFECT_TABLE}' AND relnamespace = schema.oid
+)
+"""
+SERVER_NOW: Final = "CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)"
+ADVICE: Final = "to create or migrate it, call leasekit.add(db=...) once, without a name"
+
+
+async def add(
+    adapter: Adapter, names: Sequence[str], options: JobOptions, schema: str | None
+) -> int:
+    """Implement `leasekit.sql.add`."""
+    if schema is not None:
+        check_name("schema", schema)
+    if adapter.engine == "postgresql":
+        prefix = await _find_server_queue(adapter, schema)
+    elif schema is None:
+        prefix = await _lock_sqlite_queue(adapter)
+    else:
+        raise ValueError("schema applies only to PostgreSQL")
+    if not (await adapter.describe_connection()).is_in_transaction:
+        raise ValueError("add requires a transaction, but the connection is in autocommit mode")
+    if len(names) <= 1:  # a conflict means that nothing was inserted
+        return await _add_names(adapter, names, options, prefix)
+    await adapter.execute(f"SAVEPOINT {SAVEPOINT}", {})
+    try:
+        count = await _add_names(adapter, names, options, prefix)
+    except (JobConflict, TransactionConflict):
+        await adapter.execute(f"ROLLBACK TO {SAVEPOINT}", {})
+        await adapter.execute(f"RELEASE {SAVEPOINT}", {})
+        raise
+    await adapter.execute(f"RELEASE {SAVEPOINT}", {})
+    return count
+
+
+async def _add_names(
+    adapter: Adapter, names: Sequence[str], options: JobOptions, prefix: str
+) -> int:
+    count = 0
+    for start in range(0, len(names), MAX_PIECE_NAMES):
+        count += await _add_piece(adapter, names[start : start + MAX_PIECE_NAMES], options, prefix)
+    return count
+
+
+async def _add_piece(
+    adapter: Adapter, names: Sequence[str], options: JobOptions, prefix: str
+) -> int:
+    items = {f"item{index}": name for index, name in enumerate(names)}
+    rows = ", ".join(f"(CAST({{{item}}} AS text))" for item in items)
+    dialect = Dialect(
+        parameter_format="{{{}}}",  # the adapter replaces these
+        schema=prefix,
+        now=str(clock()) if adapter.engine == "sqlite" else SERVER_NOW,
+        each_name="added.column1",
+        each_value="NULL",
+        from_names=f"FROM (VALUES {rows}) AS added",
+    )
+    parameters: Parameters = {**options._asdict(), **items}
+
+    async def run(template: str) -> list[Row]:
+        return await adapter.execute(template.format_map(dialect), parameters)
+
+    count = 0
+    for _ in range(MAX_CONFLICTS):
+        count += len(await run(f"{sql.ADD} RETURNING 1"))
+        if count == len(names):
+            return count
+        try:
+            refuse_conflicts(options, [_decode(row) for row in await run(sql.LIST_DIFFERING_JOBS)])
+        except TransactionConflict:  # a job was just forgotten, unless the queue was migrated
+            check_version((await run("SELECT max(version) FROM {schema}leases_schema"))[0][0])
+        else:
+            return count
+    raise TransactionConflict
+
+
+def _decode(row: Row) -> Row:
+    """Decode the bytes that psycopg returns if the client's encoding is SQL_ASCII."""
+    return tuple(os.fsdecode(value) if isinstance(value, bytes) else value for value in row)
+
+
+async def _lock_sqlite_queue(adapter: Adapter) -> str:
+    """Take the write lock, and return the prefix of the queue's tables.
+
+    The first statement must write. `sqlite3` begins a transaction only for a write, and after a
+    read SQLite would fail instead of waiting for another writer.
+    """
+    try:
+        await adapter.execute(LOCK_SQLITE, {})
+    except Exception as error:  # each driver has its own classes
+        if "no such table" not in str(error):
+            raise
+        raise ValueError(f"the connection's database file has no job queue; {ADVICE}") from None
+    return "main."  # the commit is not atomic across attached files
+
+
+async def _find_server_queue(adapter: Adapter, schema: str | None) -> str:
+    """Return the prefix of the queue's tables, without an error that would end the transaction."""
+    is_visible: dict[str, bool] = dict(map(_decode, await adapter.execute(LIST_SCHEMAS, {})))
+    if schema is None and any(is_visible.values()):
+        return ""
+    if schema is not None and schema in is_visible:
+        # Unicode escapes hide the characters that are special to a driver, such as % and :.
+        escaped = re.sub(r"\W", lambda match: f"\\+{ord(match[0]):06x}", schema)
+        return f'U&"{escaped}".'
+    where = "the connection's search_path" if schema is None else f"schema {schema!r}"
+    other = f"; to use the one in {min(is_visible)!r}, pass it as schema=" if is_visible else ""
+    raise ValueError(f"{where} has no job queue; {ADVICE}{other}")
