@@ -6,13 +6,15 @@ derive from an exception of psycopg, which is optional.
 
 from __future__ import annotations
 
-from datetime import datetime, timezone
-from typing import TYPE_CHECKING
+from datetime import datetime, timedelta, timezone
+from typing import TYPE_CHECKING, Final
 
-from leases import LeaseLost, LeasesError
+from leases import LeaseLost, LeasesError, to_seconds
 
 if TYPE_CHECKING:  # slow to import
     from pathlib import Path
+
+MAX_DELAY_SECONDS: Final = 100 * 366 * 86400  # of a job
 
 
 class Taken(LeasesError):
@@ -244,6 +246,35 @@ class EffectUnknown(LeasesError):
             f"the outcome of step {self.step!r} of {self.name!r} is unknown "
             f"(attempt {self.attempt}, key {self.key})"
         )
+
+
+class Retry(LeasesError):
+    """Raise this from a handler to run its job again later, without counting the attempt.
+
+    Nothing limits how often a job can do so. If it has an effect whose outcome is unknown, the
+    attempt counts as a failure instead.
+
+    Args:
+        after: Seconds until the job becomes due again, up to 100 years.
+        reason: Text for the history.
+    """
+
+    def __init__(self, after: float | timedelta = 1.0, reason: str = "") -> None:
+        self.after, self.reason = to_seconds("after", after), str(reason)
+        if self.after > MAX_DELAY_SECONDS:
+            raise ValueError("after must not be longer than 100 years")
+        super().__init__(self.after, self.reason)
+
+    def __str__(self) -> str:
+        return self.reason or f"retry after {self.after:g} s"
+
+
+class GiveUp(LeasesError):
+    """Raise this from a handler to give its job up now, however many attempts are left.
+
+    The message becomes the job's reason. If the job has an effect whose outcome is unknown, it
+    becomes unknown instead.
+    """
 
 
 class NotPerformed(LeasesError):

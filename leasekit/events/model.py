@@ -35,10 +35,11 @@ ENDING_KINDS: Final = get_args(EndingKind)
 NO_EPOCH: Final = 0
 WHOLE_DATABASE: Final = ""  # in place of a name
 MAX_DETAIL_LENGTH: Final = 1000  # characters
-# The details of the requeues that are not faults. The last is a prefix.
+# The details of the requeues that are not faults. The last two are prefixes.
 STOPPED_DETAIL: Final = "the worker stopped"
 NOT_STARTED_DETAIL: Final = "the worker did not start it"
 OUTPUT_TAKEN_DETAIL: Final = "cannot start yet"
+POSTPONED_DETAIL: Final = "the handler asked to wait"
 REOPENED_DETAIL: Final = "it was given up, but an attempt does not count"  # a retry by a worker
 
 

@@ -8,13 +8,12 @@ from datetime import timedelta
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Row
-from leasekit.errors import JobConflict, TransactionConflict
+from leasekit.errors import MAX_DELAY_SECONDS, JobConflict, TransactionConflict
 from leasekit.jobs import values
 from leasekit.jobs.names import check_job_name, check_queue_name
 from leases import to_seconds
 
 MAX_PRIORITY: Final = 2**31 - 1
-MAX_DELAY_SECONDS: Final = 100 * 366 * 86400
 
 
 class JobOptions(NamedTuple):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from leasekit.errors import GiveUp
 from leasekit.text import describe_exception, storable_text
 
 
@@ -21,6 +22,8 @@ class Failure(NamedTuple):
         # A timeout with a message is usually `limit`, for which a traceback says nothing.
         if isinstance(error, TimeoutError) and error.args:
             return cls(str(error))
+        if isinstance(error, GiveUp):
+            return cls(str(error) or "the handler gave up", error)
         return cls(describe_exception(error), error)
 
     def storable_reason(self) -> str:
@@ -54,7 +57,7 @@ class OutcomeKind(Enum):
     FAILED = auto()  # the job will be retried after a backoff
     GIVEN_UP = auto()  # the job has no attempts left, or can never start
     UNKNOWN = auto()  # the job does not run again until an effect is resolved
-    REQUEUED = auto()  # not counted: the worker is stopping, or could not use a lease
+    REQUEUED = auto()  # not counted: the worker is stopping or had no lease, or after `Retry`
     SETUP_FAILED = auto()  # requeued, because this worker cannot create the output
     SKIPPED = auto()  # cancelled, because its name is a directory of other jobs
     LOST = auto()  # the job was taken over or cancelled, so this attempt changed nothing

@@ -14,6 +14,7 @@ from leasekit.events.model import (
     NO_EPOCH,
     NOT_STARTED_DETAIL,
     OUTPUT_TAKEN_DETAIL,
+    POSTPONED_DETAIL,
     REOPENED_DETAIL,
     STOPPED_DETAIL,
 )
@@ -379,6 +380,7 @@ AND CASE WHEN epoch > attempts + {MAX_REQUEUES} THEN (
     SELECT count(*) {_EVENTS_OF_JOB} AND kind IN ('requeued', 'rejected')
     AND detail NOT IN ('{STOPPED_DETAIL}', '{NOT_STARTED_DETAIL}')
     AND substr(detail, 1, {len(OUTPUT_TAKEN_DETAIL)}) <> '{OUTPUT_TAKEN_DETAIL}'
+    AND substr(detail, 1, {len(POSTPONED_DETAIL)}) <> '{POSTPONED_DETAIL}'
     AND event.number > (
         SELECT coalesce(max(event.number + 0), 0) {_EVENTS_OF_JOB}
         AND kind IN ('failed', 'timed_out', 'retried', 'resolved', 'forgotten')

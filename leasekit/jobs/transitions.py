@@ -191,11 +191,14 @@ def complete(job: JobRecord, now: int) -> JobRecord:
     )
 
 
-def fail(job: JobRecord, now: int, *, reason: str, max_attempts: int) -> JobRecord:
+def fail(
+    job: JobRecord, now: int, *, reason: str, max_attempts: int, min_delay_ms: int = 0
+) -> JobRecord:
     """Record a failed attempt. Schedule a retry, unless none is left or none could succeed."""
     if job.attempts >= max_attempts or job.open_intent == OpenIntent.REPORTED:
         return _give_up(_release(job), now, reason)
-    return _release(job)._replace(due=now + backoff_ms(job.attempts), reason=reason)
+    delay_ms = max(backoff_ms(job.attempts), min_delay_ms)
+    return _release(job)._replace(due=now + delay_ms, reason=reason)
 
 
 def reject(job: JobRecord, now: int, *, reason: str) -> JobRecord:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import threading
 from collections.abc import Sequence
@@ -15,9 +16,16 @@ from leasekit.backends.base import clock
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.blocks.held import Held
 from leasekit.blocks.run import UserCodeRun, open_output
-from leasekit.effects.intents import raise_if_intent_is_open
-from leasekit.errors import Taken
-from leasekit.events.model import OUTPUT_TAKEN_DETAIL, STOPPED_DETAIL, EndingKind, NewEvent
+from leasekit.effects.intents import list_open_intents, raise_if_intent_is_open
+from leasekit.errors import GiveUp, Retry, Taken
+from leasekit.events.model import (
+    OUTPUT_TAKEN_DETAIL,
+    POSTPONED_DETAIL,
+    STOPPED_DETAIL,
+    EndingKind,
+    NewEvent,
+    format_seconds,
+)
 from leasekit.jobs import transitions, values
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import (
@@ -320,18 +328,16 @@ class Attempt:
 
     def _record_setup_error(self, error: Exception) -> AttemptOutcome:
         """Record an attempt whose handler never ran. Raise `error` if it is unexpected."""
-        requeue_later = partial(transitions.requeue, delay_ms=REQUEUE_DELAY_MS)
         # In an outage, recording this waits for its end. If only the file's row is locked, the
         # delay lets the jobs behind this one run.
         if is_transient(error):
             self.note_outage()
         if isinstance(error, (Taken, LeaseLost)) or is_transient(error):
             cause = OUTAGE_DETAIL if is_transient(error) else OUTPUT_TAKEN_DETAIL
-            job = self._end(requeue_later, "requeued", f"{cause}: {error}")
-            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED))
+            return self._requeue(f"{cause}: {error}", delay_ms=REQUEUE_DELAY_MS)
         if isinstance(error, OSError) and error.errno not in INVALID_PATH_ERRNOS:
             reason = Failure.from_exception(error).storable_reason()
-            self._end(requeue_later, "requeued", f"cannot set up the output: {reason}")
+            self._requeue(f"cannot set up the output: {reason}", delay_ms=REQUEUE_DELAY_MS)
             message = f"cannot set up the output of {quoted(self.name)}: {reason}"
             return AttemptOutcome(OutcomeKind.SETUP_FAILED, message, error)
         if isinstance(error, (OSError, ValueError, OverflowError)):
@@ -342,31 +348,48 @@ class Attempt:
         raise error
 
     def _record_failure(self, failure: Failure) -> AttemptOutcome:
-        """Count a failed attempt, unless an outage or the loss of the output file caused it."""
-        name = quoted(self.name)
+        """Count a failed attempt, unless the job is not to blame or has raised `Retry`."""
         cause = self._cancellation.reason or failure.error
         if self.was_stopped_by_outage() or (cause is not None and cause is self._gate.outage):
             self.note_outage()
-            job = self._end(transitions.requeue, "requeued", f"{OUTAGE_DETAIL}: {cause}")
-            message = f"{name} was stopped by a database outage and will be retried: {cause}"
-            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
+            message = f"was stopped by a database outage and will be retried: {cause}"
+            return self._requeue(f"{OUTAGE_DETAIL}: {cause}", f"{quoted(self.name)} {message}")
         if self.is_pending:
-            message = f"{name} could not start because the event loop is blocked; job requeued"
-            job = self._end(transitions.requeue, "requeued", "the event loop is blocked")
-            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
+            message = f"{quoted(self.name)} could not start because the event loop is blocked"
+            return self._requeue("the event loop is blocked", f"{message}; job requeued")
         if self._has_lost_output():
-            message = f"lost the lease on the output file of {name}; job requeued"
-            job = self._end(transitions.requeue, "requeued", "lost the lease on the output file")
-            return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
+            message = f"lost the lease on the output file of {quoted(self.name)}; job requeued"
+            return self._requeue("lost the lease on the output file", message)
+
+        delay_ms = 0
+        if isinstance(cause, Retry):
+            delay_ms = max(1, math.ceil(cause.after * 1000))  # with 0, it would keep its turn
+            if not self._retry.call(partial(list_open_intents, self._store.session, self.name)):
+                detail = f"{POSTPONED_DETAIL} {format_seconds(cause.after)}"
+                detail += f": {cause.reason}" if cause.reason else ""
+                return self._requeue(detail, delay_ms=delay_ms)
+            self.failure_note = "; it counts as a failure because an effect's outcome is unknown"
 
         reason = Failure(failure.reason + self.failure_note).storable_reason()
-        fail = partial(transitions.fail, reason=reason, max_attempts=self._settings.max_attempts)
+        max_attempts = 0 if isinstance(cause, GiveUp) else self._settings.max_attempts
+        fail = partial(
+            transitions.fail, reason=reason, max_attempts=max_attempts, min_delay_ms=delay_ms
+        )
         has_timed_out = isinstance(self._cancellation.reason, TimeoutError)
         job = self._end(fail, "timed_out" if has_timed_out else "failed", reason)
-        return self._describe_failure(job, reason, failure.error)
+        return self._describe_failure(job, reason, failure.error, delay_ms)
+
+    def _requeue(self, detail: str, message: str = "", *, delay_ms: int = 0) -> AttemptOutcome:
+        """End the attempt without counting it."""
+        job = self._end(partial(transitions.requeue, delay_ms=delay_ms), "requeued", detail)
+        return self._unless_lost(job, AttemptOutcome(OutcomeKind.REQUEUED, message))
 
     def _describe_failure(
-        self, job: JobRecord | None, reason: str, error: BaseException | None = None
+        self,
+        job: JobRecord | None,
+        reason: str,
+        error: BaseException | None = None,
+        min_delay_ms: int = 0,
     ) -> AttemptOutcome:
         """Return the outcome of a failed attempt, given the job as it is stored now."""
         if job is None or not job.was_released_by(self._client.lease):
@@ -374,9 +397,10 @@ class Attempt:
         if job.state != "open":
             return final_outcome(job, reason, error)
         attempt = job.attempts or self.claimed.attempts  # `resume` can have reset the count
+        delay_ms = max(transitions.backoff_ms(job.attempts), min_delay_ms)
         message = (
             f"{quoted(self.name)} failed (attempt {attempt} of {self._settings.max_attempts}): "
-            f"{reason}; retrying in {transitions.backoff_ms(job.attempts) / 1000:g} s"
+            f"{reason}; retrying in {delay_ms / 1000:g} s"
         )
         return AttemptOutcome(OutcomeKind.FAILED, message, error)
 

@@ -22,6 +22,7 @@ from tests.effects import test_admission, test_jobs, test_steps
 from tests.effects.support import EffectTestCase
 from tests.integration.test_server_hold import SECRET, PostgresMixin
 from tests.integration.test_server_queue import COUNT_LOCK_WAITERS, PostgresQueueTestCase
+from tests.queue import test_retry_and_give_up
 from tests.support.holds import TIMEOUT_SECONDS
 
 
@@ -44,6 +45,14 @@ class ConcurrencyTest(PostgresQueueTestCase, test_steps.ConcurrencyTest):
 
 
 class UnknownStateTest(PostgresJobTestCase, test_jobs.UnknownStateTest):
+    pass
+
+
+class RetryTest(PostgresJobTestCase, test_retry_and_give_up.RetryTest):
+    pass
+
+
+class GiveUpTest(PostgresJobTestCase, test_retry_and_give_up.GiveUpTest):
     pass
 
 

@@ -123,6 +123,7 @@ class PublicApiTest(QueueTestCase):
 
     def test_exceptions_share_a_base_and_survive_pickling(self):
         arguments = {
+            "Retry": [60, "rate limit"],
             "Cancelled": ("a", 1, 2),
             "Changed": ("file", Path("output"), Path("input"), "reason"),
             "Closed": ("a", "cancelled"),
