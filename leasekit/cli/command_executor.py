@@ -16,7 +16,7 @@ from leasekit.cli.child import InvalidArguments, Supervision
 from leasekit.cli.execution import CommandOptions, supervise_command
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
 from leasekit.cli.job_files import JobFiles
-from leasekit.cli.messages import describe_error, print_message
+from leasekit.cli.messages import describe_error
 from leasekit.cli.progress import Progress
 from leasekit.cli.signals import Signals
 from leasekit.jobs.names import NAME_PLACEHOLDER
@@ -157,10 +157,7 @@ class CommandExecutor:
                 return self._outcome_of(error)
             except Exception as error:
                 return Failure.from_exception(error)
-            result = files.read_result()
-        if result.error and not held.lost.is_set():
-            print_message(f"warning: the result of {held.name!r} is not stored: {result.error}")
-        return result
+            return files.read_result()
 
     def _outcome_of(self, error: Interrupted | CommandError) -> HandlerOutcome:
         """Decide whether a command that did not succeed counts as the job's own failure."""

@@ -21,7 +21,7 @@ from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
 from leasekit.cli.messages import print_message
 from leasekit.cli.signals import Signals
 from leasekit.events.logger import log_event
-from leasekit.events.model import NewEvent
+from leasekit.events.model import NO_RESULT_DETAIL, NewEvent
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue.settings import MAX_CONCURRENCY, check_settings
 from leasekit.queue.worker import Worker
@@ -176,7 +176,8 @@ class _StderrReporter:
     def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
         log_event(event)  # for -v
         if message:
-            is_notice = event.kind in ("taken_over", "succeeded")
+            is_routine = event.kind in ("taken_over", "succeeded")
+            is_notice = is_routine and NO_RESULT_DETAIL not in event.detail
             (self._options.note if is_notice else print_message)(message)
 
     def warning(self, message: str) -> None:

@@ -40,6 +40,8 @@ STOPPED_DETAIL: Final = "the worker stopped"
 NOT_STARTED_DETAIL: Final = "the worker did not start it"
 OUTPUT_TAKEN_DETAIL: Final = "cannot start yet"
 POSTPONED_DETAIL: Final = "the handler asked to wait"
+
+NO_RESULT_DETAIL: Final = "the result is not stored"  # part of a success
 REOPENED_DETAIL: Final = "it was given up, but an attempt does not count"  # a retry by a worker
 
 

@@ -19,6 +19,7 @@ from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.effects.intents import list_open_intents, raise_if_intent_is_open
 from leasekit.errors import GiveUp, Retry, Taken
 from leasekit.events.model import (
+    NO_RESULT_DETAIL,
     OUTPUT_TAKEN_DETAIL,
     POSTPONED_DETAIL,
     STOPPED_DETAIL,
@@ -254,6 +255,8 @@ class Attempt:
         result = self.outcome if isinstance(self.outcome, JobResult) else NO_RESULT
         lease = self._client.stop_renewal()
         detail, published = self._user_code.describe_success(), self._user_code.published_name()
+        if result.error:
+            detail += f"; {NO_RESULT_DETAIL}: {result.error}"
         max_attempts, full_count = self._settings.max_attempts, self._discount.full_count
         return Success(self.claimed, lease, result, max_attempts, detail, published, full_count)
 

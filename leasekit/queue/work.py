@@ -72,8 +72,9 @@ def work(
     Args:
         function: The handler, called with a `Held` for each attempt. It must finish its work before
             it returns. Its return value is the job's `result`; if that is not JSON or exceeds 1
-            MiB, the job succeeds without one. A long-running handler should stop when `held.lost`
-            is set. It runs in a copy of the caller's `contextvars` context.
+            MiB, the job succeeds without one, and a warning is logged. A long-running handler
+            should stop when `held.lost` is set. It runs in a copy of the caller's `contextvars`
+            context.
         queue: Name of the queue to serve.
         concurrency: Maximum number of jobs to run at once, from 1 to 256. With 1, the handler runs
             on the calling thread. Otherwise it runs on other threads, and must be thread-safe.

@@ -454,10 +454,12 @@ class Worker:
                 self._handle_outcome(completion.events, outcome)
                 continue
             self.done_count += 1
-            message = ""
+            name, messages = quoted(attempt.name), []
             if completion.was_given_up:
-                message = f"{quoted(attempt.name)} completed after it was given up, and is now done"
-            self._reporter.event(completion.events[0], message)
+                messages.append(f"{name} completed after it was given up, and is now done")
+            if isinstance(attempt.outcome, JobResult) and attempt.outcome.error:
+                messages.append(f"the result of {name} is not stored: {attempt.outcome.error}")
+            self._reporter.event(completion.events[0], "; ".join(messages))
 
     def _handle_outcome(self, events: Sequence[NewEvent], outcome: AttemptOutcome) -> None:
         """Report an outcome, and stop the worker if it repeatedly cannot set up an output."""

@@ -19,6 +19,7 @@ from leasekit import (
     cancel,
     coroutines,
     forget,
+    history,
     hold,
     result,
     retry,
@@ -235,11 +236,13 @@ class ResultTest(QueueTestCase):
 
         values = object(), b"", math.nan, {(1, 2): 3}, nested(1_000_000), Broken(a=1), Ключ()
         add(*map(str, range(len(values))))
-        with self.assertNoLogs("leasekit", "WARNING"):
+        with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertEqual(self.work(lambda held: values[int(held.name)]), [])
         self.assertEqual(self.jobs("state, attempts"), [("done", 1)] * len(values))
-        for number in range(len(values)):
+        for number, record in zip(range(len(values)), logs.records, strict=True):
             self.assertRaisesRegex(ResultUnavailable, "return value", result, str(number))
+            self.assertRegex(record.getMessage(), f"'{number}' is not stored.*return value")
+            self.assertRegex(history(str(number))[-1].detail, "not stored.*return value")
 
     def test_result_of_a_stale_worker_is_never_stored(self):
         def stall(held):
