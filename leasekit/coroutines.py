@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from datetime import timedelta
@@ -41,6 +41,7 @@ from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.write_gate import WriteGate
 from leasekit.queue import api
 from leasekit.queue.async_executor import AsyncExecutor
+from leasekit.queue.dispatch import AsyncHandler, by_queue
 from leasekit.queue.results import ResultPoller
 from leasekit.queue.settings import check_concurrency, check_settings
 from leasekit.queue.sigterm import handle_sigterm
@@ -271,7 +272,7 @@ async def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgume
 
 
 async def work(
-    function: Callable[[Held], Awaitable[object]],
+    function: AsyncHandler | Mapping[str, AsyncHandler],
     *,
     queue: str = DEFAULT_QUEUE,
     concurrency: int | None = None,
@@ -296,8 +297,9 @@ async def work(
 
     Args:
         function: The handler, a coroutine function that is called with a `Held` for each attempt.
-            Its return value is the job's `result`.
-        queue: Name of the queue to serve.
+            Its return value is the job's `result`. A mapping from queue names to handlers serves
+            all those queues.
+        queue: Name of the queue to serve, unless `function` is a mapping.
         concurrency: Maximum number of jobs to run at once, from 1 to 256. The default is 10.
         forever: Whether to wait for new jobs when none are left, instead of returning.
         grace: Seconds that running jobs get to finish after SIGTERM. It requires the event loop to
@@ -319,13 +321,15 @@ async def work(
         asyncio.CancelledError: This coroutine was cancelled. A handler's own `CancelledError`
             only fails its attempt.
     """
-    if not iscoroutinefunction(function):
-        raise TypeError(f"function must be a coroutine function, not {function!r}")
+    handlers = by_queue(function, queue)
+    for handler in handlers.values():
+        if not iscoroutinefunction(handler):
+            raise TypeError(f"function must be a coroutine function, not {handler!r}")
     check_concurrency("together", together)
     if concurrency is not None and together not in (concurrency, DEFAULT_CONCURRENCY):
         raise TypeError("together is an alias of concurrency; pass only one of them")
     settings = check_settings(
-        queue=queue,
+        queues=handlers,
         concurrency=together if concurrency is None else concurrency,
         forever=forever,
         grace=grace,
@@ -337,4 +341,4 @@ async def work(
     )
     worker = Worker(settings, LogReporter())
     with handle_sigterm(worker, settings, by_default=settings.forever or concurrency is not None):
-        return await AsyncExecutor(worker, function).run()
+        return await AsyncExecutor(worker, lambda held: handlers[held.queue](held)).run()

@@ -43,10 +43,12 @@ class Held(_HeldFields):
         attempt: The number of this attempt at the job, from 1. An attempt that is not counted, for
             example because its worker was stopped, does not raise it, and `retry` resets it. Always
             1 in a `hold` block.
+        queue: Name of the job's queue, or `None` in a `hold` block.
     """
 
     payload: Any = None
     attempt: int = 1
+    queue: str | Any = None
     _gate: WriteGate | None = None
 
     @overload

@@ -138,6 +138,7 @@ class CommandExecutor:
             return Unfinished(CommandError(ExitStatus.FAILED, message))
         variables = {
             "LEASE_ATTEMPT": str(held.attempt),
+            "LEASE_QUEUE": held.queue,
             "LEASE_PAYLOAD": files.payload_path,
             "LEASE_RESULT": files.result_path,
         }

@@ -27,7 +27,7 @@ from leasekit.queue.settings import MAX_CONCURRENCY, check_settings
 from leasekit.queue.worker import Worker
 
 USAGE: Final = """\
-[--queue Q] [-j N] [--forever] [--grace TIME]
+[--queue Q]... [-j N] [--forever] [--grace TIME]
                    [--output PATTERN [--stdout]] [--attempts N] [--ttl TIME]
                    [--limit TIME] [--log-dir DIR] [--db PATH] [-q] [-v]
                    [--] COMMAND [ARGUMENT ...]"""
@@ -52,6 +52,7 @@ positional arguments:
 EPILOG: Final = f"""\
 {COMMAND_ENVIRONMENT_HELP}
   LEASE_ATTEMPT number of this attempt, from 1
+  LEASE_QUEUE   name of the job's queue
   LEASE_PAYLOAD path of a file that contains the job's payload as JSON
   LEASE_RESULT  path to which COMMAND may write the job's result as JSON
 
@@ -73,7 +74,7 @@ example:
 class WorkOptions(CommandOptions):
     """The arguments of `leases work`."""
 
-    queue: str
+    queue: list[str] | None
     concurrency: int
     forever: bool
     grace: float | None
@@ -86,7 +87,7 @@ def work(argv: Sequence[str]) -> int:
     options = _parse(argv)
     with usage_errors():
         settings = check_settings(
-            queue=options.queue,
+            queues=options.queue or [DEFAULT_QUEUE],
             concurrency=options.concurrency,
             forever=options.forever,
             grace=options.grace,
@@ -127,7 +128,10 @@ def _parse(argv: Sequence[str]) -> WorkOptions:
     )
     parser = create_command_parser("work", USAGE, DESCRIPTION, EPILOG, output=output)
     parser.add_argument(
-        "--queue", default=DEFAULT_QUEUE, metavar="Q", help="queue to serve (default: %(default)s)"
+        "--queue",
+        action="append",
+        metavar="Q",
+        help=f"queue to serve; repeat it to serve several in turn (default: {DEFAULT_QUEUE})",
     )
     parser.add_argument(
         "-j",

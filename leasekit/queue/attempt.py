@@ -92,6 +92,7 @@ class Attempt:
         retry: RetryPolicy,
     ) -> None:
         self.name = claim.job.name
+        self.queue = claim.queue
         self.claimed = claim.job
         self.state = AttemptState.RUNNING
         self.outcome: HandlerOutcome | None = None
@@ -128,6 +129,7 @@ class Attempt:
                 self._set_up_output()
                 self.held = self._user_code.start(self._cleanup)
                 self.held.payload = payload
+                self.held.queue = self.queue
                 self.held.attempt = self.claimed.attempts
         except Exception as error:
             self.state = AttemptState.ENDED

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Collection
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -25,7 +26,7 @@ class WorkerSettings(NamedTuple):
     """The validated options of a worker."""
 
     backend: Backend
-    queue: str
+    queues: tuple[str, ...]
     concurrency: int
     forever: bool
     grace_seconds: float | None
@@ -38,7 +39,7 @@ class WorkerSettings(NamedTuple):
 
 def check_settings(
     *,
-    queue: str,
+    queues: Collection[str],
     concurrency: int,
     forever: bool,
     grace: float | timedelta | None,
@@ -53,7 +54,8 @@ def check_settings(
         raise TypeError(f"attempts must be an int, not {type(attempts).__name__}")
     if attempts < 1:
         raise ValueError(f"attempts must be at least 1, not {attempts}")
-    check_queue_name(queue)
+    for queue in queues:
+        check_queue_name(queue)
     check_concurrency("concurrency", concurrency)
     backend = locate(db)
     ttl_seconds, limit_seconds = check_times(ttl, limit)
@@ -65,7 +67,7 @@ def check_settings(
         pattern = OutputPattern(output)
     return WorkerSettings(
         backend=backend,
-        queue=queue,
+        queues=tuple(dict.fromkeys(queues)),
         concurrency=concurrency,
         forever=bool(forever),
         grace_seconds=None if grace is None else to_seconds("grace", grace),

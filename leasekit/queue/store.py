@@ -43,6 +43,7 @@ class Claim(NamedTuple):
     lease: Lease  # with a deadline by this machine's clock
     payload: str | None
     event: NewEvent  # "started" or "taken_over"
+    queue: str
 
 
 class _Candidate(NamedTuple):
@@ -51,6 +52,7 @@ class _Candidate(NamedTuple):
     job: JobRecord
     payload_bytes: int
     payload: str | None  # None also if it is too long for that query
+    queue: str
 
 
 class ClaimRequest(NamedTuple):
@@ -58,7 +60,8 @@ class ClaimRequest(NamedTuple):
 
     transition: Transition
     slots: int = 1  # the most jobs to claim
-    queue: str = schema.DEFAULT_QUEUE
+    # In the order of their turns, each with the number of its jobs that the caller is running.
+    queues: Sequence[tuple[str, int]] = ((schema.DEFAULT_QUEUE, 0),)
     grace_ms: int = 0  # leases that expired less than this long ago still count as held
     # The caller's own attempts. After a pause or an outage, their leases look free.
     excluded: Container[str] = ()
@@ -140,29 +143,30 @@ class JobStore:
             return recovered._replace(completions=completions, has_more=True, is_recovered=True)
 
         parameters: Parameters = {
-            "queue": request.queue,
             "grace_ms": request.grace_ms,
             "count": request.slots + self._excluded_count,
             "due_by": self._due_by,
             **request.admission._asdict(),
         }
-        lock_next: Query = sql.LOCK_NEXT_JOBS, parameters
+        lock_next: list[Query] = [
+            (sql.LOCK_NEXT_JOBS, {**parameters, "queue": queue}) for queue, _ in request.queues
+        ]
         started_ms = clock()
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
         if all(each.job.is_held_by(each.lease) and not each.job.open_intent for each in successes):
             try:
-                with self.session.transaction(lock_next) as transaction:
+                with self.session.transaction(*lock_next) as transaction:
                     jobs = [success.job for success in successes]
                     return self._step(transaction, successes, jobs, request, started_ms)
             except TransactionConflict:
                 pass
 
         def apply(transaction: Transaction) -> QueueStep:
-            jobs = join_jobs(transaction.results[1:])
+            jobs = join_jobs(transaction.results[len(lock_next) :])
             return self._step(transaction, successes, jobs, request, started_ms)
 
-        return transact(self.session, [lock_next, *_queries_for(successes)], apply)
+        return transact(self.session, [*lock_next, *_queries_for(successes)], apply)
 
     def _step(
         self,
@@ -172,11 +176,10 @@ class JobStore:
         request: ClaimRequest,
         started_ms: int,
     ) -> QueueStep:
-        """Complete `jobs`, and claim from those that the transaction's first query has locked."""
+        """Complete `jobs`, and claim from those that the first queries have locked."""
         self.pending = None  # from a transaction that ended in a conflict
-        candidates = [
-            _Candidate(parse_job(row[5:]), row[3], row[4]) for row in sorted(transaction.results[0])
-        ]
+        found = transaction.results[: len(request.queues)]
+        candidates = _take_turns(request, found)
         changes = Changes(transaction, self._recorder)
         completions = _complete(changes, successes, jobs)
 
@@ -185,14 +188,15 @@ class JobStore:
             # would prevent all claims.
             self._due_by = transaction.now
             changes.save()
-            transaction.execute(sql.PROMOTE, {"queue": request.queue, "due_by": self._due_by})
+            for queue, _ in request.queues:
+                transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": self._due_by})
             return QueueStep(completions, has_more=True)
         self._due_by = None
 
         claims, given_up, excluded_count = _claim(changes, candidates, request, started_ms)
         claims = _with_long_payloads(transaction, claims, candidates)
         changes.save()
-        has_more = len(candidates) == request.slots + self._excluded_count
+        has_more = max(map(len, found)) == request.slots + self._excluded_count
         has_more |= len(candidates) > len(claims) + len(given_up) + excluded_count
         self._excluded_count = excluded_count
         self.pending = QueueStep(completions, claims, given_up, has_more)
@@ -402,6 +406,19 @@ def _complete_one(changes: Changes, success: Success, old: JobRecord | None) -> 
     return Completion(new, is_recorded=False, was_given_up=was_given_up, events=events)
 
 
+def _take_turns(request: ClaimRequest, found: Sequence[list[Row]]) -> list[_Candidate]:
+    """Merge the rows of the queues, so that each slot goes to the queue that then has the fewest.
+
+    If the queues merely alternated, one with slow jobs would end up with all the slots.
+    """
+    ranked = [
+        (slot, turn, _Candidate(parse_job(row[5:]), row[3], row[4], queue))
+        for turn, (queue, running_count) in enumerate(request.queues)
+        for slot, row in enumerate(sorted(found[turn]), running_count)
+    ]
+    return [candidate for _, _, candidate in sorted(ranked)]
+
+
 def _claim(
     changes: Changes,
     candidates: list[_Candidate],
@@ -415,7 +432,7 @@ def _claim(
     excluded_count = 0
     admission = request.admission
     batch_bytes = 0
-    for old, payload_bytes, payload in candidates:
+    for old, payload_bytes, payload, queue in candidates:
         if len(claims) == request.slots or batch_bytes >= MAX_BATCH_BYTES:
             break
         new = request.transition(old, now)
@@ -431,7 +448,7 @@ def _claim(
             lease = Lease(new.name, new.lease.owner, new.epoch, deadline)
             event = claim_event(old, new, now)
             changes.add_events([event])
-            claims.append(Claim(new, lease, payload, event))
+            claims.append(Claim(new, lease, payload, event, queue))
         elif new.state != "done":
             changes.add_events([final_event(new)])
             given_up.append(new)
@@ -443,7 +460,7 @@ def _with_long_payloads(
 ) -> list[Claim]:
     """Add the payloads that LOCK_NEXT_JOBS left out."""
     unread = {claim.job.name for claim in claims if claim.payload is None}
-    sizes = {job.name: size for job, size, _ in candidates if size and job.name in unread}
+    sizes = {job.name: size for job, size, *_ in candidates if size and job.name in unread}
     if not sizes:
         return claims
     payloads: dict[str, str] = dict(

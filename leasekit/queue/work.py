@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Mapping
 from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
 from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.queue.dispatch import Handler, by_queue
 from leasekit.queue.executors import ThreadExecutor
 from leasekit.queue.handlers import check_handler
 from leasekit.queue.inline_executor import InlineExecutor
@@ -18,7 +19,7 @@ from leasekit.queue.worker import LogReporter, Worker
 
 
 def work(
-    function: Callable[[Held], object],
+    function: Handler | Mapping[str, Handler],
     *,
     queue: str = DEFAULT_QUEUE,
     concurrency: int = 1,
@@ -36,12 +37,16 @@ def work(
             return {"words": len(held.payload["text"].split())}
 
         work(summarize, concurrency=8, forever=True)
+        work({"mail": send, "resize": resize}, concurrency=8)
 
     Any number of workers can share a queue. Each claims a job only when it has a free slot, taking
     the highest priority first, and then the job that became due first. When `function` returns, the
     worker publishes the output file, and then records the job's completion and its result in one
     transaction. An idle worker waits for delayed jobs, and for jobs that other workers are running,
     because those may fail.
+
+    With several queues, a free slot goes to the one of which this worker runs the fewest jobs, and
+    queues with equally few take turns. Priorities apply only within a queue.
 
     Execution is at-least-once, so side effects must be idempotent, even if they are fenced.
     `leasekit.sql.record_once` makes database writes idempotent, and `Held.effect` keeps external
@@ -54,7 +59,8 @@ def work(
     returns while a fenced transaction is open or an effect is unfinished. The job is retried with
     exponential backoff (1 s, 4 s, 16 s and so on, up to an hour), and is given up when it has no
     attempts left. Failures and lost leases are logged as warnings on the `leasekit` logger instead
-    of being raised.
+    of being raised. A handler can also raise `Retry` to run again later without using an attempt,
+    or `GiveUp` to skip the remaining attempts.
 
     On Ctrl-C, or when a signal handler raises `SystemExit`, the worker sets `held.lost` and waits
     for the running handlers to end. It requeues their jobs without counting the attempts, whatever
@@ -74,8 +80,8 @@ def work(
             it returns. Its return value is the job's `result`; if that is not JSON or exceeds 1
             MiB, the job succeeds without one, and a warning is logged. A long-running handler
             should stop when `held.lost` is set. It runs in a copy of the caller's `contextvars`
-            context.
-        queue: Name of the queue to serve.
+            context. A mapping from queue names to handlers serves all those queues.
+        queue: Name of the queue to serve, unless `function` is a mapping.
         concurrency: Maximum number of jobs to run at once, from 1 to 256. With 1, the handler runs
             on the calling thread. Otherwise it runs on other threads, and must be thread-safe.
         forever: Whether to wait for new jobs when none are left, instead of returning.
@@ -108,9 +114,11 @@ def work(
             `sys.exit()` with no status, or with 0, 130 or 143. After any other status, the worker
             continues.
     """
-    check_handler(function)
+    handlers = by_queue(function, queue)
+    for handler in handlers.values():
+        check_handler(handler)
     settings = check_settings(
-        queue=queue,
+        queues=handlers,
         concurrency=concurrency,
         forever=forever,
         grace=grace,
@@ -120,11 +128,15 @@ def work(
         limit=limit,
         db=db,
     )
+
+    def call(held: Held) -> object:
+        return handlers[held.queue](held)
+
     worker = Worker(settings, LogReporter())
     # A program written for 0.11 or earlier uses neither option, and expects SIGTERM to kill it.
     with handle_sigterm(worker, settings, by_default=settings.forever or concurrency > 1):
         if concurrency > 1:
-            return worker.run(ThreadExecutor(function))
-        executor = InlineExecutor(worker, function)
+            return worker.run(ThreadExecutor(call))
+        executor = InlineExecutor(worker, call)
         with executor.watching(settings):
             return worker.run(executor)

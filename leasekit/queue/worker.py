@@ -127,6 +127,7 @@ class Worker:
         self._running: list[Attempt] = []  # claimed, and not finished
         self._succeeded: list[Attempt] = []  # finished, but not recorded as done
         self._stuck: list[Attempt] = []  # recorded as timed out, and no longer in a slot
+        self._queues = list(settings.queues)  # the one that was served longest ago comes first
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
         self._is_stopping = False
@@ -142,7 +143,7 @@ class Worker:
         return True
 
     def run(self, executor: Executor) -> list[str]:
-        """Run jobs until the queue is drained or the worker is stopped. Return `given_up`."""
+        """Run jobs until the queues are drained or the worker is stopped. Return `given_up`."""
         with closing(self):
             try:
                 with suppress(_Stopped):
@@ -333,8 +334,8 @@ class Worker:
     # ---- Database calls. These run once per retry, because an outage changes their arguments.
 
     def count_open_jobs(self) -> int:
-        """Return the number of jobs in this worker's queue that are waiting or running."""
-        return self._store.count_open_jobs(self._settings.queue) if self._store else 0
+        """Return the number of jobs in this worker's queues that are waiting or running."""
+        return sum(map(self._store.count_open_jobs, self._queues)) if self._store else 0
 
     def _open_store(self) -> JobStore:
         if self._store is None:
@@ -356,11 +357,19 @@ class Worker:
         return self._settings.concurrency - len(self._running)
 
     def _has_open_job(self) -> bool:
-        return self._open_store().has_open_job(self._settings.queue)
+        return any(map(self._open_store().has_open_job, self._queues))
 
     def _can_claim(self) -> bool:
-        return self._count_free_slots() > 0 and self._open_store().has_claimable_job(
-            self._settings.queue, grace_ms=self.retry.lease_grace_ms(), admission=self._admission()
+        if self._count_free_slots() <= 0:
+            return False
+        store, grace_ms, admission = (
+            self._open_store(),
+            self.retry.lease_grace_ms(),
+            self._admission(),
+        )
+        return any(
+            store.has_claimable_job(queue, grace_ms=grace_ms, admission=admission)
+            for queue in self._queues
         )
 
     def _admission(self) -> Admission:
@@ -390,8 +399,10 @@ class Worker:
             # Claim only with the last batch, or the worker could take over its own successes.
             if slots and len(batch) == len(self._succeeded):
                 own = {attempt.name for attempt in (*self._running, *batch)}
-                queue, grace_ms = self._settings.queue, self.retry.lease_grace_ms()
-                request = ClaimRequest(self._claim, slots, queue, grace_ms, own, self._admission())
+                running = [attempt.queue for attempt in self._running]
+                queues = [(queue, running.count(queue)) for queue in self._queues]
+                grace_ms = self.retry.lease_grace_ms()
+                request = ClaimRequest(self._claim, slots, queues, grace_ms, own, self._admission())
                 step = store.complete_and_claim(successes, request)
             else:
                 completions = store.complete(successes)
@@ -427,6 +438,7 @@ class Worker:
             claim, self._settings, store, self._scheduler, self._shared_session, self.retry
         )
         self._running.append(attempt)
+        self._queues.sort(key=claim.queue.__eq__)  # moves it to the end
         attempt.start_renewal()  # now, because setting up the batch's other jobs can take long
         return attempt
 

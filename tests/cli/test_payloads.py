@@ -238,6 +238,14 @@ class CommandFilesTest(JobTestCase):
         self.assert_succeeds("add", "parcel", "--queue", "mail")
         self.assertEqual(self.work('echo "$LEASE_NAME"'), (0, "plain\n", ""))
 
+    def test_worker_serves_several_queues_in_turn(self) -> None:
+        self.assert_succeeds("add", "plain")
+        self.assert_succeeds("add", "a1", "a2", "--queue", "a")
+        self.assert_succeeds("add", "b1", "--queue", "b")
+        queues = "--queue", "a", "--queue", "b", "--queue", "a"
+        outcome = self.work('echo "$LEASE_QUEUE $LEASE_NAME"', *queues)
+        self.assertEqual(outcome, (0, "a a1\nb b1\na a2\n", ""))
+
     def test_missing_or_blank_result_is_null(self) -> None:
         scripts = "true", ': > "$LEASE_RESULT"', 'echo > "$LEASE_RESULT"'
         for number, script in enumerate(scripts):

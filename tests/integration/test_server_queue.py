@@ -127,6 +127,10 @@ class OrderTest(PostgresQueueTestCase, test_order.OrderTest):
     pass
 
 
+class SeveralQueuesTest(PostgresQueueTestCase, test_order.SeveralQueuesTest):
+    pass
+
+
 class ThreadTest(PostgresQueueTestCase, test_concurrency.ThreadTest):
     pass
 

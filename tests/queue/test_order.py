@@ -1,9 +1,11 @@
 """Queues, priorities and delays decide which job runs next."""
 
+import asyncio
 from unittest import mock
 
-from leasekit import add, cancel, hold, retry, status
+from leasekit import add, cancel, coroutines, hold, retry, status
 from leasekit.jobs.sql import PROMOTION_PAGE_SIZE
+from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 
 
@@ -122,3 +124,42 @@ class OrderTest(QueueTestCase):
                 self.assertEqual((counts["done"], [job.name for job in jobs]), (done, names))
             named = status("a", "c", "other", queue="agents")
             self.assertEqual([job.name for job in named.jobs], ["c"])
+
+
+class SeveralQueuesTest(QueueTestCase):
+    def test_queues_take_turns_and_each_has_its_handler(self):
+        def handler_for(queue):
+            return lambda held: calls.append((queue, held.queue, held.name))
+
+        calls = []
+        add("a1", "a2", "a3", queue="a", priority=9)
+        add("b2", queue="b")
+        add("b1", queue="b", priority=1)
+        add("c1", queue="c", delay=5)
+        add("unserved")
+        self.work({queue: handler_for(queue) for queue in "abc"})
+        expected = "a1", "b1", "a2", "b2", "a3", "c1"
+        self.assertEqual(calls, [(name[0], name[0], name) for name in expected])
+
+    def test_slow_jobs_do_not_take_the_slots_of_another_queue(self):
+        async def slow(held):
+            started.append(held.name)
+            await all_fast_ran.wait()
+
+        async def fast(held):
+            self.assertLessEqual(len(started), 2)
+            if held.name == "fast 9":
+                all_fast_ran.set()
+
+        started, all_fast_ran = [], asyncio.Event()
+        add(*(f"slow {n}" for n in range(6)), queue="slow")
+        add(*(f"fast {n}" for n in range(10)), queue="fast")
+        worker = coroutines.work({"slow": slow, "fast": fast}, concurrency=4, attempts=1)
+        self.assertEqual(asyncio.run(asyncio.wait_for(worker, TIMEOUT_SECONDS)), [])
+        self.assertEqual(status().counts["done"], 16)
+
+    def test_invalid_mapping_is_refused(self):
+        self.assertRaises(ValueError, self.work, {})
+        self.assertRaises(TypeError, self.work, {"a": print, "b": None})
+        self.assertRaises(TypeError, self.work, {1: print})
+        self.assertRaises(TypeError, self.work, {"a": print}, queue="b")

@@ -33,7 +33,7 @@ class Probe:
 
     def __init__(self, manager: ConnectionManager) -> None:
         self._manager = manager
-        self._bind = lru_cache(maxsize=4)(self._bind_uncached)
+        self._bind = lru_cache(maxsize=64)(self._bind_uncached)
 
     def has_rows(self, sql: str, parameters: Parameters) -> bool | None:
         """Return whether the query has rows, or None if it must be run in the ordinary way."""
