@@ -41,7 +41,7 @@ from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.write_gate import WriteGate
 from leasekit.queue import api
 from leasekit.queue.async_executor import AsyncExecutor
-from leasekit.queue.dispatch import AsyncHandler, by_queue
+from leasekit.queue.dispatch import AsyncHandler, AsyncHook, by_queue, combine_async
 from leasekit.queue.results import ResultPoller
 from leasekit.queue.settings import check_concurrency, check_settings
 from leasekit.queue.sigterm import handle_sigterm
@@ -282,6 +282,7 @@ async def work(
     attempts: int = 5,
     ttl: float | timedelta = 30.0,
     limit: float | timedelta | None = None,
+    around: AsyncHook | None = None,
     db: DatabaseArgument = None,
     together: int = DEFAULT_CONCURRENCY,
 ) -> list[str]:
@@ -309,6 +310,8 @@ async def work(
         ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
         limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
             `held.lost` is set, the handler's task is cancelled, and the attempt fails.
+        around: A function that takes the `Held` and returns a context manager, synchronous or not,
+            in which the handler then runs.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
         together: An alias of `concurrency`.
 
@@ -325,6 +328,7 @@ async def work(
     for handler in handlers.values():
         if not iscoroutinefunction(handler):
             raise TypeError(f"function must be a coroutine function, not {handler!r}")
+    call = combine_async(handlers, around)
     check_concurrency("together", together)
     if concurrency is not None and together not in (concurrency, DEFAULT_CONCURRENCY):
         raise TypeError("together is an alias of concurrency; pass only one of them")
@@ -341,4 +345,4 @@ async def work(
     )
     worker = Worker(settings, LogReporter())
     with handle_sigterm(worker, settings, by_default=settings.forever or concurrency is not None):
-        return await AsyncExecutor(worker, lambda held: handlers[held.queue](held)).run()
+        return await AsyncExecutor(worker, call).run()

@@ -10,6 +10,7 @@ from queue import SimpleQueue
 from typing import Final
 
 from leasekit.blocks.held import Held
+from leasekit.queue import django_connections
 from leasekit.queue.attempt import Attempt
 from leasekit.queue.handlers import end_handler, run_handler
 from leasekit.queue.wakeup import Wakeup
@@ -74,6 +75,12 @@ class ThreadExecutor:
         return False
 
     def _serve(self) -> None:
+        try:
+            self._run_handlers()
+        finally:
+            django_connections.close_all()
+
+    def _run_handlers(self) -> None:
         while attempt := self._submitted.get():
             self._running[attempt] = threading.current_thread()
             end_handler(

@@ -7,9 +7,8 @@ from collections.abc import Mapping
 from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
-from leasekit.blocks.held import Held
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.queue.dispatch import Handler, by_queue
+from leasekit.queue.dispatch import Handler, Hook, by_queue, combine
 from leasekit.queue.executors import ThreadExecutor
 from leasekit.queue.handlers import check_handler
 from leasekit.queue.inline_executor import InlineExecutor
@@ -29,6 +28,7 @@ def work(
     attempts: int = 5,
     ttl: float | timedelta = 30.0,
     limit: float | timedelta | None = None,
+    around: Hook | None = None,
     db: DatabaseArgument = None,
 ) -> list[str]:
     """Call `function` for each job in a queue, until none is waiting or running.
@@ -95,6 +95,10 @@ def work(
             `held.lost` is set and the attempt fails. A handler that keeps running loses its slot
             to the next job or, with `concurrency=1` on the main thread, is interrupted with an
             exception 3 seconds later.
+        around: A function that takes the `Held` and returns a context manager, in which the handler
+            then runs. Use it to set up and release a framework's resources for each job. An
+            exception in it fails the attempt, and it cannot suppress the handler's exception.
+            Django's connections are cleaned up without it.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
@@ -117,6 +121,7 @@ def work(
     handlers = by_queue(function, queue)
     for handler in handlers.values():
         check_handler(handler)
+    call = combine(handlers, around)
     settings = check_settings(
         queues=handlers,
         concurrency=concurrency,
@@ -128,10 +133,6 @@ def work(
         limit=limit,
         db=db,
     )
-
-    def call(held: Held) -> object:
-        return handlers[held.queue](held)
-
     worker = Worker(settings, LogReporter())
     # A program written for 0.11 or earlier uses neither option, and expects SIGTERM to kill it.
     with handle_sigterm(worker, settings, by_default=settings.forever or concurrency > 1):

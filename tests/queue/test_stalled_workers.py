@@ -101,7 +101,7 @@ class StalledWorkerTest(QueueTestCase):
     def test_both_workers_log_a_takeover(self):
         def handler(held):
             self.clock.sleep(3600)
-            self.work(mock.Mock())
+            self.work(lambda held: None)
 
         add("a")
         with self.assertLogs("leasekit", "WARNING") as logs:
@@ -149,7 +149,7 @@ class StalledWorkerTest(QueueTestCase):
             mock.patch.object(JobStore, "complete_and_claim", lose_reply),
             self.assertNoLogs("leasekit", "WARNING"),
         ):
-            self.work(mock.Mock())
+            self.work(lambda held: None)
         self.assertEqual((errors, self.jobs("state")), ([], [("done",)] * 2))
 
     def test_loss_to_a_hold_is_logged(self):

@@ -1,0 +1,84 @@
+"""Do for Django's connections between jobs what Django does between requests.
+
+`django.db.close_old_connections` is not enough. It hands the next job a connection that the server
+has dropped, and it closes connections that the caller of `work` is using, as in a `TestCase`.
+
+This module does not import Django. A program that has not imported it has no such connections.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from importlib import import_module
+from typing import Any
+
+
+def is_in_use() -> bool:
+    """Return whether the program has imported and configured Django's database layer."""
+    if "django.db" not in sys.modules:
+        return False
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    return settings is not None and bool(settings.configured)
+
+
+class DjangoConnections:
+    """Cleans up the connections of each thread that runs handlers. Create it before any job."""
+
+    def __init__(self) -> None:
+        # The caller's may have session state, such as a lock or a cursor, so they stay open.
+        self._callers = [each.connection for each in _list_idle()]
+
+    def prepare(self) -> None:
+        """Close the calling thread's connections that are too old, or no longer work."""
+        self.release()
+        close_broken()
+
+    def release(self) -> None:
+        """Close those that the settings do not keep, or return them to Django's pool."""
+        _for_each_idle(self._release)
+
+    def _release(self, wrapper: Any) -> None:
+        # Without autocommit, it can have writes that the program commits later.
+        if wrapper.autocommit and wrapper.connection not in self._callers:
+            wrapper.close_if_unusable_or_obsolete()
+
+
+def close_broken() -> None:
+    """Close the calling thread's connections that no longer work."""
+
+    def close_if_broken(wrapper: Any) -> None:
+        # Without autocommit, the test would begin a transaction.
+        if (wrapper.autocommit or wrapper.errors_occurred) and not wrapper.is_usable():
+            wrapper.close()
+
+    _for_each_idle(close_if_broken)
+
+
+async def close_broken_for_coroutines() -> None:
+    """Call `close_broken` on the thread that runs the queries of coroutines.
+
+    Concurrent jobs share that thread's connections, so working ones must stay open.
+    """
+    await import_module("asgiref.sync").sync_to_async(close_broken)()
+
+
+def close_all() -> None:
+    """Close the calling thread's connections, because the thread is ending."""
+    _for_each_idle(lambda wrapper: wrapper.close())
+
+
+def _for_each_idle(action: Callable[[Any], object]) -> None:
+    for wrapper in _list_idle():
+        with suppress(Exception):  # closing a broken connection can fail, but still drops it
+            action(wrapper)
+
+
+def _list_idle() -> list[Any]:
+    """Return the calling thread's connections that are open and not in an `atomic` block."""
+    if is_in_use():
+        with suppress(Exception):  # Django is still being imported, or is older than 4.1
+            wrappers = sys.modules["django.db"].connections.all(initialized_only=True)
+            return [each for each in wrappers if each.connection and not each.in_atomic_block]
+    return []
