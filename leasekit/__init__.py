@@ -136,7 +136,8 @@ _LAZY_EXPORTS: Final = {
 def __getattr__(name: str) -> object:
     if name not in _LAZY_EXPORTS:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"leasekit.{_LAZY_EXPORTS[name]}"), name)
+    globals()[name] = getattr(import_module(f"leasekit.{_LAZY_EXPORTS[name]}"), name)
+    return globals()[name]
 
 
 def __dir__() -> list[str]:

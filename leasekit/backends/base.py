@@ -48,6 +48,7 @@ class Dialect(dict[str, str]):
         {skip_locked}                 the same, but skips rows that are already locked
         {lock_schema}                 a query that excludes other schema changes
         {schema}                      nothing, because a session selects its schema itself
+        {frequent}                    a comment that lets a server prepare the statement
 
     Statements for `Session.execute_for_names` can also use `WHERE column {in_names}` and
     `SELECT {each_name}, {each_value} {from_names}`. Any other placeholder is a parameter of that

@@ -54,6 +54,7 @@ DIALECT: Final = Dialect(
     skip_locked="",
     lock_schema="SELECT 1",
     schema="",
+    frequent="",
     # Each statement runs once per name.
     each_name=":name",
     each_value=":value",

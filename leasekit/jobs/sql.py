@@ -7,6 +7,7 @@ The queries of read-only commands say `FROM leases_queue AS job`, which `schema.
 rewrites for a database that has not been migrated.
 """
 
+from functools import cache
 from typing import Final
 
 from leasekit.backends.base import FILE_SCHEME, RowUpdate
@@ -60,7 +61,7 @@ SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.re
     job.epoch
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
-GET_RESULT_IF_SUPPORTED: Final = f"{GET_RESULT} AND {_IS_SUPPORTED}"
+GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {_IS_SUPPORTED}"
 
 # ---- Updating a batch of jobs
 #
@@ -184,7 +185,7 @@ UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
 # fetches a longer payload separately, once it knows which jobs fit in its batch.
 MAX_INLINE_BYTES: Final = 4096
 LOCK_NEXT_JOBS: Final = f"""
-SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name)
+{{frequent}} SELECT job.*, {_LEASE_AND_SINK_COLUMNS}, ({_OPEN_INTENT_OF} job.name)
 FROM (
     SELECT -priority AS rank, ready_at AS since, number,
         coalesce({{ascii_length}}(payload), 0) AS payload_bytes,
@@ -196,6 +197,14 @@ FROM (
 LEFT JOIN lease ON lease.resource = name
 LEFT JOIN sink ON sink.resource = name
 """
+
+
+@cache
+def lock_next_jobs(count: int) -> str:
+    """Return LOCK_NEXT_JOBS with a constant limit, so that a server can reuse its plan."""
+    return LOCK_NEXT_JOBS.replace("{count}", str(count))
+
+
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
 HAS_OPEN_JOB: Final = f"""
 SELECT 1 {_FROM_OPEN} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
@@ -212,6 +221,7 @@ _NEW_PAYLOAD: Final = "coalesce({each_value}, CAST({payload} AS text))"
 _DELAY: Final = "CAST({delay_ms} AS bigint)"
 # A job without a delay is ready at once, so that a clock that is wrong cannot hold it back.
 ADD: Final = f"""
+{{frequent}}
 INSERT INTO {{schema}}leases_queue (name, state, queue, priority, payload, ready_at, due)
 SELECT {{each_name}}, 'open', CAST({{queue}} AS text), CAST({{priority}} AS bigint), {_NEW_PAYLOAD},
     {{now}}, CASE WHEN {_DELAY} > 0 THEN {{now}} + {_DELAY} ELSE 0 END

@@ -11,8 +11,9 @@ from typing import Final, Generic, TypeVar
 import psycopg
 from psycopg.rows import TupleRow
 
-from leasekit.postgres.connection import ConnectionManager, Values, clamp_timeout
+from leasekit.postgres.connection import ConnectionManager, clamp_timeout
 from leasekit.postgres.driver import located
+from leasekit.postgres.prepared import Values
 from leasekit.postgres.user_block import UserBlock
 from leases import LeaseRow, LeasesError, SinkRow, check_name
 

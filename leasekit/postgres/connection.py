@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 import os
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final, TypeVar
 
@@ -24,10 +24,9 @@ from psycopg.rows import TupleRow
 
 from leasekit.postgres.driver import Connection, Unanswered, connect, one_line
 from leasekit.postgres.options import effective_options
+from leasekit.postgres.prepared import MARK, NamedValues, PreparedStatements, Values
 from leases import OutcomeUnknown
 
-Values = tuple[str | int | None, ...]
-NamedValues = Mapping[str, str | int | None]
 Statement = tuple[str, NamedValues]
 _Result = TypeVar("_Result")
 
@@ -71,6 +70,8 @@ SET LOCAL idle_in_transaction_session_timeout = {idle_ms}
 ALLOW_TRANSFER: Final = """
 SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}
 """
+# The statements of one message form a transaction, which is the scope of SET LOCAL.
+BEFORE_PREPARE: Final = "SET LOCAL statement_timeout = 100"
 # A connection exception, and a standby's response to BEGIN READ WRITE.
 RECONNECT_SQLSTATES: Final = ("08", "0A000")
 
@@ -95,6 +96,8 @@ class ConnectionManager:
         self._pid = os.getpid()
         self._user_ids: set[int] = set()
         self._connection: Connection | None = None
+        self._prepared = PreparedStatements()
+        self._may_prepare = True  # until the connection turns out to go through a pooler
         # The current transaction's total lock timeout, the monotonic time at which it expires, and
         # the part of it that remained when the server's timeouts were last set.
         self._timeout_seconds = 0.0
@@ -138,6 +141,7 @@ class ConnectionManager:
         # Existing cursors are unaffected if user code changes the row factory or the adapters.
         self._cursor = connection.cursor()
         self._binding_cursor = psycopg.ClientCursor(connection)
+        self._prepared = PreparedStatements()
         self._connection = connection
 
     def disconnect(self) -> None:
@@ -210,14 +214,31 @@ class ConnectionManager:
         self._server_timeout_seconds = timeout_seconds
         self._lock_deadline = time.monotonic() + timeout_seconds
 
-        setup = begin_sql + self._settings + _timeouts_sql(timeout_seconds, self._slow_factor)
+        setup = [begin_sql + self._settings + _timeouts_sql(timeout_seconds, self._slow_factor)]
+        if queries:
+            self._prepared.prepare_next(self._try_to_prepare)
+            setup += self._prepared.discard_old_plans()
         bound_queries = [self.bind(query, values) for query, values in queries]
         allowance = self._allow_transfer(sum(map(len, bound_queries)))
-        cursor = self._send("; ".join([setup, *allowance, *bound_queries]))
+        cursor = self._send("; ".join([*setup, *allowance, *bound_queries]))
         if not queries:
             return []
         _settings_result, *results = _result_sets(cursor)
         return results
+
+    def _try_to_prepare(self, statement: str) -> bool:
+        """Run a PREPARE, and return whether the statement can be used from now on."""
+        try:
+            # A pooler gives its clients a process ID of its own making.
+            server_pid = self._send("SELECT pg_backend_pid()").fetchone()
+            self._may_prepare &= server_pid == (self.connection.info.backend_pid,)
+            if self._may_prepare:
+                self._send(f"{self._settings}{BEFORE_PREPARE}; {statement}")
+        except psycopg.Error:
+            if not self.is_connected():
+                raise
+            return False  # the statement works without it
+        return self._may_prepare
 
     def _is_connection_failure(self, error: psycopg.Error) -> bool:
         """Return whether `error` was caused by the connection rather than by a query."""
@@ -231,6 +252,8 @@ class ConnectionManager:
 
     def bind(self, statement: str, values: Values | NamedValues) -> str:
         """Return `statement` with its values inlined, so that it can be sent with others."""
+        if values and self._may_prepare and MARK in statement:
+            statement, values = self._prepared.substitute(statement, values)
         return self._binding_cursor.mogrify(statement, values) if values else statement
 
     def execute(self, statement: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
@@ -291,6 +314,8 @@ class ConnectionManager:
         except psycopg.Error as error:
             if error.diag.severity_nonlocalized in ("FATAL", "PANIC"):
                 self.disconnect()  # the server has ended the session, but libpq may not know yet
+            if isinstance(error, psycopg.errors.InvalidSqlStatementName):
+                self._may_prepare = False  # a proxy has switched or reset the session
             raise
 
     # ---- Ending a transaction

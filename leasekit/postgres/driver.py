@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import math
 import re
+import selectors
 from collections.abc import Generator
 from contextlib import suppress
-from selectors import DefaultSelector
 from typing import Any, Final, TypeVar
 
 import psycopg
@@ -34,6 +34,7 @@ __all__ = [
 
 _Result = TypeVar("_Result")
 
+Selector: Final = getattr(selectors, "PollSelector", selectors.SelectSelector)  # needs no setup
 ENDED: Final = "a guard() or transaction() block cannot end its own transaction"
 
 
@@ -87,7 +88,7 @@ class Connection(psycopg.Connection[TupleRow]):
         """Wrap a psycopg generator, which yields the socket events that it is waiting for."""
         try:
             event = next(operation)
-            with DefaultSelector() as selector:
+            with Selector() as selector:
                 selector.register(self, event)
                 while selector.select(self.limit):
                     event = operation.send((yield event))

@@ -144,12 +144,12 @@ class JobStore:
 
         parameters: Parameters = {
             "grace_ms": request.grace_ms,
-            "count": request.slots + self._excluded_count,
             "due_by": self._due_by,
             **request.admission._asdict(),
         }
+        template = sql.lock_next_jobs(request.slots + self._excluded_count)
         lock_next: list[Query] = [
-            (sql.LOCK_NEXT_JOBS, {**parameters, "queue": queue}) for queue, _ in request.queues
+            (template, {**parameters, "queue": queue}) for queue, _ in request.queues
         ]
         started_ms = clock()
 

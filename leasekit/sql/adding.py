@@ -75,6 +75,7 @@ async def _add_piece(
     dialect = Dialect(
         parameter_format="{{{}}}",  # the adapter replaces these
         schema=prefix,
+        frequent="",
         now=str(clock()) if adapter.engine == "sqlite" else SERVER_NOW,
         each_name="added.column1",
         each_value="NULL",

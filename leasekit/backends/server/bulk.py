@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Final
 
@@ -50,12 +50,9 @@ def lock_query(change: BulkChange, piece_count: int) -> Query:
     return EXCLUDE_SHORT_INSERTS if piece_count == 1 else EXCLUDE_LONG_INSERTS, {}
 
 
-def piece_queries(change: BulkChange, piece: slice) -> list[Query]:
-    """Return a query for each statement's changed row count, followed by any check."""
+def piece_queries(change: BulkChange, templates: Sequence[str], piece: slice) -> list[Query]:
+    """Return the templates with the parameters for one piece of the names."""
     # A SQL_ASCII database refuses JSON's escapes for other characters.
     names = json.dumps(change.names[piece], ensure_ascii=False)
     parameters = {**change.parameters, "names": names, "values": json.dumps(change.values[piece])}
-    templates = [COUNT_CHANGES.format(statement) for statement in change.statements]
-    if change.check:
-        templates.append(change.check[0])
     return [(template, parameters) for template in templates]

@@ -8,6 +8,7 @@ from typing import Final
 
 from leasekit.backends.base import DATABASE_IDENTITY, Dialect
 from leasekit.postgres.base import LOCK_FOR_CREATE
+from leasekit.postgres.prepared import MARK
 
 _MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
 _NAMES: Final = """
@@ -33,6 +34,7 @@ DIALECT: Final = Dialect(
     skip_locked="FOR UPDATE SKIP LOCKED",
     lock_schema=LOCK_FOR_CREATE,
     schema="",
+    frequent=MARK,
     each_name="added.name",
     each_value="added.value",
     from_names=f"FROM {_NAMES}",

@@ -17,6 +17,7 @@ TRANSIENT_SQLSTATES: Final = (  # codes, or classes of codes
     "25006",  # read-only transaction
     "25P03",  # idle-in-transaction timeout
     "25P04",  # transaction timeout
+    "26000",  # a prepared statement has disappeared; the connection then prepares no more
     "40",  # transaction rollback, such as a deadlock
     "53000",  # insufficient resources; the rest of the class is a configured limit
     "53100",  # disk full

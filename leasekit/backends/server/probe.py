@@ -18,14 +18,13 @@ from psycopg.pq import ExecStatus, TransactionStatus
 
 from leasekit.backends.base import Parameters
 from leasekit.postgres.connection import ConnectionManager
+from leasekit.postgres.driver import Selector
 
 # A busy server is left to the ordinary path early, so that the two waits add up to little more.
 STATEMENT_TIMEOUT_MS: Final = 100
 RESPONSE_TIMEOUT_SECONDS: Final = 1.0
 # Statements that are sent together form one transaction, which is the scope of SET LOCAL.
 SETTINGS: Final = "SET LOCAL search_path = {}, pg_temp; SET LOCAL statement_timeout = {}; "
-
-_Selector: Final = getattr(selectors, "PollSelector", selectors.SelectSelector)  # needs no setup
 
 
 class Probe:
@@ -53,7 +52,7 @@ class Probe:
         deadline = time.monotonic() + RESPONSE_TIMEOUT_SECONDS
         pgconn.send_query(statements)
         has_rows = None
-        with _Selector() as selector:
+        with Selector() as selector:
             selector.register(pgconn.socket, selectors.EVENT_READ)
             while True:
                 while pgconn.is_busy():

@@ -37,6 +37,7 @@ from leasekit.backends.server.server_clock import ServerClockLeases
 from leasekit.backends.spool import RowSpool
 from leasekit.errors import TransactionConflict
 from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager, Statement
+from leasekit.postgres.prepared import MARK
 from leasekit.postgres.tables import SinkOperations
 from leases import Lease, next_epoch
 
@@ -54,6 +55,8 @@ PLAN_FOR_ALL_ROWS: Final[Query] = "SET LOCAL cursor_tuple_fraction = 1", {}
 REQUIRE_CHANGES: Final = """
 WITH changed AS ({} RETURNING 1) SELECT 1 / (count(*) = {})::integer FROM changed
 """
+# One job's end and the next one's start. Larger batches have too many different forms.
+MAX_PREPARED_ROWS: Final = 2
 
 # One statement for all leases, because threads that compute delay each call into the driver.
 _EXTEND_UNLESS_LOCKED: Final = """
@@ -148,24 +151,19 @@ class PostgresSession:
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
-        first, *others = bulk.split_names(change)
-        lock = bulk.lock_query(change, 1 + len(others))
-        counts = [0] * len(change.statements)
+        first, *others = pieces = bulk.split_names(change)
+        lock = bulk.lock_query(change, len(pieces))
+        counters = [bulk.COUNT_CHANGES.format(statement) for statement in change.statements]
 
-        def run_pieces(first_results: list[list[Row]]) -> Iterator[Row]:
-            """Add up the counts, and yield the rows of the check."""
-            statements = (_render(bulk.piece_queries(change, piece)) for piece in others)
-            for results in chain([first_results], map(self._manager.select, statements)):
-                for index, ((count,),) in enumerate(results[: len(counts)]):
-                    counts[index] += count
-                yield from chain.from_iterable(results[len(counts) :])
+        def select(templates: Sequence[str], piece: slice) -> list[list[Row]]:
+            return self._manager.select(_render(bulk.piece_queries(change, templates, piece)))
 
-        with self.transaction(lock, *bulk.piece_queries(change, first)) as transaction:
-            rows = run_pieces(transaction.results[1:])
-            if change.check:
-                change.check[1](rows)
-            for _ in rows:  # run any pieces that the check did not ask for
-                pass
+        with self.transaction(lock, *bulk.piece_queries(change, counters, first)) as transaction:
+            results = [transaction.results[1:], *(select(counters, piece) for piece in others)]
+            counts = [sum(rows[0][0] for rows in each) for each in zip(*results, strict=True)]
+            if change.check and counts[0] < len(change.names):
+                template, check_rows = change.check
+                check_rows(row for piece in pieces for row in select([template], piece)[0])
             transaction.queries_changed_rows = True
             return counts
 
@@ -202,6 +200,8 @@ class PostgresTransaction:
         else:
             statement = update.one.replace("?", "%s")
         checked = REQUIRE_CHANGES.format(remove_index_hints(statement), len(rows))
+        if len(rows) <= MAX_PREPARED_ROWS:
+            checked = MARK + checked
         self._pending.append(self._manager.bind(checked, tuple(chain.from_iterable(rows))))
 
     def make_storable(self, text: str) -> str:
