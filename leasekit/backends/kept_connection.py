@@ -50,7 +50,9 @@ class KeptConnection:
         if session is None and self._has_tables():
             with suppress(PermissionError):  # this user can only read
                 session = self._open_session()
-        return (session or self._backend).read(*queries)
+        if isinstance(session, SQLiteSession) and len(queries) == 1:
+            return session.read_one(*queries[0])
+        return self._backend.read(*queries)
 
     def connected_backend(self) -> Backend:
         """Return the backend, whose reads on this thread leave a server's connection open."""

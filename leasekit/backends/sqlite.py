@@ -180,7 +180,10 @@ class SQLiteSession:
         """Run queries on one snapshot; if possible on this connection, which keeps its locks."""
         if len(queries) != 1 or not self.is_usable():
             return self.backend.read(*queries)
-        template, parameters = queries[0]
+        return self.read_one(*queries[0])
+
+    def read_one(self, template: str, parameters: Parameters) -> Snapshot:
+        """Run a query on this connection. The caller has checked `is_usable`."""
         now = clock()
         return Snapshot(now, [self.leases.query(render_sql(template), {**parameters, "now": now})])
 
