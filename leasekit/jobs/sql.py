@@ -7,7 +7,6 @@ The queries of read-only commands say `FROM leases_queue AS job`, which `schema.
 rewrites for a database that has not been migrated.
 """
 
-from functools import cache
 from typing import Final
 
 from leasekit.backends.base import FILE_SCHEME, RowUpdate
@@ -197,14 +196,6 @@ FROM (
 LEFT JOIN lease ON lease.resource = name
 LEFT JOIN sink ON sink.resource = name
 """
-
-
-@cache
-def lock_next_jobs(count: int) -> str:
-    """Return LOCK_NEXT_JOBS with a constant limit, so that a server can reuse its plan."""
-    return LOCK_NEXT_JOBS.replace("{count}", str(count))
-
-
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
 HAS_OPEN_JOB: Final = f"""
 SELECT 1 {_FROM_OPEN} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL

@@ -59,7 +59,8 @@ SETTINGS: Final = """
 SET LOCAL search_path = {schema}, pg_temp;
 SET LOCAL client_encoding = 'UTF8';
 SELECT set_config('synchronous_commit', CASE current_setting('synchronous_commit')
-                  WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true);
+                  WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true),
+       pg_backend_pid();
 """
 # lock_timeout applies to each lock separately, so statement_timeout limits their sum. The idle
 # timeout releases the locks of a client that is paused between two statements.
@@ -70,10 +71,10 @@ SET LOCAL idle_in_transaction_session_timeout = {idle_ms}
 ALLOW_TRANSFER: Final = """
 SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}
 """
-# The statements of one message form a transaction, which is the scope of SET LOCAL.
-BEFORE_PREPARE: Final = "SET LOCAL statement_timeout = 100"
 # A connection exception, and a standby's response to BEGIN READ WRITE.
 RECONNECT_SQLSTATES: Final = ("08", "0A000")
+# A prepared statement is missing, or exists already.
+WRONG_SESSION_SQLSTATES: Final = ("26000", "42P05")
 
 
 class ConnectionManager:
@@ -216,29 +217,17 @@ class ConnectionManager:
 
         setup = [begin_sql + self._settings + _timeouts_sql(timeout_seconds, self._slow_factor)]
         if queries:
-            self._prepared.prepare_next(self._try_to_prepare)
-            setup += self._prepared.discard_old_plans()
+            setup += self._prepared.start_maintenance()
         bound_queries = [self.bind(query, values) for query, values in queries]
         allowance = self._allow_transfer(sum(map(len, bound_queries)))
         cursor = self._send("; ".join([*setup, *allowance, *bound_queries]))
         if not queries:
             return []
-        _settings_result, *results = _result_sets(cursor)
+        ((_, server_pid),), *results = _result_sets(cursor)
+        self._prepared.confirm()
+        # A pooler gives its clients a process ID of its own making.
+        self._may_prepare &= server_pid == connection.pgconn.backend_pid
         return results
-
-    def _try_to_prepare(self, statement: str) -> bool:
-        """Run a PREPARE, and return whether the statement can be used from now on."""
-        try:
-            # A pooler gives its clients a process ID of its own making.
-            server_pid = self._send("SELECT pg_backend_pid()").fetchone()
-            self._may_prepare &= server_pid == (self.connection.info.backend_pid,)
-            if self._may_prepare:
-                self._send(f"{self._settings}{BEFORE_PREPARE}; {statement}")
-        except psycopg.Error:
-            if not self.is_connected():
-                raise
-            return False  # the statement works without it
-        return self._may_prepare
 
     def _is_connection_failure(self, error: psycopg.Error) -> bool:
         """Return whether `error` was caused by the connection rather than by a query."""
@@ -314,7 +303,7 @@ class ConnectionManager:
         except psycopg.Error as error:
             if error.diag.severity_nonlocalized in ("FATAL", "PANIC"):
                 self.disconnect()  # the server has ended the session, but libpq may not know yet
-            if isinstance(error, psycopg.errors.InvalidSqlStatementName):
+            if error.sqlstate in WRONG_SESSION_SQLSTATES:
                 self._may_prepare = False  # a proxy has switched or reset the session
             raise
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -27,10 +27,11 @@ NamedValues = Mapping[str, str | int | None]
 class _Statement:
     """A statement for values of certain types."""
 
-    sql: str  # with numbered parameters
-    types: tuple[str, ...]  # of those parameters
+    name: str
+    definition: str
+    call: str  # its EXECUTE, with a placeholder for each value
     use_count: int = 0
-    call: str = ""  # its EXECUTE, once it is prepared
+    is_prepared: bool = False
 
 
 class PreparedStatements:
@@ -39,6 +40,7 @@ class PreparedStatements:
     def __init__(self) -> None:
         self._statements: dict[tuple[object, ...], _Statement] = {}
         self._wanted: list[_Statement] = []
+        self._sent: list[_Statement] = []
         self._planned_at: float | None = None  # None until a statement is prepared
 
     def substitute(
@@ -47,41 +49,41 @@ class PreparedStatements:
         """Count a use of a statement. If it is prepared, return its EXECUTE in its place."""
         names = () if isinstance(values, tuple) else tuple(values)
         ordered = values if isinstance(values, tuple) else tuple(values.values())
-        key = sql, names, *map(type, ordered)
+        key = sql, names, *[None if value is None else isinstance(value, int) for value in ordered]
         if key not in self._statements:
             if len(self._statements) == MAX_STATEMENTS:
                 return sql, values
-            self._statements[key] = _number_parameters(sql, names, ordered)
+            self._statements[key] = _define(sql, names, ordered)
         statement = self._statements[key]
-        if statement.call:
+        if statement.is_prepared:
             return statement.call, ordered
         statement.use_count += 1
         if statement.use_count == MIN_USES:
             self._wanted.append(statement)
         return sql, values
 
-    def prepare_next(self, try_to_run: Callable[[str], bool]) -> None:
-        """Prepare a statement that has been used often enough, if there is one."""
-        if self._wanted:
-            statement = self._wanted.pop()
-            definition = f"({', '.join(statement.types)}) AS {statement.sql}"
-            # On any session, this name can only refer to this statement.
-            name = f"leases_{hashlib.sha256(definition.encode()).hexdigest()[:32]}"
-            if try_to_run(f"PREPARE {name} {definition}"):
-                statement.call = f"EXECUTE {name} ({', '.join(['%s'] * len(statement.types))})"
-                self._planned_at = self._planned_at or time.monotonic()
+    def start_maintenance(self) -> list[str]:
+        """Return the statements to send after the next BEGIN. If all succeed, call `confirm`."""
+        self._sent, self._wanted = self._wanted, []  # after a failure, they stay unprepared
+        statements = [f"PREPARE {each.name} {each.definition}" for each in self._sent]
+        if self._planned_at and time.monotonic() > self._planned_at + MAX_PLAN_AGE_SECONDS:
+            self._planned_at = time.monotonic()
+            statements.append("DISCARD PLANS")
+        return statements
 
-    def discard_old_plans(self) -> list[str]:
-        """Return the statement that makes the server plan again, if it is time to do so."""
-        if self._planned_at is None or time.monotonic() < self._planned_at + MAX_PLAN_AGE_SECONDS:
-            return []
-        self._planned_at = time.monotonic()
-        return ["DISCARD PLANS"]
+    def confirm(self) -> None:
+        """Start using the statements that `start_maintenance` has prepared."""
+        for statement in self._sent:
+            statement.is_prepared = True
+            self._planned_at = self._planned_at or time.monotonic()
 
 
-def _number_parameters(sql: str, names: tuple[str, ...], values: Values) -> _Statement:
+def _define(sql: str, names: tuple[str, ...], values: Values) -> _Statement:
     # None has no type, so the statement gets a NULL in place of its parameter.
     parameters = ["NULL" if value is None else f"${n}" for n, value in enumerate(values, 1)]
-    types = tuple("bigint" if isinstance(value, int) else "text" for value in values)
+    types = ", ".join("bigint" if isinstance(value, int) else "text" for value in values)
     named = dict(zip(names, parameters, strict=False))
-    return _Statement(sql % (named or tuple(parameters)), types)
+    definition = f"({types}) AS {sql % (named or tuple(parameters))}"
+    # On any session, this name can only refer to this statement.
+    name = f"leases_{hashlib.sha256(definition.encode()).hexdigest()[:32]}"
+    return _Statement(name, definition, f"EXECUTE {name} ({', '.join(['%s'] * len(values))})")

@@ -147,7 +147,8 @@ class JobStore:
             "due_by": self._due_by,
             **request.admission._asdict(),
         }
-        template = sql.lock_next_jobs(request.slots + self._excluded_count)
+        # With the limit as a parameter, a server could not reuse its plan.
+        template = sql.LOCK_NEXT_JOBS.replace("{count}", str(request.slots + self._excluded_count))
         lock_next: list[Query] = [
             (template, {**parameters, "queue": queue}) for queue, _ in request.queues
         ]

@@ -113,7 +113,7 @@ class SlowMigrationTest(PostgresSchemaTestCase):
 
     def test_migration_outlasts_the_response_timeout(self) -> None:
         self.pause_migration("pg_sleep(2.5)")
-        with mock.patch("leasekit.queue.api.BUSY_TIMEOUT_SECONDS", 1.0):
+        with mock.patch("leasekit.backends.retry.BUSY_TIMEOUT_SECONDS", 1.0):
             self.assert_succeeds("add", "new")
 
     def test_terminated_migration_leaves_the_old_queue_whole(self) -> None:

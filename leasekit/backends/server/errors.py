@@ -9,6 +9,7 @@ from typing import Final
 import psycopg
 
 from leasekit.errors import ServerBusy, ServerError, Unfit
+from leasekit.postgres.connection import WRONG_SESSION_SQLSTATES
 from leasekit.postgres.driver import Refused, one_line
 from leasekit.postgres.rejections import POOLER_MISCONFIGURATION
 
@@ -17,7 +18,7 @@ TRANSIENT_SQLSTATES: Final = (  # codes, or classes of codes
     "25006",  # read-only transaction
     "25P03",  # idle-in-transaction timeout
     "25P04",  # transaction timeout
-    "26000",  # a prepared statement has disappeared; the connection then prepares no more
+    *WRONG_SESSION_SQLSTATES,  # after which the connection prepares no more statements
     "40",  # transaction rollback, such as a deadlock
     "53000",  # insufficient resources; the rest of the class is a configured limit
     "53100",  # disk full

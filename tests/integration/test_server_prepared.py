@@ -1,0 +1,67 @@
+"""Test the statements that a connection to PostgreSQL prepares.
+
+python3 -m unittest tests.integration.test_server_prepared
+"""
+
+from unittest import mock
+
+from leasekit import add, add_many, connect, result
+from leasekit.backends.urls import locate
+from leasekit.postgres.prepared import MIN_USES
+from tests.integration.postgres_support import server
+from tests.integration.test_server_queue import PostgresQueueTestCase
+from tests.queue.test_payloads import VALUES, echo
+from tools import servers
+
+COUNT_PREPARED = "SELECT count(*) FROM pg_prepared_statements", {}
+JOBS = {f"job {n}": value for n, value in enumerate(VALUES * MIN_USES)}
+ADD_DONE_JOBS = """
+INSERT INTO leases_queue (name, state, due)
+SELECT i::text, 'done', 0 FROM generate_series(1, 50000) i
+"""
+
+
+class PreparedTest(PostgresQueueTestCase):
+    def run_jobs(self, db):
+        """Add, run and read each job, and return how many statements the session has prepared."""
+        with connect(db) as handle:
+            for name, payload in JOBS.items():
+                add(name, payload=payload, db=handle)
+            self.assertEqual(self.work(echo, db=handle, attempts=1), [])
+            self.assertEqual(repr({name: result(name, db=handle) for name in JOBS}), repr(JOBS))
+            return locate(db).read(COUNT_PREPARED).results[0][0][0]
+
+    def test_prepared_statements_store_every_kind_of_value(self):
+        self.assertGreater(self.run_jobs(self.url), 5)
+
+    def test_nothing_is_prepared_behind_a_pooler(self):
+        with servers.pgbouncer(server()) as pooler:
+            port = pooler.environment["PGPORT"]
+            self.assertEqual(self.run_jobs(f"{self.url}&port={port}"), 0)
+
+    def test_worker_continues_after_its_session_was_reset(self):
+        def handler(held):
+            if held.name == f"job {5 * MIN_USES}":
+                locate().read(("DEALLOCATE ALL", {}))  # on the worker's connection
+
+        add_many(JOBS)
+        self.assertEqual(self.work(handler, attempts=1), [])
+        self.assertEqual(set(self.jobs("state, attempts")), {("done", 1)})
+
+    def test_plan_for_a_small_table_does_not_outlast_its_growth(self):
+        def count_scanned_rows(max_plan_age):
+            count = "SELECT pg_stat_get_xact_tuples_returned('leases_queue'::regclass)", {}
+            lookup = "{frequent} SELECT 1 FROM leases_queue WHERE name = {name}", {"name": "job"}
+            with mock.patch("leasekit.postgres.prepared.MAX_PLAN_AGE_SECONDS", max_plan_age):
+                ((before,),), _, ((after,),) = session.read(count, lookup, count).results
+            return after - before
+
+        add("job")
+        self.execute("ALTER TABLE leases_queue SET (autovacuum_enabled = off)")
+        self.execute("ANALYZE leases_queue")
+        session = self.session()
+        for _ in range(3 * MIN_USES):
+            count_scanned_rows(math.inf)
+        self.query(f"{ADD_DONE_JOBS} RETURNING 1")
+        self.assertGreater(count_scanned_rows(math.inf), 50_000)
+        self.assertEqual(count_scanned_rows(0), 0)
