@@ -23,7 +23,8 @@ ROLE_SETS = (
 # A service round uses the queue as a service would (see `service`). Each kind of consumer runs once
 # for each queue. Only one queue has output files, because publishing verifies the lease, and would
 # hide a completion that does not.
-CLIENT_ROLES = ("producer", "producer", "reader")
+CLIENT_ROLES = ("producer", "web", "shop", "reader")
+PRODUCER_ROLES = CLIENT_ROLES[:-1]
 CONSUMER_ROLES = ("threads", "asyncio", "command")
 SERVICE_ROLES = (*CLIENT_ROLES, *CONSUMER_ROLES)
 FILE_QUEUE = "files"
@@ -31,6 +32,7 @@ QUEUES = (FILE_QUEUE, "values")
 SLOTS = 3
 SERVICE_TTL_SECONDS = 0.5
 SERVICE_ATTEMPTS = 3
+CREATE_ORDERS = "CREATE TABLE shop_order (name text)"  # a row for each job that a shop adds
 
 # A run without faults (see `healthy`) has two workers of each kind.
 HEALTHY_ROLES = ("inline", *CONSUMER_ROLES) * 2
@@ -74,6 +76,11 @@ class RoundConfig:
     def library_has_results(self):
         """Return whether the library is recent enough for service rounds."""
         return Path(self.library, "leasekit", "queue", "results.py").exists()
+
+    @property
+    def library_has_handle(self):
+        """Return whether the library has `connect` and `leasekit.sql.add`."""
+        return Path(self.library, "leasekit", "sql", "adding.py").exists()
 
     @property
     def library_has_history(self):

@@ -12,7 +12,14 @@ from tests.stress.config import ROLE_SETS, SERVICE_ROLES
 from tests.stress.databases import SQLiteDatabase, copy_of_files
 from tests.stress.records import read_records
 from tests.stress.service_supervisor import ServiceSupervisor
-from tests.stress.service_verifier import check_counts, read_files, read_jobs, verify_service
+from tests.stress.service_verifier import (
+    LIST_ORDERS,
+    check_counts,
+    check_orders,
+    read_files,
+    read_jobs,
+    verify_service,
+)
 from tests.stress.supervisor import Supervisor
 from tests.stress.verifier import verify
 
@@ -51,6 +58,7 @@ def run_service_round(config, seconds, tally, server=None):
     with database.inspect(violations) as query:
         jobs = read_jobs(query)
         violations.extend(verify_service(records, jobs, read_files(config.output_directory)))
+        violations.extend(check_orders(records, jobs, {name for (name,) in query(LIST_ORDERS)}))
         if config.library_has_history:
             violations.extend(check_counts(records, query, config.directory))
         if violations:  # a temporary server does not outlive the run

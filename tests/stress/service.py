@@ -3,7 +3,9 @@
 They log these facts, which `service_verifier` checks:
 
     request     name, queue, priority, payload, earliest start in ms; logged before the `add`
-    added       name; `add` has returned
+    added       name; `add` has returned, or its transaction has committed
+    ordered     name; a shop is about to insert an order and add its job in one transaction
+    abandoned   name; that transaction will be rolled back, or its process killed
     attempt     name, epoch, nonce, the consumer's queue, payload, start in ms
     unfinished  name, epoch; the attempt failed, or was asked to stop
     seen        name, result; the result is None if a job that had one is unfinished again
@@ -13,26 +15,30 @@ its output file. It does so even after it was asked to stop, so that the library
 
 So that a fault hits a running job, the supervisor can create the file NAME.stall. One attempt of
 that consumer renames it to NAME.stalled, logs a `stalled` fact, and waits until the file is gone.
-If NAME.stubborn exists too, the attempt keeps waiting when it is asked to stop.
+If NAME.stubborn exists too, the attempt keeps waiting when it is asked to stop. A shop stalls in
+the same way, inside its transaction.
 """
 
 import asyncio
 import json
 import logging
 import random
+import sqlite3
 import sys
 import threading
 import time
 import uuid
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from typing import ClassVar
 
 import leasekit
 from leasekit import coroutines
 from leasekit.backends.retry import is_transient
 from tests.stress.config import FILE_QUEUE, QUEUES, SERVICE_ATTEMPTS, SERVICE_TTL_SECONDS, SLOTS
-from tests.stress.records import BUSY, EVENT, WRITE, Log, LogFollower, facts_of
-from tests.stress.workloads import Workload
+from tests.stress.records import BUSY, EVENT, ROLLED_BACK, WRITE, Log, LogFollower, facts_of
+from tests.stress.workloads import Workload, is_busy
 from tests.support.attempts import report_pauses
 
 try:
@@ -43,6 +49,7 @@ except ImportError:  # `--library` has selected version 0.15.0 or earlier
 MAX_BACKOFF_MS = 100
 MAX_BACKLOG = 4 * SLOTS  # unstarted jobs per queue and producer; keeps the slots contended
 MAX_JOB_SECONDS = 0.2
+WEB_THREADS = 6  # the main thread, and more others than a handle has connections for
 STALL_POLL_SECONDS = 0.01
 NO_RESULT_ERRORS = leasekit.JobUnfinished, leasekit.JobFailed
 FAIL_FIRST = "fail first"  # in a payload, makes the job's first attempt fail
@@ -114,6 +121,9 @@ class ClientWorkload(Workload):
 class ProducerWorkload(ClientWorkload):
     """Keep a backlog of jobs with random payloads, priorities and delays in each queue."""
 
+    max_backlog = MAX_BACKLOG
+    step_seconds = 0.05
+
     def __init__(self, config, log, should_stop):
         super().__init__(config, log, should_stop)
         self._backlogs = {queue: set() for queue in QUEUES}
@@ -122,35 +132,124 @@ class ProducerWorkload(ClientWorkload):
         started = self.newly_started_jobs()
         for queue, backlog in self._backlogs.items():
             backlog.difference_update(started)
-            if len(backlog) < MAX_BACKLOG:
+            if len(backlog) < self.max_backlog:
                 backlog.update(self.add(queue))
-        self.pause(0.05)
+        self.pause(self.step_seconds)
 
-    def add(self, queue):
-        """Add jobs in one call, and return their names if it was acknowledged."""
-        names = [self.unique_name("").replace("/", "_") for _ in range(self.random.randint(1, 4))]
-        payload = {
+    def new_payload(self):
+        return {
             "id": uuid.uuid4().hex,
             "mode": FAIL_FIRST if self.chance(0.1) else "succeed",
             "text": "é'\"\\%s\n" * self.random.randrange(10),
         }
+
+    def request(self, queue, *, shares_payload=True):
+        """Log a request for new jobs. Return their payloads by name, and the other options."""
+        names = [self.unique_name("").replace("/", "_") for _ in range(self.random.randint(1, 4))]
+        shared = self.new_payload()
+        jobs = {name: shared if shares_payload else self.new_payload() for name in names}
         priority = self.random.randint(-1, 1)
         delay_ms = self.random.choice((0, 0, 50, 400))
-        details = queue, priority, payload, wall_clock_ms() + delay_ms
-        self.log.record("request", EVENT, *[("request", name, *details) for name in names])
-        options = {"queue": queue, "priority": priority, "delay": delay_ms / 1000}
+        earliest_ms = wall_clock_ms() + delay_ms
+        facts = [("request", name, queue, priority, jobs[name], earliest_ms) for name in names]
+        self.log.record("request", EVENT, *facts)
+        return jobs, {"queue": queue, "priority": priority, "delay": delay_ms / 1000}
 
+    def add(self, queue):
+        """Add jobs in one call, and return their names if it was acknowledged."""
+        jobs, options = self.request(queue)
+        payload = next(iter(jobs.values()))
+        add = partial(leasekit.add, *jobs, payload=payload, db=self.config.address, **options)
+        return self.repeat_until_added(jobs, add)
+
+    def repeat_until_added(self, names, add):
         allowed_counts = {len(names)}
         while not self.should_stop():
             with self.allow_outage("add"):
-                count = leasekit.add(*names, payload=payload, db=self.config.address, **options)
-                if count not in allowed_counts:
-                    raise AssertionError(f"add returned {count} for the new jobs {names}")
+                if (count := add()) not in allowed_counts:
+                    raise AssertionError(f"add returned {count} for the new jobs {[*names]}")
                 self.log.record("add", WRITE, *[("added", name) for name in names])
                 return names
             allowed_counts.add(0)  # the failed call may have committed
             self.pause(0.1)
         return []
+
+
+class WebWorkload(ProducerWorkload):
+    """One of the threads of a web server. They share a handle, to add jobs and read results."""
+
+    max_backlog = 1
+    step_seconds = 0.2
+    _handles: ClassVar = {}
+
+    def __init__(self, config, log, should_stop):
+        super().__init__(config, log, should_stop)
+        self._db = self._handles.setdefault(config.address, leasekit.connect(config.address))
+        self._added = []
+
+    def add(self, queue):
+        jobs, options = self.request(queue, shares_payload=False)
+        names = self.repeat_until_added(
+            jobs, partial(leasekit.add_many, jobs, db=self._db, **options)
+        )
+        self._added += names
+        # A JobNotFound would mean that one connection does not see what another has committed.
+        for name in self._added[-2 * SLOTS :]:
+            with self.allow_outage("result"), suppress(*NO_RESULT_ERRORS):
+                self.log.record("result", EVENT, ("seen", name, leasekit.result(name, db=self._db)))
+        return names
+
+
+class ShopWorkload(ProducerWorkload):
+    """Insert orders and add their jobs in one transaction of a plain connection."""
+
+    max_backlog = SLOTS
+
+    def add(self, queue):
+        if self.config.server_url:
+            import psycopg  # optional
+
+            connect, outage = (
+                partial(psycopg.connect, self.config.address),
+                psycopg.OperationalError,
+            )
+        else:
+            connect, outage = self._connect_to_file, sqlite3.OperationalError
+        try:
+            with closing(connect()) as connection:
+                return self._order(connection, queue)
+        except outage as error:
+            if not self.config.server_url and not is_busy(error):
+                raise
+            self.log.record("order", BUSY)
+            return []
+
+    def _connect_to_file(self):
+        connection = sqlite3.connect(self.config.address)
+        connection.execute("PRAGMA wal_autocheckpoint = 0")  # as the manual advises
+        return connection
+
+    def _order(self, connection, queue):
+        from leasekit import sql  # `--library` can select a version without it
+
+        jobs, options = self.request(queue)
+        self.log.record("order", EVENT, *[("ordered", name) for name in jobs])
+        for name in jobs:
+            connection.execute(f"INSERT INTO shop_order VALUES ('{name}')")
+        sql.add(connection, *jobs, payload=next(iter(jobs.values())), **options)
+        abandoned = [("abandoned", name) for name in jobs]
+        if Path(self.config.directory, f"{self.log.name.partition('.')[0]}.stall").exists():
+            self.log.record("stall", EVENT, *abandoned, ("stalled", next(iter(jobs)), 0))
+            while not self.should_stop():  # the supervisor kills the process
+                time.sleep(STALL_POLL_SECONDS)
+            return []
+        if self.chance(0.3):
+            self.log.record("rolled-back add", ROLLED_BACK, *abandoned)
+            connection.rollback()
+            return []
+        connection.commit()
+        self.log.record("add", WRITE, *[("added", name) for name in jobs])
+        return jobs
 
 
 class ReaderWorkload(ClientWorkload):
@@ -292,4 +391,9 @@ def omit_traceback(record):
     return True
 
 
-THREADS_BY_ROLE = {"producer": [ProducerWorkload], "reader": [ReaderWorkload]}
+THREADS_BY_ROLE = {
+    "producer": [ProducerWorkload],
+    "web": [WebWorkload] * WEB_THREADS,
+    "shop": [ShopWorkload],
+    "reader": [ReaderWorkload],
+}

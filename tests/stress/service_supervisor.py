@@ -14,6 +14,7 @@ from pathlib import Path
 from tests.stress.config import (
     CONSUMER_ROLES,
     HANG_TIMEOUT_SECONDS,
+    PRODUCER_ROLES,
     QUEUES,
     SERVICE_TTL_SECONDS,
     SLOTS,
@@ -48,6 +49,14 @@ ALWAYS_REQUIRED = {
     *(f"all slots in use ({role})" for role in CONSUMER_ROLES),
     *("add (producer)", "result (reader)", "repeated result (reader)"),
 }
+KILLED_ADD = "killed add (shop)"
+REQUIRED_WITH_HANDLE = {
+    "add (web)",
+    "result (web)",
+    "add (shop)",
+    "rolled-back add (shop)",
+    KILLED_ADD,
+}
 
 LIST_CLAIMS = """
 SELECT job.owner, name, job.epoch, lease.epoch, deadline
@@ -67,6 +76,8 @@ class ServiceSupervisor(Supervisor):
         self._missing.update(
             self._event(fault, role) for fault in CONSUMER_FAULTS for role in CONSUMER_ROLES
         )
+        if config.library_has_handle:
+            self._missing |= REQUIRED_WITH_HANDLE
         self._latest_epochs = Counter()  # by job, of the attempts that have started
         self._stalled_attempts = {}  # the job and epoch, by consumer
         self._latest_claims = {}
@@ -87,7 +98,7 @@ class ServiceSupervisor(Supervisor):
                     self._random.sample([*GRACE_BY_ENDING], len(GRACE_BY_ENDING))
                 )
                 self._scripts += [self._disrupt_consumer(role, queue, endings) for queue in QUEUES]
-            else:
+            elif role in ("producer", "reader") or self._config.library_has_handle:
                 self._scripts.append(self._disrupt_client(role))
 
         deadline = time.monotonic() + seconds
@@ -110,7 +121,7 @@ class ServiceSupervisor(Supervisor):
         return worker
 
     def _drain(self):
-        self._stop([worker for worker in self._running() if worker.role == "producer"])
+        self._stop([worker for worker in self._running() if worker.role in PRODUCER_ROLES])
         for queue in QUEUES:  # the others may all be shutting down
             if not any(self._is_serving(worker, queue) for worker in self._running()):
                 self._start_consumer(CONSUMER_ROLES[0], queue, grace=None)
@@ -198,8 +209,15 @@ class ServiceSupervisor(Supervisor):
             yield from wait_seconds(self._random.uniform(0, CLIENT_FAULT_INTERVAL_SECONDS))
             yield from paused(worker, wait_seconds(self._random.uniform(0, 0.1)))
             yield from wait_seconds(self._random.uniform(0.5, 1.5) * CLIENT_FAULT_INTERVAL_SECONDS)
+            if role == "shop" and (KILLED_ADD in self._missing or self._random.random() < 0.5):
+                yield from self._with_stalled_attempt(worker, self._kill_in_transaction)
             worker.kill()
             self._record(f"{KILL} ({role})")
+
+    def _kill_in_transaction(self, worker, release):
+        worker.kill()
+        self._record(KILLED_ADD)
+        yield
 
     def _disrupt_consumer(self, role, queue, endings):
         """Run one consumer after another. Each may be paused, and is then killed or terminated."""

@@ -20,6 +20,7 @@ SELECT name, state, job.epoch, queue, priority, payload, job.result, lease.resul
     attempts
 FROM leases_queue AS job LEFT JOIN lease ON resource = name
 """
+LIST_ORDERS = "SELECT name FROM shop_order"
 LIST_FAILURES = "SELECT name, epoch, detail FROM leases_event WHERE kind = 'failed'"
 
 
@@ -96,6 +97,17 @@ def check_counts(records, query, directory):
     for name, epoch, detail in query(LIST_FAILURES):
         if (name, epoch) not in unfinished:
             yield f"sound attempt failed: {name!r} epoch {epoch}: {detail}"
+
+
+def check_orders(records, jobs, orders):
+    """Check that a job of a shop exists if and only if its order does."""
+    for (name,) in facts_of(records, "ordered"):
+        if (name in jobs) != (name in orders):
+            kind = "job without its order" if name in jobs else "order without its job"
+            yield f"{kind}: {name!r}"
+    for (name,) in facts_of(records, "abandoned"):
+        if name in jobs:
+            yield f"job of an abandoned transaction: {name!r}"
 
 
 def check_adds(records, requests, jobs):

@@ -14,6 +14,7 @@ from tests.stress.service_supervisor import ServiceSupervisor
 from tests.stress.service_verifier import (
     LIST_FAILURES,
     check_counts,
+    check_orders,
     read_files,
     read_jobs,
     verify_service,
@@ -83,6 +84,16 @@ class ServiceVerifierTest(unittest.TestCase):
 
     def test_lost_add(self):
         self.assertEqual(self.violations(("added", "absent")), {"lost add"})
+
+    def test_job_and_order_that_do_not_commit_together(self):
+        for fact, jobs, orders, expected in (
+            ("ordered", {"a"}, {"a"}, []),
+            ("ordered", {"a"}, (), ["job without its order"]),
+            ("ordered", (), {"a"}, ["order without its job"]),
+            ("abandoned", {"a"}, {"a"}, ["job of an abandoned transaction"]),
+        ):
+            violations = check_orders([Record("test", EVENT, [(fact, "a")], "log:1")], jobs, orders)
+            self.assertEqual([violation.partition(":")[0] for violation in violations], expected)
 
     def test_partial_add(self):
         self.facts["request"].append(request("absent"))

@@ -11,6 +11,7 @@ import leasekit
 from leases import Fenced, FencedSink, LeaseLost, LeaseTable, take_over
 from tests.stress.config import (
     COMMIT_PREFIX,
+    CREATE_ORDERS,
     HANG_TIMEOUT_SECONDS,
     MAX_JOB_ATTEMPTS,
     ROLLBACK_PREFIX,
@@ -31,13 +32,17 @@ class IntentionalRollback(Exception):
 
 def create_database(config):
     if config.server_url:
+        import psycopg  # optional
+
         leasekit.add(db=config.server_url)
+        with psycopg.connect(config.server_url) as connection:
+            connection.execute(CREATE_ORDERS)
         return
     with LeaseTable(config.database) as table:
         FencedSink(table)
     leasekit.add(db=config.database)
     with closing(sqlite3.connect(config.database)) as connection:
-        connection.executescript(SCHEMA)
+        connection.executescript(SCHEMA + CREATE_ORDERS)
         (mode,) = connection.execute(f"PRAGMA journal_mode = {config.journal_mode}").fetchone()
     if mode != config.journal_mode:
         raise RuntimeError(f"could not set journal mode {config.journal_mode!r}")
