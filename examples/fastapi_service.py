@@ -13,10 +13,12 @@ from contextlib import asynccontextmanager
 from fastapi import FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from leasekit import Held, JobConflict, JobFailed, JobNotFound, JobUnfinished
+from leasekit import Held, JobConflict, JobFailed, JobNotFound, JobUnfinished, connect
 from leasekit.coroutines import add, result, work
 
 STATUSES = {JobUnfinished: 202, JobNotFound: 404, JobConflict: 409, ValueError: 422, JobFailed: 500}
+
+db = connect()  # reads LEASES_DB; all requests share its connections
 
 
 async def count_words(held: Held) -> dict[str, int]:
@@ -27,11 +29,12 @@ async def count_words(held: Held) -> dict[str, int]:
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Run a worker for as long as the server runs."""
-    await add()  # creates the database, so that a wrong LEASES_DB stops the server at startup
-    worker = asyncio.create_task(work(count_words, forever=True))
-    yield
-    worker.cancel()
-    await asyncio.wait([worker])
+    with db:
+        await add(db=db)  # creates the database, so that a wrong LEASES_DB stops the server now
+        worker = asyncio.create_task(work(count_words, forever=True, db=db))
+        yield
+        worker.cancel()
+        await asyncio.wait([worker])
 
 
 app = FastAPI(lifespan=lifespan)
@@ -40,13 +43,13 @@ app = FastAPI(lifespan=lifespan)
 @app.put("/jobs/{name}", status_code=202)
 async def submit(name: str, payload: dict[str, str]) -> None:
     """Add a job. A client can safely repeat the request."""
-    await add(name, payload=payload)
+    await add(name, payload=payload, db=db)
 
 
 @app.get("/jobs/{name}")
 async def fetch(name: str) -> object:
     """Return a job's result, waiting up to a second for it."""
-    return await result(name, wait=1)
+    return await result(name, wait=1, db=db)
 
 
 async def report(request: Request, error: Exception) -> JSONResponse:

@@ -10,6 +10,11 @@ import griffe
 MAX_SIGNATURE_WIDTH = 88
 # Internal names that appear in public signatures, and what they mean to a caller.
 PUBLIC_SPELLINGS = {
+    "DatabaseArgument": "str | os.PathLike[str] | Database | None",
+    "AsyncHandler": "Callable[[Held], Awaitable[object]]",
+    "AsyncHook": "Callable[[Held], AbstractContextManager | AbstractAsyncContextManager]",
+    "Handler": "Callable[[Held], object]",
+    "Hook": "Callable[[Held], AbstractContextManager]",
     "DEFAULT_TIMEOUT_SECONDS": "5.0",
     "_OMITTED": "...",
     "_Block": "AbstractContextManager[psycopg.Connection]",

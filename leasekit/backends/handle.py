@@ -3,30 +3,28 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from abc import ABC, abstractmethod
 from typing import TypeAlias
 
 from leasekit.backends.base import Backend
 
 
-class Database:
+class Database(ABC):
     """A database and the connections that are kept open to it, as `connect` returns them.
 
     Every function accepts it as `db`. It is also a context manager, which calls `close` when its
     block ends.
     """
 
-    def __init__(self, backend: Backend, pool: Backend, close: Callable[[], None]) -> None:
-        self._backend = backend
-        self._pool = pool
-        self._close = close
+    _backend: Backend  # for holds and workers
+    _pool: Backend  # for short calls
 
+    @abstractmethod
     def close(self) -> None:
         """Wait for the calls in progress, and close the connections. A later call connects again.
 
         Only the main thread can close its own connection. Holds and workers keep theirs.
         """
-        self._close()
 
     def __enter__(self) -> Database:
         return self

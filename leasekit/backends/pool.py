@@ -59,9 +59,18 @@ def connect(db: DatabaseArgument = None) -> Database:
     Returns:
         A `Database`, which every function accepts as `db`.
     """
-    backend = locate(db)
-    pool = PooledBackend(backend)
-    return Database(backend, pool, pool.close)
+    return _PooledDatabase(locate(db))
+
+
+class _PooledDatabase(Database):
+    _pool: PooledBackend
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._pool = PooledBackend(backend)
+
+    def close(self) -> None:
+        self._pool.close()
 
 
 class _Task(NamedTuple):

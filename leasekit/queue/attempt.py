@@ -382,7 +382,9 @@ class Attempt:
         )
         has_timed_out = isinstance(self._cancellation.reason, TimeoutError)
         job = self._end(fail, "timed_out" if has_timed_out else "failed", reason)
-        return self._describe_failure(job, reason, failure.error, delay_ms)
+        # A handler's own decision needs no traceback, unless another exception led to it.
+        is_plain = isinstance(cause, GiveUp) and not (cause.__cause__ or cause.__context__)
+        return self._describe_failure(job, reason, None if is_plain else failure.error, delay_ms)
 
     def _requeue(self, detail: str, message: str = "", *, delay_ms: int = 0) -> AttemptOutcome:
         """End the attempt without counting it."""

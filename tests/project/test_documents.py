@@ -73,7 +73,8 @@ def commands(text: str) -> Iterator[list[str]]:
         command = re.sub(r"[\[\]]|\.\.\.|…", "", command)
         for part in command.split(" -- "):  # the server launcher runs a second command
             _python, *argv = shlex.split(part)
-            yield argv
+            if argv[0] != "-m":
+                yield argv
 
 
 def options(path: Path) -> set[str]:

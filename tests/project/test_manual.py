@@ -11,7 +11,7 @@ import unittest
 import leases
 from leasekit import cancel, hold, status
 from leases import Fenced, FencedSink
-from tests.project.documentation import ExampleTest, code_blocks
+from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
 from tests.support.commands import ROOT
 from tests.support.slow import slow
 
@@ -67,6 +67,11 @@ class PythonExamplesTest(ExampleTest):
     @slow
     def test_queue_guide(self):
         self.check_page("docs/guides/queue.md")
+
+    @slow
+    @requires_leasekit_sql
+    def test_applications_guide(self):
+        self.check_page("docs/guides/applications.md")
 
     @slow
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")

@@ -1,0 +1,1 @@
+"""A Django application whose orders are confirmed by jobs."""
