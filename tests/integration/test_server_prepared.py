@@ -3,6 +3,7 @@
 python3 -m unittest tests.integration.test_server_prepared
 """
 
+import math
 from unittest import mock
 
 from leasekit import add, add_many, connect, result
