@@ -31,6 +31,7 @@ CLIENT_FAULT_INTERVAL_SECONDS = 2.0
 # For a worker to react to SIGTERM. Ticks do not pass while the server restarts. Together they must
 # take less than the ten seconds after which `leases work` kills its command.
 MAX_UNCOUNT_TICKS = 200
+MAX_LOCKED_TICKS = 50  # with a rollback journal, each commit locks the supervisor out
 
 # The ways in which a consumer's life ends, and the grace period that it is started with.
 KILL = "SIGKILL"
@@ -300,7 +301,10 @@ class ServiceSupervisor(Supervisor):
                 yield
             yield from wait_seconds(0.3)  # an earlier attempt may have caused that change
             # Otherwise an earlier fault has ended the attempt, or a rival has just taken over.
-            after = read_count()
+            for _ in range(MAX_LOCKED_TICKS):
+                if after := read_count():
+                    break
+                yield
             is_running_attempt = after and after[0][1] == epoch and is_running(worker)
             worker.kill()
         finally:
