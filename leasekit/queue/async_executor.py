@@ -101,7 +101,7 @@ class AsyncExecutor:
             return handlers.outcome_of_value(value)
         finally:
             gate = gate_of(held)
-            gate.end()  # now, before a task that the handler has left behind can run
+            gate.end()  # also if the handler never started
             while gate.rollbacks:
                 with suppress(Exception):
                     await gate.rollbacks.pop()()

@@ -44,26 +44,27 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         check_function("around", around)
     connections = django_connections.DjangoConnections()
 
-    def run_in_hook(held: Held, hook: Hook) -> object:
-        stack = ExitStack()
-        stack.enter_context(hook(held))
+    def call_handler(held: Held) -> object:
         try:
             return handlers[held.queue](held)
+        finally:
+            # Before any cleanup, which could roll back an open fenced transaction unnoticed.
+            gate_of(held).end()
+
+    def run(held: Held) -> object:
+        connections.prepare()
+        stack = ExitStack()
+        stack.callback(connections.release)
+        try:
+            if around is not None:
+                stack.enter_context(around(held))
+            return call_handler(held)
         except BaseException:
             # In a `with` statement, the hook could suppress the error and so complete the job.
             stack.__exit__(*sys.exc_info())
             raise
         finally:
             stack.close()
-
-    def run(held: Held) -> object:
-        try:
-            connections.prepare()
-            return handlers[held.queue](held) if around is None else run_in_hook(held, around)
-        finally:
-            # First, because closing a connection would hide a fenced transaction that is open.
-            gate_of(held).end()
-            connections.release()
 
     return run
 
@@ -72,19 +73,25 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
     """Like `combine`, for coroutine functions."""
     if around is not None:
         check_function("around", around)
+    connections = django_connections.SharedDjangoConnections()
 
-    async def run(held: Held) -> object:
-        if django_connections.is_in_use():
-            await django_connections.close_broken_for_coroutines()
-        if around is None:
-            return await handlers[held.queue](held)
-        stack, manager = AsyncExitStack(), around(held)
-        if isinstance(manager, AbstractAsyncContextManager):
-            await stack.enter_async_context(manager)
-        else:
-            stack.enter_context(manager)
+    async def call_handler(held: Held) -> object:
         try:
             return await handlers[held.queue](held)
+        finally:
+            gate_of(held).end()
+
+    async def run(held: Held) -> object:
+        await connections.prepare()
+        stack = AsyncExitStack()
+        try:
+            if around is not None:
+                manager = around(held)
+                if isinstance(manager, AbstractAsyncContextManager):
+                    await stack.enter_async_context(manager)
+                else:
+                    stack.enter_context(manager)
+            return await call_handler(held)
         except BaseException:
             await stack.__aexit__(*sys.exc_info())
             raise

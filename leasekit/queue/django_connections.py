@@ -12,10 +12,15 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:  # slow to import
+    from asyncio import Task
+
+MAX_CHECK_SECONDS: Final = 0.01
 
 
-def is_in_use() -> bool:
+def _is_in_use() -> bool:
     """Return whether the program has imported and configured Django's database layer."""
     if "django.db" not in sys.modules:
         return False
@@ -33,7 +38,7 @@ class DjangoConnections:
     def prepare(self) -> None:
         """Close the calling thread's connections that are too old, or no longer work."""
         self.release()
-        close_broken()
+        _close_broken()
 
     def release(self) -> None:
         """Close those that the settings do not keep, or return them to Django's pool."""
@@ -45,7 +50,30 @@ class DjangoConnections:
             wrapper.close_if_unusable_or_obsolete()
 
 
-def close_broken() -> None:
+class SharedDjangoConnections:
+    """Cleans up on the one thread that runs the queries of all coroutines.
+
+    Concurrent jobs share that thread's connections, so working ones must stay open.
+    """
+
+    def __init__(self) -> None:
+        self._check: Task[None] | None = None
+
+    async def prepare(self) -> None:
+        """Close the broken connections before any query that the caller makes later."""
+        if _is_in_use() and (self._check is None or self._check.done()):
+            import asyncio  # slow to import
+
+            # The thread takes calls in order, so a job need not wait for it while it is busy.
+            self._check = asyncio.create_task(self._close_broken())
+            await asyncio.wait([self._check], timeout=MAX_CHECK_SECONDS)
+
+    async def _close_broken(self) -> None:
+        with suppress(RuntimeError):  # the thread has ended
+            await import_module("asgiref.sync").sync_to_async(_close_broken)()
+
+
+def _close_broken() -> None:
     """Close the calling thread's connections that no longer work."""
 
     def close_if_broken(wrapper: Any) -> None:
@@ -54,14 +82,6 @@ def close_broken() -> None:
             wrapper.close()
 
     _for_each_idle(close_if_broken)
-
-
-async def close_broken_for_coroutines() -> None:
-    """Call `close_broken` on the thread that runs the queries of coroutines.
-
-    Concurrent jobs share that thread's connections, so working ones must stay open.
-    """
-    await import_module("asgiref.sync").sync_to_async(close_broken)()
 
 
 def close_all() -> None:
@@ -77,7 +97,7 @@ def _for_each_idle(action: Callable[[Any], object]) -> None:
 
 def _list_idle() -> list[Any]:
     """Return the calling thread's connections that are open and not in an `atomic` block."""
-    if is_in_use():
+    if _is_in_use():
         with suppress(Exception):  # Django is still being imported, or is older than 4.1
             wrappers = sys.modules["django.db"].connections.all(initialized_only=True)
             return [each for each in wrappers if each.connection and not each.in_atomic_block]

@@ -4,6 +4,7 @@ python3 -m unittest tests.integration.test_django_worker
 """
 
 import asyncio
+import threading
 
 from asgiref.sync import sync_to_async
 from django.db import connections
@@ -11,6 +12,7 @@ from django.db import connections
 from leasekit import add, coroutines, result, sql
 from tests.integration.sql_applications import DjangoApplication, PostgresApplicationMixin
 from tests.sql.support import SqlTestCase
+from tests.support.holds import TIMEOUT_SECONDS
 
 NAMES = "a", "b", "c"
 
@@ -50,6 +52,19 @@ class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
 
         self.configure()
         self.assertEqual(asyncio.run(coroutines.work(handler, attempts=1, concurrency=1)), [])
+
+    def test_coroutine_without_queries_does_not_wait_for_djangos_thread(self):
+        async def handler(held):
+            if held.name == "a":
+                return await sync_to_async(last_job_ran.wait)(TIMEOUT_SECONDS)
+            if held.name == "c":
+                last_job_ran.set()
+            return await asyncio.sleep(0.1)
+
+        last_job_ran = threading.Event()
+        self.configure()
+        asyncio.run(coroutines.work(handler, concurrency=2))
+        self.assertIs(result("a"), True)
 
     def test_connection_is_closed_after_each_job_by_default(self):
         self.configure()

@@ -1,10 +1,12 @@
 """The hook that `work` runs around each job."""
 
 import asyncio
+import sqlite3
 import threading
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 
-from leasekit import add, coroutines, result, status
+from leasekit import add, coroutines, result, sql, status
+from tests.project.documentation import requires_leasekit_sql
 from tests.support.queues import QueueTestCase
 
 
@@ -48,6 +50,22 @@ class AroundTest(QueueTestCase):
             self.run_worker(lambda held: 1 / 0, lambda held: suppress(Exception)), ["job"]
         )
         self.assertIn("ZeroDivisionError", status().jobs[0].reason)
+
+    @requires_leasekit_sql
+    def test_hook_cannot_hide_a_fenced_transaction_that_is_left_open(self):
+        @contextmanager
+        def around(held):
+            with closing(sqlite3.connect(self.folder / "app.db")) as connection:
+                sql.create_tables(connection)
+                connections.append(connection)
+                yield
+
+        connections = []
+        add("job")
+        self.assertEqual(
+            self.run_worker(lambda held: sql.fence(*connections, held), around), ["job"]
+        )
+        self.assertIn("still open", status().jobs[0].reason)
 
     def test_hook_that_is_not_callable_is_refused_before_any_job(self):
         add("job")
