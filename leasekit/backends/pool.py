@@ -10,6 +10,7 @@ import atexit
 import copy
 import math
 import os
+import queue
 import threading
 import time
 import weakref
@@ -18,7 +19,6 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import Context, copy_context
 from functools import partial
-from queue import SimpleQueue
 from typing import Any, Final, NamedTuple, TypeVar
 
 from leasekit.backends.base import (
@@ -86,7 +86,8 @@ class _Threads:
     def __init__(self, backend: Backend, open_connections: list[KeptConnection]) -> None:
         self._new_connection = partial(KeptConnection, backend, open_connections)
         self._threads: list[threading.Thread] = []
-        self._tasks: SimpleQueue[_Task | None] = SimpleQueue()  # None ends the threads
+        # Look the class up now, because gevent may have replaced it. None ends the threads.
+        self._tasks: queue.SimpleQueue[_Task | None] = queue.SimpleQueue()
         self._unfinished: set[Future[Any]] = set()
         self._outage: tuple[float, BaseException] | None = None  # the latest task's, with its time
 
@@ -94,8 +95,12 @@ class _Threads:
         """Queue a task, and start a thread if none is idle. Callers must exclude each other."""
         if len(self._threads) < min(len(self._unfinished) + 1, MAX_THREADS):
             thread = threading.Thread(target=self._serve, name="leasekit-pool", daemon=True)
-            start_with_signals_blocked(thread)
-            self._threads.append(thread)
+            self._threads.append(thread)  # first, because other greenlets can run meanwhile
+            try:
+                start_with_signals_blocked(thread)
+            except RuntimeError:  # the process cannot start more threads
+                self._threads.remove(thread)
+                raise
         future: Future[_Result] = Future()
         self._unfinished.add(future)
         self._tasks.put(_Task(operation, copy_context(), future, time.monotonic()))
@@ -153,7 +158,7 @@ class PooledBackend:
         self._open_connections: list[KeptConnection] = []
         self._main = KeptConnection(plain, self._open_connections)
         self._is_main_busy = False  # a signal handler can call during a call
-        self._threads = _Threads(plain, self._open_connections)
+        self._threads: _Threads | None = None  # until another thread makes a call
         self._lock = threading.RLock()  # protects `_threads`
         with _pools_lock:
             _pools.add(self)
@@ -187,14 +192,16 @@ class PooledBackend:
     def close(self) -> None:
         """End the background threads and, on the main thread, close its connection too."""
         with self._lock:
-            threads, self._threads = self._threads, _Threads(self._plain, self._open_connections)
-            threads.stop()
-            threads.join()
+            threads, self._threads = self._threads, None
+            if threads:
+                threads.stop()
+                threads.join()
             if self._can_use_main():
                 self._main.close()
 
     def __del__(self) -> None:
-        self._threads.stop()
+        if self._threads:
+            self._threads.stop()
         if self._can_use_main():
             self._main.close()
 
@@ -204,6 +211,7 @@ class PooledBackend:
     def _run(self, operation: Callable[[KeptConnection], _Result]) -> _Result:
         if not self._can_use_main():
             with self._lock:
+                self._threads = self._threads or _Threads(self._plain, self._open_connections)
                 future = self._threads.submit(operation)
             return future.result()
         try:

@@ -10,6 +10,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from importlib.util import find_spec
 from unittest import mock
 
 import leasekit
@@ -49,6 +50,16 @@ is_done.set()
 thread.join()
 leasekit.add("last", db=db)
 print("last", *added)
+"""
+# gunicorn's gevent worker patches the standard library after the application was preloaded.
+PATCHED_SERVER = """
+import leasekit
+db = leasekit.connect()
+leasekit.add(db=db)
+from gevent import joinall, monkey, spawn
+monkey.patch_all(ssl=False)
+joinall([spawn(leasekit.add, str(number), db=db) for number in range(20)], raise_error=True)
+print(*range(20))
 """
 
 
@@ -152,18 +163,27 @@ class HandleTest(HandleTestCase):
         del handle
         self.wait_until(lambda: count_pool_threads() == 0)
 
-    @slow
-    @requires_posix
-    def test_forked_children_and_their_parent_all_use_the_handle(self):
+    def check_program(self, source):
+        """Check that a program stores exactly the jobs whose names it prints."""
         process = subprocess.run(
-            [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING_SERVER],
-            env={**os.environ, "PYTHONPATH": str(ROOT)},
+            [sys.executable, "-W", "ignore::DeprecationWarning", "-c", source],
+            env={**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path])},
             capture_output=True,
             text=True,
             timeout=TIMEOUT_SECONDS,
         )
         self.assertEqual((process.returncode, process.stderr), (0, ""))
         self.assertCountEqual(self.names(), process.stdout.split())
+
+    @slow
+    @requires_posix
+    def test_forked_children_and_their_parent_all_use_the_handle(self):
+        self.check_program(FORKING_SERVER)
+
+    @slow
+    @unittest.skipUnless(os.name == "posix" and find_spec("gevent"), "it requires gevent and POSIX")
+    def test_greenlets_share_a_handle_that_predates_gevent(self):
+        self.check_program(PATCHED_SERVER)
 
 
 class FileTest(HandleTestCase):

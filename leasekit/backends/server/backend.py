@@ -8,6 +8,7 @@ import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from typing import Final
 
 from leasekit.backends.base import (
@@ -35,7 +36,7 @@ from leasekit.postgres.urls import (
 HAS_TABLES: Final = f"SELECT 1 FROM {{tables}} WHERE name IN ('lease', '{OLD_QUEUE_TABLE}')"
 
 
-class _ThreadConnections(threading.local):
+class _ThreadConnections:
     """A thread's sessions share one connection to each database, because a server allows few."""
 
     def __init__(self) -> None:
@@ -65,7 +66,18 @@ class _ThreadConnections(threading.local):
         return manager.schema
 
 
-_connections = _ThreadConnections()
+@cache
+def _get_storage(kind: type[threading.local]) -> threading.local:
+    return kind()
+
+
+def _get_connections() -> _ThreadConnections:
+    """Return the calling thread's. gevent can replace `threading.local` after this import."""
+    storage = vars(_get_storage(threading.local))
+    if not storage:
+        storage["connections"] = _ThreadConnections()
+    connections: _ThreadConnections = storage["connections"]
+    return connections
 
 
 class PostgresBackend:
@@ -116,7 +128,7 @@ class PostgresBackend:
     @contextmanager
     def keep_connected(self) -> Iterator[None]:
         """Keep the calling thread's connection open during the block, once it has been opened."""
-        kept = _connections.kept
+        kept = _get_connections().kept
         if self in kept:
             yield
             return
@@ -129,13 +141,14 @@ class PostgresBackend:
 
     def _get_manager(self, timeout_seconds: float) -> ConnectionManager:
         """Return the calling thread's manager. It stays open until its last user is removed."""
+        connections = _get_connections()
         if self._schema is None:
             with translate_errors():
-                self._schema = _connections.choose_schema(
+                self._schema = connections.choose_schema(
                     self._conninfo, self._path, timeout_seconds
                 )
-        manager = _connections.get(self._conninfo, self._schema)
-        if self in _connections.kept:
-            _connections.kept[self].add(manager)
+        manager = connections.get(self._conninfo, self._schema)
+        if self in connections.kept:
+            connections.kept[self].add(manager)
             manager.add_user(self)
         return manager
