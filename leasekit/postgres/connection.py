@@ -19,7 +19,7 @@ from contextlib import contextmanager, suppress
 from typing import Final, TypeVar
 
 import psycopg
-from psycopg.pq import TransactionStatus
+from psycopg.pq import Escaping, TransactionStatus
 from psycopg.rows import TupleRow
 
 from leasekit.postgres.driver import Connection, Unanswered, connect, one_line
@@ -142,6 +142,7 @@ class ConnectionManager:
         # Existing cursors are unaffected if user code changes the row factory or the adapters.
         self._cursor = connection.cursor()
         self._binding_cursor = psycopg.ClientCursor(connection)
+        self._escaping = Escaping(connection.pgconn)
         self._prepared = PreparedStatements()
         self._connection = connection
 
@@ -241,9 +242,21 @@ class ConnectionManager:
 
     def bind(self, statement: str, values: Values | NamedValues) -> str:
         """Return `statement` with its values inlined, so that it can be sent with others."""
-        if values and self._may_prepare and MARK in statement:
-            statement, values = self._prepared.substitute(statement, values)
-        return self._binding_cursor.mogrify(statement, values) if values else statement
+        if not values:
+            return statement
+        may_be_prepared = self._may_prepare and MARK in statement
+        if may_be_prepared and (prepared := self._prepared.find(statement, values)):
+            name, arguments = prepared
+            return f"EXECUTE {name} ({', '.join(map(self._quote, arguments))})"
+        return self._binding_cursor.mogrify(statement, values)
+
+    def _quote(self, value: str | int | None) -> str:
+        """Return a literal. `mogrify` would take a tenth of a short job's time."""
+        if not isinstance(value, str):
+            return "NULL" if value is None else f"{value:d}"
+        if "\0" in value:  # at which libpq would silently stop
+            raise psycopg.DataError("PostgreSQL text cannot contain NUL")
+        return self._escaping.escape_literal(value.encode()).decode()
 
     def execute(self, statement: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Run a statement, waiting for locks for what remains of the transaction's timeout."""

@@ -29,7 +29,6 @@ class _Statement:
 
     name: str
     definition: str
-    call: str  # its EXECUTE, with a placeholder for each value
     use_count: int = 0
     is_prepared: bool = False
 
@@ -43,24 +42,22 @@ class PreparedStatements:
         self._sent: list[_Statement] = []
         self._planned_at: float | None = None  # None until a statement is prepared
 
-    def substitute(
-        self, sql: str, values: Values | NamedValues
-    ) -> tuple[str, Values | NamedValues]:
-        """Count a use of a statement. If it is prepared, return its EXECUTE in its place."""
+    def find(self, sql: str, values: Values | NamedValues) -> tuple[str, Values] | None:
+        """Count a use of a statement. If it is prepared, return its name and its arguments."""
         names = () if isinstance(values, tuple) else tuple(values)
         ordered = values if isinstance(values, tuple) else tuple(values.values())
         key = sql, names, *[None if value is None else isinstance(value, int) for value in ordered]
         if key not in self._statements:
             if len(self._statements) == MAX_STATEMENTS:
-                return sql, values
+                return None
             self._statements[key] = _define(sql, names, ordered)
         statement = self._statements[key]
         if statement.is_prepared:
-            return statement.call, ordered
+            return statement.name, ordered
         statement.use_count += 1
         if statement.use_count == MIN_USES:
             self._wanted.append(statement)
-        return sql, values
+        return None
 
     def start_maintenance(self) -> list[str]:
         """Return the statements to send after the next BEGIN. If all succeed, call `confirm`."""
@@ -86,4 +83,4 @@ def _define(sql: str, names: tuple[str, ...], values: Values) -> _Statement:
     definition = f"({types}) AS {sql % (named or tuple(parameters))}"
     # On any session, this name can only refer to this statement.
     name = f"leases_{hashlib.sha256(definition.encode()).hexdigest()[:32]}"
-    return _Statement(name, definition, f"EXECUTE {name} ({', '.join(['%s'] * len(values))})")
+    return _Statement(name, definition)

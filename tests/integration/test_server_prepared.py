@@ -15,7 +15,7 @@ from tests.queue.test_payloads import VALUES, echo
 from tools import servers
 
 COUNT_PREPARED = "SELECT count(*) FROM pg_prepared_statements", {}
-JOBS = {f"job {n}": value for n, value in enumerate(VALUES * MIN_USES)}
+JOBS = {f"job {n} é'\\ %s $1": value for n, value in enumerate(VALUES * MIN_USES)}
 ADD_DONE_JOBS = """
 INSERT INTO leases_queue (name, state, due)
 SELECT i::text, 'done', 0 FROM generate_series(1, 50000) i
@@ -42,7 +42,7 @@ class PreparedTest(PostgresQueueTestCase):
 
     def test_worker_continues_after_its_session_was_reset(self):
         def handler(held):
-            if held.name == f"job {5 * MIN_USES}":
+            if held.name.startswith(f"job {5 * MIN_USES} "):
                 locate().read(("DEALLOCATE ALL", {}))  # on the worker's connection
 
         add_many(JOBS)
