@@ -256,7 +256,7 @@ class ConnectionManager:
             return "NULL" if value is None else f"{value:d}"
         if "\0" in value:  # at which libpq would silently stop
             raise psycopg.DataError("PostgreSQL text cannot contain NUL")
-        return self._escaping.escape_literal(value.encode()).decode()
+        return str(self._escaping.escape_literal(value.encode()), "utf-8")  # can be a memoryview
 
     def execute(self, statement: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Run a statement, waiting for locks for what remains of the transaction's timeout."""
