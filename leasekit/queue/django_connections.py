@@ -33,7 +33,7 @@ class DjangoConnections:
 
     def __init__(self) -> None:
         # The caller's may have session state, such as a lock or a cursor, so they stay open.
-        self._callers = [each.connection for each in _list_idle()]
+        self._callers = [each.connection for each in _list_open()]
 
     def prepare(self) -> None:
         """Close the calling thread's connections that are too old, or no longer work."""
@@ -42,10 +42,10 @@ class DjangoConnections:
 
     def release(self) -> None:
         """Close those that the settings do not keep, or return them to Django's pool."""
-        _for_each_idle(self._release)
+        _for_each_open(self._release)
 
     def _release(self, wrapper: Any) -> None:
-        # Without autocommit, it can have writes that the program commits later.
+        # Without autocommit, as in an `atomic` block, it can have writes that commit later.
         if wrapper.autocommit and wrapper.connection not in self._callers:
             wrapper.close_if_unusable_or_obsolete()
 
@@ -81,24 +81,24 @@ def _close_broken() -> None:
         if (wrapper.autocommit or wrapper.errors_occurred) and not wrapper.is_usable():
             wrapper.close()
 
-    _for_each_idle(close_if_broken)
+    _for_each_open(close_if_broken)
 
 
 def close_all() -> None:
     """Close the calling thread's connections, because the thread is ending."""
-    _for_each_idle(lambda wrapper: wrapper.close())
+    _for_each_open(lambda wrapper: wrapper.close())
 
 
-def _for_each_idle(action: Callable[[Any], object]) -> None:
-    for wrapper in _list_idle():
+def _for_each_open(action: Callable[[Any], object]) -> None:
+    for wrapper in _list_open():
         with suppress(Exception):  # closing a broken connection can fail, but still drops it
             action(wrapper)
 
 
-def _list_idle() -> list[Any]:
-    """Return the calling thread's connections that are open and not in an `atomic` block."""
+def _list_open() -> list[Any]:
+    """Return the calling thread's open connections."""
     if _is_in_use():
         with suppress(Exception):  # Django is still being imported, or is older than 4.1
             wrappers = sys.modules["django.db"].connections.all(initialized_only=True)
-            return [each for each in wrappers if each.connection and not each.in_atomic_block]
+            return [each for each in wrappers if each.connection]
     return []

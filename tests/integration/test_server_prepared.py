@@ -6,7 +6,7 @@ python3 -m unittest tests.integration.test_server_prepared
 import math
 from unittest import mock
 
-from leasekit import add, add_many, connect, result
+from leasekit import Unfit, add, add_many, connect, result
 from leasekit.backends.urls import locate
 from leasekit.postgres.prepared import MIN_USES
 from tests.integration.postgres_support import server
@@ -34,6 +34,12 @@ class PreparedTest(PostgresQueueTestCase):
 
     def test_prepared_statements_store_every_kind_of_value(self):
         self.assertGreater(self.run_jobs(self.url), 5)
+
+    def test_nul_is_refused_instead_of_cutting_a_value_short(self):
+        session = self.session()
+        for _ in range(2 * MIN_USES):
+            session.read(("{frequent} SELECT {word}", {"word": "ab"}))
+        self.assertRaises(Unfit, session.read, ("{frequent} SELECT {word}", {"word": "a\0b"}))
 
     def test_nothing_is_prepared_behind_a_pooler(self):
         with servers.pgbouncer(server()) as pooler:
