@@ -362,7 +362,7 @@ class Attempt:
         if self.is_pending:
             message = f"{quoted(self.name)} could not start because the event loop is blocked"
             return self._requeue("the event loop is blocked", f"{message}; job requeued")
-        if self._has_lost_output():
+        if self._has_lost_output(cause):
             message = f"lost the lease on the output file of {quoted(self.name)}; job requeued"
             return self._requeue("lost the lease on the output file", message)
 
@@ -411,9 +411,15 @@ class Attempt:
         )
         return AttemptOutcome(OutcomeKind.FAILED, message, error)
 
-    def _has_lost_output(self) -> bool:
+    def _has_lost_output(self, cause: BaseException | None) -> bool:
+        output = self._user_code.output
+        if output is None:
+            return False
+        # A newer holder may not have removed the staging directory yet, and a stale one never does.
+        if isinstance(cause, LeaseLost) and cause.resource == output.resource:
+            return True
         try:
-            return self._user_code.output is not None and self._user_code.output.is_fenced()
+            return output.is_fenced()
         except OSError:  # the output's directory was removed, which fails only this attempt
             return False
 

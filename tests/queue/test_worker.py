@@ -333,6 +333,23 @@ class AttemptsTest(QueueTestCase):
         self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1)]))
         self.assertEqual((self.folder / "a.md").read_text(), "ours")
 
+    def test_output_file_claimed_by_a_stale_worker_does_not_count(self):
+        add("a")
+
+        def handler(held):
+            if held.epoch == 1:
+                # A stale worker claims the file and releases it, but removes no staging directory.
+                self.execute(
+                    "UPDATE lease SET owner = 'stale', epoch = epoch + 1, deadline = 0"
+                    " WHERE resource <> 'a'"
+                )
+                held.lost.wait(TIMEOUT_SECONDS)
+            write_output(held, "stopped" if held.lost.is_set() else "finished")
+
+        given_up = self.work(handler, output=self.folder / "{name}.md", attempts=1, ttl=0.5)
+        self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1)]))
+        self.assertEqual((self.folder / "a.md").read_text(), "finished")
+
     def test_stale_worker_creates_no_staging_directory(self):
         add("a")
         output = self.folder / "{name}.md"
