@@ -6,7 +6,7 @@ The command stays in this process group, so that `run` or `work` can terminate i
 from __future__ import annotations
 
 import os
-import select
+import selectors
 import time
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -33,10 +33,12 @@ def capture_output(
     """
     reader, writer = os.pipe()
     output = bytearray()
+    selector = selectors.PollSelector()  # select() refuses descriptors above 1023
+    selector.register(reader, selectors.EVENT_READ)
 
     def read(timeout_seconds: float) -> bool:
         """Return whether there was any output."""
-        if not select.select([reader], [], [], timeout_seconds)[0]:
+        if not selector.select(timeout_seconds):
             return False
         data = os.read(reader, READ_SIZE)
         if len(output) <= limit_bytes:  # the rest is discarded, so that the command can finish

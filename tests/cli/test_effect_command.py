@@ -77,6 +77,17 @@ class EffectCommandTest(EffectCommandTestCase):
         script = f"{EFFECT} mail sh -c 'sleep 300 & echo $! > pid; echo receipt'; kill $(cat pid)"
         self.assertEqual(self.run_once(script)[:2], (0, "receipt\n"))
 
+    def test_many_inherited_descriptors(self):
+        program = """
+import os, resource
+from leasekit import __main__
+resource.setrlimit(resource.RLIMIT_NOFILE, (2048, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+while os.dup(0) < 1024:  # the limit of select()
+    pass
+__main__.main(["effect", "mail", "echo", "receipt"])"""
+        script = shlex.join([sys.executable, "-c", program])
+        self.assertEqual(self.run_once(script), (0, "receipt\n", ""))
+
     def test_command_that_survives_sigterm_has_its_result_recorded(self):
         script = "trap 'echo receipt; exit 0' TERM; echo $PPID > pid; while :; do sleep 0.1; done"
         send = shlex.join(["sh", "-c", script])
