@@ -134,7 +134,12 @@ class ProducerWorkload(ClientWorkload):
             backlog.difference_update(started)
             if len(backlog) < self.max_backlog:
                 backlog.update(self.add(queue))
+            else:
+                self.on_full_backlog(queue)
         self.pause(self.step_seconds)
+
+    def on_full_backlog(self, queue):
+        """Add nothing. Jobs with a low priority can keep a backlog full for the whole round."""
 
     def new_payload(self):
         return {
@@ -204,8 +209,12 @@ class ShopWorkload(ProducerWorkload):
     """Insert orders and add their jobs in one transaction of a plain connection."""
 
     max_backlog = SLOTS
+    step_seconds = 0.2
 
-    def add(self, queue):
+    def on_full_backlog(self, queue):
+        self.add(queue, may_commit=False)  # the supervisor may be waiting for a transaction
+
+    def add(self, queue, *, may_commit=True):
         if self.config.server_url:
             import psycopg  # optional
 
@@ -217,7 +226,7 @@ class ShopWorkload(ProducerWorkload):
             connect, outage = self._connect_to_file, sqlite3.OperationalError
         try:
             with closing(connect()) as connection:
-                return self._order(connection, queue)
+                return self._order(connection, queue, may_commit)
         except outage as error:
             if not self.config.server_url and not is_busy(error):
                 raise
@@ -229,7 +238,7 @@ class ShopWorkload(ProducerWorkload):
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # as the manual advises
         return connection
 
-    def _order(self, connection, queue):
+    def _order(self, connection, queue, may_commit):
         from leasekit import sql  # `--library` can select a version without it
 
         jobs, options = self.request(queue)
@@ -243,7 +252,7 @@ class ShopWorkload(ProducerWorkload):
             while not self.should_stop():  # the supervisor kills the process
                 time.sleep(STALL_POLL_SECONDS)
             return []
-        if self.chance(0.3):
+        if not may_commit or self.chance(0.3):
             self.log.record("rolled-back add", ROLLED_BACK, *abandoned)
             connection.rollback()
             return []

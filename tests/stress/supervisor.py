@@ -56,8 +56,16 @@ class WorkerProcess:
     def close(self):
         """Kill the process, and wait for any commands that it left, which share its stdout."""
         self.kill()
-        with self.process.stdout as stdout:
-            select.select([stdout], [], [], HANG_TIMEOUT_SECONDS)
+        self.close_if_finished(HANG_TIMEOUT_SECONDS)
+        self.process.stdout.close()
+
+    def close_if_finished(self, timeout_seconds=0):
+        """Close the pipes if the process and its commands have exited."""
+        if self.process.stdout.closed or is_running(self):
+            return
+        if select.select([self.process.stdout], [], [], timeout_seconds)[0]:
+            self.process.stdin.close()
+            self.process.stdout.close()
 
     def failure(self):
         """Return why the process failed, or None. Call this after it has exited."""
@@ -98,6 +106,8 @@ class Supervisor:
         self._stop(active)
 
     def _start(self, role, **options):
+        for earlier in self._workers:  # a long round would run out of file descriptors
+            earlier.close_if_finished()
         worker = WorkerProcess(self._config, role, len(self._workers), options)
         self._workers.append(worker)
         return worker
