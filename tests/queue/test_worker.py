@@ -333,6 +333,20 @@ class AttemptsTest(QueueTestCase):
         self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1)]))
         self.assertEqual((self.folder / "a.md").read_text(), "ours")
 
+    def test_output_file_taken_over_while_running_does_not_count(self):
+        add("a")
+
+        def handler(held):
+            if held.epoch == 1:
+                self.clock.sleep(3600)  # the lease expires
+                with hold("other", output=self.folder / "a.md") as rival:
+                    write_output(rival, "theirs")
+            write_output(held, "ours")  # fails if the rival has removed the staging directory
+
+        given_up = self.work(handler, output=self.folder / "{name}.md", attempts=1)
+        self.assertEqual((given_up, self.jobs()), ([], [("a", "done", 1)]))
+        self.assertEqual((self.folder / "a.md").read_text(), "ours")
+
     def test_output_file_claimed_by_a_stale_worker_does_not_count(self):
         add("a")
 
