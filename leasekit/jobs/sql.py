@@ -55,6 +55,7 @@ GET_CLOSED_STATE: Final = """
 SELECT state FROM leases_queue AS job WHERE name = {name} AND state NOT IN ('open', 'done')
 """
 IS_LATEST_ATTEMPT: Final = "SELECT 1 FROM leases_queue WHERE name = {name} AND epoch = {epoch}"
+GET_INPUT: Final = "SELECT queue, payload FROM leases_queue WHERE name = {name}"
 GET_RESULT: Final = """
 SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.result, result_error,
     job.epoch

@@ -102,7 +102,7 @@ class StagingIndex:
         for watch, mask, name in _read_events(self._inotify) if self._inotify else ():
             if mask & IN_LOST:  # includes a removed folder, whose inode number can be reused
                 raise _IndexUnusableError("events were lost")
-            if mask & IN_ISDIR and _is_staging_name(name):
+            if mask & IN_ISDIR and is_staging_name(name):
                 names = self._names[watch]
                 if mask & IN_ADDED:
                     names.add(name)
@@ -136,7 +136,8 @@ def _identify(folder: str) -> FolderId:
     return status.st_dev, status.st_ino
 
 
-def _is_staging_name(name: str) -> bool:
+def is_staging_name(name: str) -> bool:
+    """Return whether a directory with this name can be a staging directory."""
     return name.startswith(".") and f".{STAGING_KIND}-" in name
 
 
@@ -149,7 +150,7 @@ def _scan(folder: str) -> tuple[set[str], int]:
             entry_count += 1
             name = entry.name
             # The first test saves a function call for almost every entry.
-            if name[0] == "." and _is_staging_name(name) and entry.is_dir(follow_symlinks=False):
+            if name[0] == "." and is_staging_name(name) and entry.is_dir(follow_symlinks=False):
                 names.add(name)
     return names, entry_count
 

@@ -96,9 +96,12 @@ def _for_each_open(action: Callable[[Any], object]) -> None:
 
 
 def _list_open() -> list[Any]:
-    """Return the calling thread's open connections."""
+    return [each for each in list_wrappers() if each.connection]
+
+
+def list_wrappers() -> list[Any]:
+    """Return the connections that the calling thread has used, whether they are open or not."""
     if _is_in_use():
         with suppress(Exception):  # Django is still being imported, or is older than 4.1
-            wrappers = sys.modules["django.db"].connections.all(initialized_only=True)
-            return [each for each in wrappers if each.connection]
+            return list(sys.modules["django.db"].connections.all(initialized_only=True))
     return []

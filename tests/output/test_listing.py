@@ -332,7 +332,7 @@ class FallbackTest(WatchTestCase):
     def test_interrupt_between_reading_and_applying_events_discards_the_index(self) -> None:
         self.warm_up()
         (self.folder / STALE).mkdir()
-        with mock.patch.object(listing, "_is_staging_name", side_effect=KeyboardInterrupt):
+        with mock.patch.object(listing, "is_staging_name", side_effect=KeyboardInterrupt):
             self.assertRaises(KeyboardInterrupt, self.index.list_names, str(self.folder / STALE))
         self.warm_up()
 

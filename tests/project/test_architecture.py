@@ -21,6 +21,7 @@ LAYERS = (
     ("blocks",),
     ("files", "queue"),
     ("coroutines", "sql", "cli", "__main__"),
+    ("testing",),
     ("holding", "drivers", "etcd_client"),  # compatibility aliases
 )
 

@@ -1,0 +1,182 @@
+"""Test a job's handler: run it once, or pause and kill its worker at every line.
+
+    from leasekit.testing import explore, run_job
+
+    def test_invoice():
+        assert run_job(send_invoice, payload={"id": 7}) == "sent"
+
+    def test_invoice_survives_pauses_and_crashes():
+        explore(send_invoice, payload={"id": 7}, setup=create_shop, observe=read_payments)
+
+Both functions use the queue's own worker, take functions and coroutine functions, and work with any
+test runner. docs/guides/testing-handlers.md has complete examples.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import warnings
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from datetime import timedelta
+from inspect import iscoroutinefunction
+from typing import Any
+
+from leasekit.backends.handle import DatabaseArgument
+from leasekit.blocks.held import Held
+from leasekit.errors import JobConflict
+from leasekit.lease.callables import check_function
+from leasekit.queue.api import add
+from leasekit.queue.results import result
+from leasekit.queue.status import status
+from leasekit.testing.exploration import WARNINGS, Summary, Violation, explore_subject
+from leasekit.testing.schedule import Subject, database_variable
+from leasekit.testing.single_attempt import attempt_settings, run_attempt
+from leasekit.testing.states import read_files
+from leasekit.testing.tracing import UserCode
+from leases import to_seconds
+
+__all__ = ["Summary", "Violation", "explore", "run_job"]
+
+
+def run_job(
+    handler: Callable[[Held], object],
+    *,
+    name: str = "job",
+    payload: object = None,
+    output: str | os.PathLike[str] | None = None,
+    db: DatabaseArgument = None,
+) -> Any:
+    """Make one attempt at a job in this process, and return the job's stored result.
+
+    The function adds the job unless it exists, and runs no other job. After a failure, a call with
+    the same `name` and `db` makes the next attempt at once, so recorded steps are replayed. The
+    attempts never run out. If the job is already done, the handler is not called.
+
+    Args:
+        handler: Called with a `Held`, on the calling thread. A coroutine function runs on a new
+            event loop, which is on another thread if the caller's already has one.
+        name: Name of the job.
+        payload: The job's input. With `None`, an existing job keeps its own.
+        output: Path pattern of the output file, which must contain `{name}`, as in `work`.
+        db: Database path, URL or handle. The default is a temporary database, which `LEASES_DB`
+            names during the call.
+
+    Returns:
+        What the handler returned, decoded from JSON.
+
+    Raises:
+        Exception: What the handler raised, including `Retry` and `GiveUp`, or else why the attempt
+            failed: for example, `FileNotFoundError` if nothing was written to `held.output`.
+        ResultUnavailable: The job is done, but its result cannot be stored.
+        JobFailed: The job had been given up or cancelled.
+        JobUnfinished: The job was already unknown, or another worker is running it.
+        JobConflict: The job exists with a different payload.
+    """
+    __tracebackhide__ = True  # for pytest
+    check_function("handler", handler)
+    with ExitStack() as cleanup:
+        if db is None:
+            directory = tempfile.TemporaryDirectory(
+                prefix="leases-job-", ignore_cleanup_errors=True
+            )
+            db = os.path.abspath(os.path.join(cleanup.enter_context(directory), "jobs.db"))
+            cleanup.enter_context(database_variable(db))
+        settings = attempt_settings(output, db)
+        _add_unless_queued(name, payload, db)
+        if error := run_attempt(handler, name, settings).error:
+            raise error
+        return result(name, db=db)
+
+
+def _add_unless_queued(name: str, payload: object, db: DatabaseArgument) -> None:
+    """Add the job, or accept an existing one in any queue."""
+    with suppress(JobConflict):
+        add(name, payload=payload, db=db)
+        return
+    if payload is not None:
+        add(name, payload=payload, queue=status(name, db=db).jobs[0].queue or "", db=db)
+
+
+def explore(
+    handler: Callable[[Held], object],
+    *,
+    name: str = "job",
+    payload: object = None,
+    output: str | os.PathLike[str] | None = None,
+    setup: Callable[[], object] | None = None,
+    observe: Callable[[], object] | None = None,
+    check: Callable[[Any], object] | None = None,
+    timeout: float | timedelta = 30.0,
+) -> Summary:
+    """Pause and kill a real worker at each line of a handler, and check what the job leaves behind.
+
+    The function first runs the job undisturbed. For each line that your code executed, and for the
+    return of the handler and of each effect's function, it then runs two *schedules*. In one,
+    worker A is paused there, its lease expires, worker B runs the job, and A resumes. In the other,
+    A is killed there, and B runs the job.
+
+    **The handler really runs, many times**, so use fakes for external services. A pass is not a
+    proof: it covers one fault per schedule, between lines, for this payload.
+
+    The workers are forked, so the function requires POSIX. Each schedule has a new working
+    directory and a new lease database, which `LEASES_DB` names. The calling process switches to
+    both, so its other threads must not depend on them meanwhile.
+
+    Args:
+        handler: A function or coroutine function that takes a `Held`.
+        name: Name of the job.
+        payload: The job's input.
+        output: Path pattern of the output file, which must contain `{name}`, as in `work`.
+        setup: Called in this process at the start of each schedule. It must create or reset
+            everything that the handler changes.
+        observe: Called in this process, and returns the state that matters, as plain data. The
+            default maps the path of each file in the working directory to its text or bytes, except
+            for SQLite databases.
+        check: Called with the final state of each schedule, even if the job is unknown. It rejects
+            the state by raising an exception or by returning `False`.
+        timeout: Seconds after which a worker counts as hung.
+
+    Returns:
+        A `Summary`. The function also issues a `UserWarning` if two undisturbed runs differ, if the
+        job changes nothing, or if a stale worker rewrites a file with the same content.
+
+    Raises:
+        Violation: The state changed after B had completed the job; or the job is done and the state
+            differs from the undisturbed run; or `observe` or `check` failed; or the job ended
+            neither done nor unknown.
+        ValueError: Two successive calls of `observe` returned unequal values.
+        NotImplementedError: The system is not POSIX.
+    """
+    __tracebackhide__ = True  # for pytest
+    if os.name != "posix":
+        raise NotImplementedError("explore requires fork() and SIGSTOP; on Windows, use run_job")
+    check_function("handler", handler)
+    for argument, function in ("setup", setup), ("observe", observe), ("check", check):
+        if function is not None:
+            check_function(argument, function)
+            if iscoroutinefunction(function):
+                raise TypeError(
+                    f"{argument} must not be a coroutine function; use asyncio.run in it"
+                )
+    if not (timeout_seconds := to_seconds("timeout", timeout)):
+        raise ValueError("timeout must be more than 0")
+    subject = Subject(
+        handler=handler,
+        name=name,
+        payload=payload,
+        output=output,
+        setup=setup or (lambda: None),
+        observe=observe or read_files,
+        check=check,
+        timeout_seconds=timeout_seconds,
+        user_code=UserCode(handler),
+    )
+    outcome = explore_subject(subject)
+    if isinstance(outcome, str):
+        raise Violation(outcome)
+    for note in outcome.notes:
+        if note in WARNINGS:  # few tests read the summary
+            warnings.warn(note, stacklevel=2)
+    return outcome

@@ -1,0 +1,146 @@
+"""Run every schedule of a handler, and judge the runs."""
+
+from __future__ import annotations
+
+import gc
+from contextlib import suppress
+from importlib import import_module
+from typing import Final, NamedTuple
+
+from leasekit.testing import report
+from leasekit.testing.schedule import FAULTS, Run, Subject, new_schedule
+from leasekit.testing.tracing import MAX_VISITS
+
+# Imported on first use, which would be in every worker.
+WORKER_MODULES: Final = "leasekit.output.publish", "leasekit.sql", "leasekit.sql.coroutines"
+MAX_CONFIRMING_RUNS: Final = 5  # undisturbed ones, before a different state counts as a violation
+
+VARYING_STATE_NOTE: Final = (
+    "Two undisturbed runs left different states, so repeated or lost work was not checked. Make "
+    "setup reset everything, and make observe leave out timestamps and generated IDs."
+)
+UNCHANGED_STATE_NOTE: Final = (
+    "The job did not change the observed state. If it writes to a database, pass observe. If it "
+    "calls a fake, make that write to a file: a worker cannot change the test's memory."
+)
+IDENTICAL_WRITE_NOTE: Final = (
+    "Worker A rewrote a file after worker B had completed the job, with the same content. That is "
+    "a stale write as soon as the content can differ between attempts; write to held.output."
+)
+WARNINGS: Final = VARYING_STATE_NOTE, UNCHANGED_STATE_NOTE, IDENTICAL_WRITE_NOTE
+
+
+class Violation(AssertionError):
+    """`explore` found a schedule in which the job goes wrong. The message describes it."""
+
+    __module__ = "leasekit.testing"
+
+
+class Summary(NamedTuple):
+    """What `explore` ran without finding a violation. A named tuple.
+
+    Attributes:
+        schedules: The number of schedules that were run, each with one pause or one crash.
+        unknown: How many of them left the job `unknown`, which needs a person in production.
+        blocked: In how many of them worker B had to wait for A, so that A was resumed early.
+        omitted: The number of schedules that were left out, because a line ran more than three
+            times or a worker did not reach it again.
+        notes: Why a pass may have missed a violation. It is empty if no such reason is known.
+    """
+
+    schedules: int
+    unknown: int
+    blocked: int
+    omitted: int
+    notes: tuple[str, ...]
+
+
+def explore_subject(subject: Subject) -> Summary | str:
+    """Return the summary, or the report of a violation."""
+    for module in WORKER_MODULES:
+        import_module(module)
+    gc.freeze()  # so that each schedule's garbage collection skips the test's own objects
+    try:
+        return _explore(subject)
+    finally:
+        gc.unfreeze()
+
+
+def _explore(subject: Subject) -> Summary | str:
+    reference = _run_undisturbed(subject, is_first=True)
+    if reference.job_state != "done" or reference.error or reference.problem:
+        return report.describe_failure(reference)
+
+    runs: list[Run] = []
+    for point in reference.trace().points:
+        for fault in FAULTS:
+            with new_schedule(subject) as schedule:
+                runs.append(schedule.run_with_fault(fault, point, reference.finished.seconds))
+            if runs[-1].problem:  # each further hang would take as long
+                return report.describe_failure(runs[-1], runs)
+    planned_count = len(runs) + len(FAULTS) * reference.trace().omitted_count
+    runs = [run for run in runs if run.stack]
+
+    # Last, so that a timestamp has had time to change.
+    (expected,) = reference.states
+    differing = [run for run in runs if _is_done(run) and run.states[-1] != expected]
+    is_repeatable = all(
+        _run_undisturbed(subject, is_first=False).states == [expected]
+        for _ in range(MAX_CONFIRMING_RUNS if differing else 1)
+    )
+    if violation := _find_violation(runs, differing if is_repeatable else [], expected):
+        return violation
+
+    notes = [] if is_repeatable else [VARYING_STATE_NOTE]
+    if _is_initial_state(subject, expected):
+        notes.append(UNCHANGED_STATE_NOTE)
+    if any(run.has_late_write for run in runs):
+        notes.append(IDENTICAL_WRITE_NOTE)
+    if omitted_count := planned_count - len(runs):
+        notes.append(
+            f"{omitted_count:,} schedules were left out, because a line ran more than "
+            f"{MAX_VISITS} times or a worker did not reach it again."
+        )
+    return Summary(
+        schedules=len(runs),
+        unknown=sum(run.job_state == "unknown" for run in runs),
+        blocked=sum(run.was_blocked for run in runs),
+        omitted=omitted_count,
+        notes=tuple(notes),
+    )
+
+
+def _run_undisturbed(subject: Subject, *, is_first: bool) -> Run:
+    with new_schedule(subject) as schedule:
+        run = schedule.run_undisturbed(is_first=is_first)
+        if is_first and run.states and schedule.observe() != run.states[0]:
+            raise ValueError(
+                "observe returned unequal values although nothing ran in between; it must return "
+                f"plain data, such as a list of tuples, not {report.shorten(repr(run.states[0]))}"
+            )
+    return run
+
+
+def _is_done(run: Run) -> bool:
+    return run.job_state == "done" and bool(run.states)
+
+
+def _find_violation(runs: list[Run], differing: list[Run], expected: object) -> str:
+    """Return the report of the run whose fault is closest to the line that needs a remedy."""
+    # The last pause that lets A write is just before the write.
+    for run in reversed(runs):
+        if len(run.states) == 2 and run.states[0] != run.states[1]:
+            return report.describe_stale_write(run, runs)
+    # The first fault that repeats a write is just after it. Blocked workers race, so avoid those.
+    for run in sorted(differing, key=lambda run: run.was_blocked):
+        return report.describe_difference(run, runs, expected)
+    for run in sorted(runs, key=lambda run: run.was_blocked):
+        if run.error or run.job_state not in ("done", "unknown"):
+            return report.describe_failure(run, runs)
+    return ""
+
+
+def _is_initial_state(subject: Subject, state: object) -> bool:
+    with new_schedule(subject) as schedule, suppress(Exception):  # it can need the job's files
+        return bool(schedule.observe() == state)
+    return False

@@ -1,0 +1,171 @@
+"""Make one attempt at one job, with the queue's own worker, and without waiting for anything."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from contextvars import copy_context
+from inspect import iscoroutinefunction
+from typing import Any, Final, NamedTuple, cast
+
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
+from leasekit.backends.handle import DatabaseArgument
+from leasekit.blocks.held import Held
+from leasekit.events.model import NewEvent
+from leasekit.jobs import sql
+from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.jobs.transitions import JobRecord
+from leasekit.queue.async_executor import AsyncExecutor
+from leasekit.queue.dispatch import AsyncHandler, Handler, combine, combine_async
+from leasekit.queue.events import claim_event
+from leasekit.queue.inline_executor import InlineExecutor
+from leasekit.queue.outage import OutagePolicy
+from leasekit.queue.settings import WorkerSettings, check_settings
+from leasekit.queue.store import Claim, QueueStep
+from leasekit.queue.worker import Worker
+from leases import LARGEST, Lease
+
+TTL_SECONDS: Final = 30.0  # the default of `work`
+
+
+class AttemptResult(NamedTuple):
+    """What became of a call of `run_attempt`."""
+
+    has_run: bool  # False if the job is finished, or another worker holds it
+    error: BaseException | None  # what the handler raised, or else why the attempt failed
+
+
+def attempt_settings(output: str | os.PathLike[str] | None, db: DatabaseArgument) -> WorkerSettings:
+    """Validate the arguments, and return settings with which a job never runs out of attempts."""
+    settings = check_settings(
+        queues=[DEFAULT_QUEUE],
+        concurrency=1,
+        forever=False,
+        grace=None,
+        output=output,
+        attempts=LARGEST,
+        ttl=TTL_SECONDS,
+        limit=None,
+        db=db,
+    )
+    return settings._replace(busy_timeout_seconds=BUSY_TIMEOUT_SECONDS)
+
+
+def run_attempt(handler: Handler, name: str, settings: WorkerSettings) -> AttemptResult:
+    """Claim the job `name`, even if it is not due, and run `handler` as `work` does."""
+    errors = _ErrorCollector()
+    worker = _SingleAttemptWorker(name, settings, errors)
+
+    def call(held: Held) -> object:
+        with errors.watching():
+            return handler(held)
+
+    async def call_async(held: Held) -> object:
+        with errors.watching():
+            return await cast(AsyncHandler, handler)(held)
+
+    async def run_async() -> None:
+        await AsyncExecutor(worker, combine_async(_ForAnyQueue(call_async), None)).run()
+
+    if not iscoroutinefunction(handler):
+        worker.run(InlineExecutor(worker, combine(_ForAnyQueue(call), None)))
+    elif _has_running_loop():
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(copy_context().run, asyncio.run, run_async()).result()
+    else:
+        asyncio.run(run_async())
+    return AttemptResult(worker.has_claimed, errors.first)
+
+
+def _has_running_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+class _ForAnyQueue(dict[str, Any]):
+    """Maps every queue to the same handler."""
+
+    def __init__(self, handler: Handler) -> None:
+        self._handler = handler
+
+    def __missing__(self, queue: str) -> Handler:
+        return self._handler
+
+
+class _ErrorCollector:
+    """A `Reporter` that logs nothing, and keeps the first reason why the attempt failed."""
+
+    def __init__(self) -> None:
+        self.first: BaseException | None = None
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Keep the block's exception. The worker does not report all of them, such as `Retry`."""
+        try:
+            yield
+        except BaseException as error:
+            self.first = error
+            raise
+
+    def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
+        if self.first is None and event.kind not in ("started", "taken_over", "succeeded"):
+            self.first = error or (RuntimeError(message) if message else None)
+
+    def warning(self, message: str) -> None:
+        pass
+
+
+class _NoWaiting(OutagePolicy):
+    """Raises a database's error at once. A worker would wait for up to an hour."""
+
+    def should_retry(self, error: Exception) -> bool:
+        return False
+
+
+class _SingleAttemptWorker(Worker):
+    """A worker that claims one job by its name, and leaves all others in the queue."""
+
+    def __init__(self, name: str, settings: WorkerSettings, reporter: _ErrorCollector) -> None:
+        super().__init__(settings, reporter)
+        self.retry = _NoWaiting(TTL_SECONDS, self.sleep, reporter.warning, BUSY_TIMEOUT_SECONDS)
+        self.has_claimed = False
+        self._name = name
+        self._has_tried = False
+
+    def _count_free_slots(self) -> int:
+        return 0
+
+    def _has_open_job(self) -> bool:
+        return False
+
+    def _can_claim(self) -> bool:
+        return not self._has_tried
+
+    def _complete_and_claim(self) -> QueueStep:
+        if self._has_tried:
+            return super()._complete_and_claim()  # which only completes, because no slot is free
+        claims = self._claim_by_name()
+        self._has_tried, self.has_claimed = True, bool(claims)
+        return QueueStep((), claims)
+
+    def _claim_by_name(self) -> list[Claim]:
+        def claim_if_free(job: JobRecord, now: int) -> JobRecord:
+            return self._claim(job, now) if job.is_open() and job.lease.deadline <= now else job
+
+        def describe(old: JobRecord | None, new: JobRecord | None) -> list[NewEvent]:
+            return [claim_event(old, new, clock())] if old and new and new.epoch > old.epoch else []
+
+        store = self._open_store()
+        deadline = clock() + self._settings.ttl_ms
+        ((queue, payload),) = store.session.read((sql.GET_INPUT, {"name": self._name})).results[0]
+        job, events = store.update(self._name, claim_if_free, describe)
+        if job is None or not events:
+            return []
+        lease = Lease(job.name, job.lease.owner, job.epoch, deadline)
+        return [Claim(job, lease, payload, events[0], queue)]

@@ -1,0 +1,63 @@
+"""Read the state that a job has left, and make the states of different schedules comparable."""
+
+from __future__ import annotations
+
+import copy
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from leasekit.backends.sqlite import SIDECAR_SUFFIXES
+from leasekit.output.listing import is_staging_name
+
+SQLITE_HEADER: Final = b"SQLite format 3\0"
+
+
+def read_files() -> dict[str, str | bytes]:
+    """Return the files below the working directory, except databases and unpublished output."""
+    return {name: _decode(Path(name).read_bytes()) for name in _list_files()}
+
+
+def read_write_times() -> dict[str, int]:
+    """Return when each of those files was last written."""
+    return {name: os.stat(name).st_mtime_ns for name in _list_files()}
+
+
+def _list_files() -> list[str]:
+    names = {
+        path.as_posix()
+        for path in Path().rglob("*")
+        if path.is_file() and not any(map(is_staging_name, path.parts))
+    }
+    databases = filter(_is_database, names)
+    return sorted(names - {name + end for name in databases for end in ("", *SIDECAR_SUFFIXES)})
+
+
+def _is_database(name: str) -> bool:
+    with open(name, "rb") as file:
+        return file.read(len(SQLITE_HEADER)) == SQLITE_HEADER
+
+
+def _decode(data: bytes) -> str | bytes:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data
+
+
+def snapshot(state: object, replacements: Mapping[str, str]) -> object:
+    """Return a deep copy of `state`, in which text that varies between schedules is replaced."""
+    if isinstance(state, str):
+        for old, new in replacements.items():
+            state = state.replace(old, new)
+        return state
+    if isinstance(state, Mapping):
+        return {snapshot(k, replacements): snapshot(v, replacements) for k, v in state.items()}
+    for container in list, tuple, set:
+        if isinstance(state, container):
+            return container(snapshot(item, replacements) for item in state)
+    try:
+        return copy.deepcopy(state)
+    except TypeError:  # such as a sqlite3.Row, which cannot change
+        return state

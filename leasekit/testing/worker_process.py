@@ -1,0 +1,85 @@
+"""What a worker of `explore` does in its own process, and the messages that it sends."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from multiprocessing.connection import Connection
+from typing import Final, NamedTuple
+
+from leasekit.events.logger import redirect_events
+from leasekit.queue.dispatch import Handler
+from leasekit.queue.settings import WorkerSettings
+from leasekit.testing import inherited
+from leasekit.testing.locks import Locks, find_locks
+from leasekit.testing.single_attempt import run_attempt
+from leasekit.testing.tracing import Location, Point, Trace, Tracer, UserCode, format_traceback
+
+MAX_ATTEMPTS: Final = 5  # for each process; the default of `work`
+
+
+class Task(NamedTuple):
+    """What a worker runs."""
+
+    handler: Handler
+    name: str
+    settings: WorkerSettings
+    user_code: UserCode | None = None  # None if the worker is not traced
+    target: Point | None = None
+    is_quiet: bool = True
+
+
+class Reached(NamedTuple):
+    """The worker is at its target, and continues when it receives any message."""
+
+    stack: list[Location]
+    locks: Locks
+
+
+class Finished(NamedTuple):
+    """The worker can do nothing more for the job."""
+
+    trace: Trace | None
+    seconds: float
+    error: str  # the traceback of its last attempt, if that failed
+
+
+def run_worker(task: Task, pipe: Connection) -> None:
+    """Make attempts until the job has ended or another worker has it."""
+    inherited.drop_in_worker()
+    if task.is_quiet:
+        _discard_output()
+
+    def wait_at_target(stack: list[Location]) -> None:
+        pipe.send(Reached(stack, find_locks()))
+        pipe.recv()
+
+    tracer = Tracer(task.user_code, task.target, wait_at_target) if task.user_code else None
+    handler = tracer.wrap(task.handler) if tracer else task.handler
+    started = time.monotonic()
+    error: BaseException | None = None
+    with redirect_events(lambda event: None):
+        for _ in range(MAX_ATTEMPTS):
+            try:
+                has_run, latest_error = run_attempt(handler, task.name, task.settings)
+            except BaseException as stopping_error:  # such as that of `pytest.fail`
+                error = stopping_error
+                break
+            if has_run:
+                error = latest_error
+            if not has_run or error is None or (tracer and tracer.has_reached_target):
+                break
+    for stream in sys.stdout, sys.stderr:  # the process is about to be killed
+        stream.flush()
+    seconds = time.monotonic() - started
+    trace = tracer.trace() if tracer else None
+    pipe.send(Finished(trace, seconds, format_traceback(error) if error else ""))
+
+
+def _discard_output() -> None:
+    """Redirect both the descriptors and the objects, which a test runner may have replaced."""
+    null = os.open(os.devnull, os.O_WRONLY)
+    for descriptor in 1, 2:
+        os.dup2(null, descriptor)
+    sys.stdout = sys.stderr = os.fdopen(null, "w", encoding="utf-8", errors="replace")
