@@ -68,7 +68,8 @@ def run_job(
 
     Raises:
         Exception: What the handler raised, including `Retry` and `GiveUp`, or else why the attempt
-            failed: for example, `FileNotFoundError` if nothing was written to `held.output`.
+            failed: for example, `FileNotFoundError` if nothing was written to `held.output`, or
+            `RuntimeError` if the handler returned while the outcome of an effect was unknown.
         ResultUnavailable: The job is done, but its result cannot be stored.
         JobFailed: The job had been given up or cancelled.
         JobUnfinished: The job was already unknown, or another worker is running it.

@@ -18,6 +18,7 @@ from leasekit.text import escape_unprintable
 MAX_STATE_LENGTH: Final = 400  # characters
 STATE_CONTEXT_LENGTH: Final = 80  # before the first difference between two long states
 MAX_CELL_LENGTH: Final = 48
+WITH_LINE: Final = re.compile(r"\s*(async )?with .*:\s*(#.*)?$")
 
 ACTIONS: Final[Mapping[Action, str]] = {
     "paused": "is paused",
@@ -136,9 +137,17 @@ def _describe_place(run: Run, runs: Sequence[Run], *, is_cause_earlier: bool) ->
         earlier = [other for other in runs[:position] if other.stack and other.point != run.point]
         if earlier:
             when = "when the handler had returned, after" if kind == "return" else "after"
-            return _format_stack(f"{subject} {when} this line:", earlier[-1].stack)
-    when = "when this handler had returned" if kind == "return" else "before this line"
+            return _format_stack(f"{subject} {when} {_name_line(earlier[-1])}:", earlier[-1].stack)
+    when = "when this handler had returned" if kind == "return" else f"before {_name_line(run)}"
     return _format_stack(f"{subject} {when}:", run.stack)
+
+
+def _name_line(run: Run) -> str:
+    """Python visits a `with` line again to leave the block, which can commit or flush."""
+    file, line, _ = run.stack[-1]
+    if run.point and run.point.visit % 2 == 0 and WITH_LINE.match(linecache.getline(file, line)):
+        return "the end of this block"
+    return "this line"
 
 
 def _format_stack(heading: str, stack: Iterable[Location]) -> str:

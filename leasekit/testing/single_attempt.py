@@ -115,7 +115,9 @@ class _ErrorCollector:
 
     def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
         if self.first is None and event.kind not in ("started", "taken_over", "succeeded"):
-            self.first = error or (RuntimeError(message) if message else None)
+            # The message would promise a retry, and count the unlimited attempts.
+            failure = RuntimeError(f"{event.name!r} did not succeed: {event.detail}")
+            self.first = error or (failure if message else None)
 
     def warning(self, message: str) -> None:
         pass

@@ -20,8 +20,8 @@ def read_files() -> dict[str, str | bytes]:
 
 
 def read_write_times() -> dict[str, int]:
-    """Return when each of those files was last written."""
-    return {name: os.stat(name).st_mtime_ns for name in _list_files()}
+    """Return when each of those files was last written, unless it is empty, like a lock file."""
+    return {name: os.stat(name).st_mtime_ns for name in _list_files() if os.path.getsize(name)}
 
 
 def _list_files() -> list[str]:

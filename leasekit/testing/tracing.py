@@ -56,7 +56,9 @@ class UserCode:
     """Tells the user's files from those of Python, installed packages and this project."""
 
     def __init__(self, handler: Handler) -> None:
-        self.handler_location = _locate(handler)
+        function = _find_definition(handler)
+        self.handler_location = _locate(function)
+        self._handler_globals = getattr(function, "__globals__", None)
         self._libraries = (
             os.path.realpath(sysconfig.get_path("stdlib")) + os.sep,
             LEASEKIT_DIRECTORY + os.sep,
@@ -65,27 +67,32 @@ class UserCode:
         self._own_package = _installed_package(self.handler_location.file)
         self._known: dict[str, bool] = {}
 
-    def __contains__(self, file: str) -> bool:
+    def __contains__(self, frame: FrameType) -> bool:
+        file = frame.f_code.co_filename
+        if file.startswith("<"):  # generated code, unless the handler is from `python -c` too
+            is_handler_typed_in = self.handler_location.file.startswith("<")
+            return is_handler_typed_in and frame.f_globals is self._handler_globals
         if file not in self._known:
             self._known[file] = self._is_users(file)
         return self._known[file]
 
     def _is_users(self, file: str) -> bool:
-        if file.startswith("<"):  # generated code, unless the handler is from `python -c` too
-            return file == self.handler_location.file
         if package := _installed_package(file):
             return package == self._own_package  # as when tox has installed the application
         return not os.path.realpath(file).startswith(self._libraries)
 
 
-def _locate(handler: Any) -> Location:
+def _find_definition(handler: Any) -> object:
     """Return the definition behind any decorators and partial applications."""
     while isinstance(handler := inspect.unwrap(handler), partial):
         handler = handler.func
-    function = handler if inspect.isroutine(handler) else type(handler).__call__
+    return handler if inspect.isroutine(handler) else type(handler).__call__
+
+
+def _locate(function: object) -> Location:
     if code := getattr(function, "__code__", None):
         return Location(code.co_filename, code.co_firstlineno, code.co_name)
-    return Location("<unknown>", 0, type(handler).__name__)
+    return Location("<unknown>", 0, "handler")
 
 
 def _installed_package(file: str) -> str:
@@ -156,7 +163,7 @@ class Tracer:
         code = frame.f_code
         if self._target and code.co_name != self._target.location.function:
             return None  # other functions then run at nearly their full speed
-        is_traced = code.co_filename in self._user_code and code.co_name != "<module>"
+        is_traced = frame in self._user_code and code.co_name != "<module>"
         return self._on_event if is_traced else None
 
     def _on_event(self, frame: FrameType, event: str, argument: object) -> Any:
@@ -185,7 +192,7 @@ class Tracer:
         """Return the user's frames between the worker and `frame`."""
         stack = []
         while frame and frame.f_globals.get("__package__") != __package__:
-            if frame.f_code.co_filename in self._user_code:
+            if frame in self._user_code:
                 stack.append(_location_of(frame))
             frame = frame.f_back
         return stack[::-1]
