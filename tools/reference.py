@@ -23,6 +23,7 @@ PAGES = {
     "coroutines.md": ["leasekit.coroutines"],
     "sql.md": ["leasekit.sql"],
     "sql-coroutines.md": ["leasekit.sql.coroutines"],
+    "testing.md": ["leasekit.testing"],
     "stores.md": ["leasekit.postgres", "leasekit.etcd", "leasekit.mixed"],
 }
 # Documented although not in `__all__`: helpers for store authors, types that public functions

@@ -9,7 +9,7 @@
         explore(send_invoice, payload={"id": 7}, setup=create_shop, observe=read_payments)
 
 Both functions use the queue's own worker, take functions and coroutine functions, and work with any
-test runner. docs/guides/testing-handlers.md has complete examples.
+test runner.
 """
 
 from __future__ import annotations

@@ -32,15 +32,15 @@ class ServerSession(NamedTuple):
 class Locks(NamedTuple):
     """What a paused worker may be holding."""
 
-    has_file_lock: bool  # including a transaction on SQLite
+    has_lock: bool  # on a file, or in a transaction about which no server can be asked
     sessions: list[ServerSession]
 
 
 def find_locks() -> Locks:
     """Examine the calling worker. The objects that it inherited are frozen, and so are left out."""
     objects = gc.get_objects()
-    has_file_lock = _has_sqlite_transaction(objects) or _has_write_lock()
-    return Locks(has_file_lock, list(_find_sessions(objects)))
+    has_transaction = _has_sqlite_transaction(objects) or _has_asyncpg_transaction(objects)
+    return Locks(has_transaction or _has_write_lock(), list(_find_sessions(objects)))
 
 
 def _has_sqlite_transaction(objects: list[object]) -> bool:
@@ -49,6 +49,12 @@ def _has_sqlite_transaction(objects: list[object]) -> bool:
             if connection.in_transaction:
                 return True
     return False
+
+
+def _has_asyncpg_transaction(objects: list[object]) -> bool:
+    asyncpg = sys.modules.get("asyncpg")
+    connections = _instances(objects, asyncpg.Connection) if asyncpg else ()
+    return any(not each.is_closed() and each.is_in_transaction() for each in connections)
 
 
 def _has_write_lock() -> bool:

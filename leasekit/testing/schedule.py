@@ -30,7 +30,7 @@ from leases import LeaseTable
 
 POLL_SECONDS: Final = 0.1
 # B counts as blocked after twice the time of an undisturbed run, plus one of these margins.
-FILE_LOCK_MARGIN_SECONDS: Final = 0.2  # if A is known to hold a lock
+KNOWN_LOCK_MARGIN_SECONDS: Final = 0.2  # if A is known to hold a lock
 UNKNOWN_LOCK_MARGIN_SECONDS: Final = 5.0
 EXPIRE_LEASES: Final = "UPDATE lease SET deadline = 1 WHERE deadline > 0 AND result IS NULL"
 LIST_KEYS: Final = "SELECT operation_id, step FROM leases_effect"
@@ -215,7 +215,7 @@ class Schedule:
 
     def _is_blocked(self, b: Child, locks: Locks, undisturbed_seconds: float) -> bool:
         """Wait until B has finished, or appears to be waiting for A."""
-        margin = FILE_LOCK_MARGIN_SECONDS if locks.has_file_lock else UNKNOWN_LOCK_MARGIN_SECONDS
+        margin = KNOWN_LOCK_MARGIN_SECONDS if locks.has_lock else UNKNOWN_LOCK_MARGIN_SECONDS
         timeout_at = time.monotonic() + self._subject.timeout_seconds
         blocked_at = None
         while not b.pipe.poll(POLL_SECONDS):

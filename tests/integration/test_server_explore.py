@@ -22,7 +22,7 @@ from leasekit.testing import run_job
 from tests.integration.sql_applications import DjangoApplication, PostgresApplicationMixin
 from tests.integration.test_server_hold import PostgresMixin
 from tests.support.commands import CommandTest
-from tests.testing import test_run_job, test_verdicts
+from tests.testing import test_guide, test_run_job, test_verdicts
 from tests.testing.support import ExploreTestCase
 
 INSERT = "INSERT INTO payment VALUES (100)"
@@ -84,7 +84,7 @@ class PsycopgTest(ShopMixin, test_verdicts.DatabaseTest):
         def handler(held):
             with self.connect() as shop:
                 shop.execute(INSERT)
-                time.sleep(held.attempt - 1)
+                time.sleep(0.5 * (held.attempt - 1))
                 shop.commit()
 
         message = self.assert_reports("Stale write", handler, **self.shop)
@@ -190,3 +190,9 @@ class FastAPIExampleTest(ExploreTestCase):
             from examples.fastapi_service import count_words
 
         self.assert_passes(count_words, payload={"text": "a b"}, observe=lambda: result("job"))
+
+
+class PytestGuideTest(test_guide.GuideTestCase):
+    def test_example_passes(self):
+        self.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+        self.assertIn("2 passed", self.run_tests("With pytest", "pytest", "-W", "error"))
