@@ -57,7 +57,7 @@ class Closed(Taken):
     def __str__(self) -> str:
         if self.state == "unknown":
             return f"{self.name!r} is an unknown job; `leases status` shows how to resolve it"
-        return f"{self.name!r} was {self.state}; requeue it with `leases retry`"
+        return f"{self.name!r} was {self.state}; requeue it with `leases retry NAME`"
 
 
 class Done(LeasesError):
@@ -234,18 +234,21 @@ class EffectUnknown(LeasesError):
         name: Name of the job or hold.
         step: Name of the step.
         key: The key that the step's function received.
-        attempt: The step's attempt number, from 1, which `resolve` requires.
+        attempt: The number of the step's latest call, which `resolve` requires.
+        error: How the call failed, as text, or `None` if that is not known, as after a crash.
     """
 
-    def __init__(self, name: str, step: str, key: str, attempt: int) -> None:
+    def __init__(
+        self, name: str, step: str, key: str, attempt: int, error: str | None = None
+    ) -> None:
         super().__init__(name, step, key, attempt)
-        self.name, self.step, self.key, self.attempt = name, step, key, attempt
+        self.name, self.step, self.key, self.attempt, self.error = name, step, key, attempt, error
 
     def __str__(self) -> str:
         return (
             f"the outcome of step {self.step!r} of {self.name!r} is unknown "
             f"(attempt {self.attempt}, key {self.key})"
-        )
+        ) + (f"; the call failed with {self.error}" if self.error else "")
 
 
 class Retry(LeasesError):
@@ -290,13 +293,15 @@ class NotPerformed(LeasesError):
 class EffectResultUnavailable(ResultUnavailable):
     """A step took effect, but its result was not stored because it is not JSON or is too large.
 
-    The step is never called again. To supply a result, call `resolve` with `done`.
+    A job that fails with this exception is given up at once. To supply a result, call `resolve`
+    with `done`. The step is not called again, unless it has `repeat=True` and you call `retry`, or
+    `resolve` with `again`.
 
     Attributes:
         name: Name of the job or hold.
         step: Name of the step.
-        attempt: The step's attempt number, from 1, which `resolve` requires.
-        reason: Why the result was not stored.
+        attempt: The number of the step's latest call, which `resolve` requires.
+        reason: Why the result was not stored, followed by up to 2,000 characters of its `repr`.
     """
 
     def __init__(self, name: str, step: str, attempt: int, reason: str) -> None:

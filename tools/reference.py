@@ -44,6 +44,8 @@ EXTRA_NAMES = {
         "events.reader.Event",
         "events.retention.Retention",
         "files.edit.HeldCopy",
+        "queue.details.Details",
+        "queue.details.StepStatus",
         "queue.status.Job",
         "queue.status.Status",
         "queue.status.UnknownEffect",

@@ -21,6 +21,7 @@ from leasekit.blocks.ending import describe_failure
 from leasekit.blocks.held import Held
 from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.errors import Closed, Taken
+from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
 from leasekit.lease.cancellation import Cancellation
@@ -29,7 +30,6 @@ from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
-from leasekit.text import describe_exception
 from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
@@ -263,7 +263,8 @@ class HoldContextManager:
             has_output=self.output is not None,
             published=self._user_code.published_name() if self._has_started else "",
         )
-        return client.new_event(kind, detail)
+        traceback = format_traceback(error) if kind == "failed" else ""
+        return client.new_event(kind, detail)._replace(traceback=traceback)
 
     def __exit__(
         self,

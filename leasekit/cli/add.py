@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Sequence
-from io import BufferedIOBase
-from typing import Final, cast
+from typing import Final
 
 from leasekit.backends.suspension import allow_suspension
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
-from leasekit.cli.name_lists import read_exact, read_lines
-from leasekit.cli.options import NameOptions, create_parser
+from leasekit.cli.name_lists import NameListOptions, parse_with_null_option, read_names
+from leasekit.cli.options import create_parser
 from leasekit.jobs import values
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.queue import api
@@ -37,10 +35,9 @@ examples:
   find . -name '*.csv' -print0 | leases add -0"""
 
 
-class AddOptions(NameOptions):
+class AddOptions(NameListOptions):
     """The arguments of `leases add`."""
 
-    null: bool
     payload: str | None
     queue: str
     delay: float
@@ -52,7 +49,7 @@ def add(argv: Sequence[str]) -> int:
     options = _parse(argv)
     with usage_errors():
         payload = _read_payload(options.payload)
-        names = options.names or _read_names(options)
+        names = options.names or read_names(options)
         added = api.add(
             *names,
             payload=payload,
@@ -96,18 +93,7 @@ def _parse(argv: Sequence[str]) -> AddOptions:
         metavar="N",
         help="jobs with a higher priority run first (default: %(default)s)",
     )
-    parser.add_argument(
-        "--null",
-        action="store_true",
-        help="read NUL-separated names from standard input, without trimming or unquoting "
-        "them (short form: -0)",
-    )
-    # If argparse knew an option -0, it would no longer accept names such as -1.
-    options_end = argv.index("--") if "--" in argv else len(argv)
-    expanded = ["--null" if argument == "-0" else argument for argument in argv[:options_end]]
-    options = parser.parse_args([*expanded, *argv[options_end:]], AddOptions())
-    if options.null and options.names:
-        parser.error("-0 reads standard input, and cannot be combined with NAME")
+    options = parse_with_null_option(parser, argv, AddOptions())
     if options.payload == "@-" and not options.names:
         parser.error("--payload @- reads standard input, so it requires a NAME")
     return options
@@ -129,14 +115,3 @@ def _read_payload(argument: str | None) -> object:
     except OSError as error:
         raise ValueError(f"cannot read the payload from {path!r}: {error.strerror}") from None
     return values.decode(f"the payload in {path!r}", content)
-
-
-def _read_names(options: AddOptions) -> list[str]:
-    if sys.stdin is None:
-        raise ValueError("no NAME was given, and standard input is closed")
-    if sys.stdin.isatty() and not options.null:
-        end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
-        options.note(f"enter one name per line; {end_of_input} ends the list")
-    read = read_exact if options.null else read_lines
-    with allow_suspension():
-        return read(cast(BufferedIOBase, sys.stdin.buffer), sys.stdin.encoding)

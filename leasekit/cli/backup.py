@@ -16,6 +16,7 @@ from leasekit.blocks.hold import hold
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import check_file
 from leasekit.cli.options import Options, create_parser
+from leasekit.cli.shell import format_command
 from leasekit.errors import Taken
 from leases import LeaseLost
 
@@ -63,7 +64,7 @@ def backup(argv: Sequence[str]) -> int:
     _check_target(options.file, backend.address)
     # Taking the lease writes to the database, which could spread corruption or make a truncated
     # file look like a new database. So check the source first, as well as the copy afterwards.
-    _require_undamaged(backend.address, repr(backend.address))
+    _require_undamaged(backend.address, backend.address)
     # Lease the file, so that a suspended backup cannot later overwrite a newer one.
     with usage_errors():
         manager = hold(f"backup to {options.file}", output=options.file, db=backend.address)
@@ -106,7 +107,7 @@ def _copy(database: str, file: Path) -> None:
     _restrict_permissions(file, database)
     with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(file)) as copy:
         source.backup(copy)
-    _require_undamaged(str(file), f"the copy of {database!r}")
+    _require_undamaged(str(file), database)
 
 
 def _restrict_permissions(file: str | Path, database: str) -> None:
@@ -118,9 +119,9 @@ def _restrict_permissions(file: str | Path, database: str) -> None:
         os.chmod(file, stat.S_IMODE(target.st_mode) & ~excess)
 
 
-def _require_undamaged(path: str, description: str) -> None:
+def _require_undamaged(path: str, database: str) -> None:
     if damage := check_file(path).damage:
+        description = repr(database) if path == database else f"the copy of {database!r}"
         message = f"no backup was written: {description} is damaged ({damage[0].summary})"
-        raise CommandError(
-            ExitStatus.FAILED, f"{message}; run `leases check` for the recovery steps"
-        )
+        command = format_command("check", db=database)
+        raise CommandError(ExitStatus.FAILED, f"{message}; for the recovery steps, run: {command}")

@@ -6,8 +6,10 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from leasekit.cli.exits import for_each_name
-from leasekit.cli.options import NameOptions, create_parser
+from leasekit.backends.pool import connect
+from leasekit.cli.exits import for_each_name, usage_errors
+from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
+from leasekit.cli.options import create_parser
 from leasekit.queue import api
 
 DESCRIPTION: Final = """\
@@ -27,13 +29,19 @@ exit status (a rejected NAME does not stop the others from being processed):
 def cancel(argv: Sequence[str]) -> int:
     """Run `leases cancel` and return its exit status."""
     parser = create_parser(
-        "cancel", "[--db PATH] [-v] NAME ...", DESCRIPTION, EPILOG, has_events=True
+        "cancel", "[--db PATH] [-v] (--stdin | -0 | NAME ...)", DESCRIPTION, EPILOG, has_events=True
     )
     parser.add_argument(
         "names",
         metavar="NAME",
-        nargs="+",
+        nargs="*",
         help="name of a job or lease, or the path of a file that is being edited",
     )
-    options = parser.parse_args(argv, NameOptions())
-    return for_each_name(options.names, partial(api.cancel, db=options.db))
+    options = parse_with_stdin_option(parser, argv, NameListOptions())
+    if not (options.names or options.stdin):
+        parser.error("expected at least one NAME, or --stdin")
+    with usage_errors():
+        names = read_names(options) if options.stdin else options.names
+        db = connect(options.db)
+    with db:
+        return for_each_name(names, partial(api.cancel, db=db))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import sys
 from collections.abc import Sequence
 from typing import Final
@@ -11,6 +12,7 @@ from leasekit.backends.urls import locate_existing
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.integrity import Problem, check_database
 from leasekit.cli.options import Options, create_parser
+from leasekit.cli.shell import format_command, quote
 from leasekit.text import escape_unprintable
 
 EXIT_DAMAGED: Final = 1
@@ -25,26 +27,28 @@ A lost write can leave no trace. If any of versions 0.3.0 through 0.7.0 wrote to
 a SQLite database, stop the workers and run `leases reconcile` once, even if the
 check passes."""
 REBUILD_STEPS: Final = """
-To recover (DB is the database file; run these in its directory):
+To recover:
   1. Stop all workers, including suspended ones. Upgrade any that run
      versions 0.3.0 through 0.7.0.
   2. Copy the readable rows to a new file; unreadable rows are lost:
-       leases salvage --db DB new.db
-     Or use a backup; everything recorded after it is lost:
-       leases check --db BACKUP && cp -p BACKUP new.db
+       cd {directory}
+       leases salvage --db {file} new.db
+     Or use the backup at the path $BACKUP; everything recorded after it is lost:
+       leases check --db "$BACKUP" && cp -p "$BACKUP" new.db
   3. If that succeeded, move the damaged files aside and install the new one:
-       old=$(mktemp -d damaged.XXXXXX) && mv DB "$old"
-       mv DB-wal DB-shm DB-journal "$old" 2>/dev/null
-       mv new.db DB
+       old=$(mktemp -d damaged.XXXXXX) && mv {file} "$old"
+       mv {file}-wal {file}-shm {file}-journal "$old" 2>/dev/null
+       mv new.db {file}
   4. Raise the epochs above any that were lost, and check again:
-       leases reconcile --db DB && leases check --db DB
+       leases reconcile --db {file} && leases check --db {file}
   5. Make a new backup, add any missing jobs, and restart the workers.
 Work whose completion was lost can run again. See docs/operations/recovery.md."""
 RECONCILE_STEPS: Final = """
 To recover:
   1. Stop all workers, including suspended ones. On SQLite, upgrade any that
      run versions 0.3.0 through 0.7.0.
-  2. Run `leases reconcile` on this database, then `leases check` again.
+  2. Raise the epochs, and check again:
+       {reconcile} && {check}
   3. Make a new backup and restart the workers.
 Work whose completion was lost can run again. See docs/operations/recovery.md."""
 
@@ -62,7 +66,14 @@ def check(argv: Sequence[str]) -> int:
     if not options.quiet:
         _print_problems("note", report.notes)
     if report.damage:
-        print(REBUILD_STEPS if report.corruption else RECONCILE_STEPS)
+        if report.corruption:
+            directory, file = os.path.split(os.path.realpath(backend.address))
+            print(REBUILD_STEPS.format(directory=quote(directory), file=quote(f"./{file}")))
+        else:
+            commands = {
+                each: format_command(each, db=options.db) for each in ("reconcile", "check")
+            }
+            print(RECONCILE_STEPS.format_map(commands))
         return EXIT_DAMAGED
     if not options.quiet:
         print("ok: no damage found")

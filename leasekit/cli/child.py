@@ -22,6 +22,7 @@ from typing import Final, NamedTuple, TypeVar
 from leasekit.backends.suspension import allow_suspension
 from leasekit.blocks.held import Held
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
+from leasekit.cli.shell import quote
 from leasekit.cli.signals import Signals, has_terminal
 
 KILL_GRACE_SECONDS: Final = 10.0  # from SIGTERM to SIGKILL
@@ -293,8 +294,7 @@ def spawn_command(
             ExitStatus.NOT_EXECUTABLE, f"{program!r} can't be run: {problem}"
         ) from None
     except (FileNotFoundError, ValueError):  # ValueError if the program name is empty
-        from shlex import quote  # these are slow to import, and rarely needed
-        from shutil import which
+        from shutil import which  # slow to import, and rarely needed
 
         if not which(program):
             hint = f" in $PATH; did you mean './{program}'?" if os.path.isfile(program) else ""

@@ -176,4 +176,4 @@ class CommandExecutor:
         )
         if cannot_start and not depends_on_job:
             return Unfinished(error)  # every other job would fail in the same way
-        return Failure(str(error))
+        return Failure(str(error), lacks_result=error.status == ExitStatus.NO_RESULT)

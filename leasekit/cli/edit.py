@@ -9,7 +9,6 @@ import time
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from shlex import quote
 from typing import Final
 
 from leasekit.backends.retry import POLL_SECONDS
@@ -26,6 +25,7 @@ from leasekit.cli.execution import (
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.run import RunOptions, parse_name_and_command, run_under_lease
+from leasekit.cli.shell import format_command
 from leasekit.cli.signals import FORWARDED_SIGNALS, Signals
 from leasekit.errors import Changed
 from leasekit.files import copies
@@ -129,7 +129,8 @@ def edit(argv: Sequence[str]) -> int:
     except Changed as changed:
         if changed.identical:  # --end would report success and change nothing
             raise CommandError(ExitStatus.LOST, str(changed)) from None
-        merge_command = f"leases edit {quote(options.name)} --end {quote(str(changed.output))}"
+        file = os.path.join(os.curdir, options.name) if options.name[0] == "-" else options.name
+        merge_command = format_command("edit", [file], "--end", str(changed.output), db=options.db)
         raise CommandError(
             ExitStatus.LOST, f"{changed}; to merge both changes, run: {merge_command}"
         ) from None

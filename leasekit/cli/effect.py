@@ -28,7 +28,7 @@ from leasekit.cli.options import (
 from leasekit.cli.signals import Signals
 from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
-from leasekit.effects.transitions import Caller
+from leasekit.effects.transitions import Call, Caller
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
 from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
@@ -185,9 +185,9 @@ class _CommandCall:
         retry_briefly(partial(require_existing, self._backend))
         scope = await protocol.run_with_retries(self, partial(read_scope, name=caller.name))
         call = protocol.new_call(caller, scope, self._options.step, repeat=self._options.repeat)
-        return await protocol.perform(self, call, self._run_command, None)
+        return await protocol.perform(self, call, partial(self._run_command, call), None)
 
-    async def _run_command(self, key: str) -> JobResult:
+    async def _run_command(self, call: Call, key: str) -> JobResult:
         if signum := self._signals.shutdown_signal():
             raise NotPerformed from Interrupted(signum)
         environment = {**os.environ, "LEASE_KEY": key}
@@ -199,11 +199,13 @@ class _CommandCall:
             raise NotPerformed from error
         if status:
             _write_output(output)
+            ending = f"exit status {status}" if status > 0 else f"signal {-status}"
+            await protocol.note_failure(self, call, ending)
             if not self._options.repeat:
                 step = self._options.step
                 self._options.note(f"COMMAND failed, so the outcome of step {step!r} is unknown")
             raise_for_status(status)
-        return values.to_result(output.decode(errors="surrogateescape"), OUTPUT_NAME)
+        return values.to_step_result(output.decode(errors="surrogateescape"), OUTPUT_NAME)
 
     # ---- The methods of `Driver`
 

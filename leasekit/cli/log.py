@@ -20,10 +20,13 @@ from leasekit.cli.exits import usage_errors
 from leasekit.cli.messages import describe_error
 from leasekit.cli.options import NameOptions, create_parser
 from leasekit.cli.verbose import format_event
+from leasekit.events.model import is_problem
 from leasekit.events.reader import Event, HistoryReader
 from leasekit.text import escape_unprintable
 
-USAGE: Final = "[--db PATH] [-q] [--since TIME] [--follow] [--json] [NAME ...]"
+USAGE: Final = """\
+[--db PATH] [-q] [--since TIME] [--failed] [--follow]
+                  [--json] [NAME ...]"""
 DESCRIPTION: Final = """\
 Show the history, oldest event first: attempts and how they ended, takeovers,
 rejected writes, effects and the actions of operators. Does not modify the
@@ -47,8 +50,13 @@ class LogOptions(NameOptions):
     """The arguments of `leases log`."""
 
     since: float | datetime | None
+    failed: bool
     follow: bool
     json: bool
+
+    def selects(self, event: Event) -> bool:
+        """Return whether --failed lets an event through."""
+        return not self.failed or is_problem(event.event, event.detail)
 
 
 @allow_suspension()  # it takes no write lock, and may block on a pager that Ctrl-Z has stopped
@@ -66,11 +74,12 @@ def log(argv: Sequence[str]) -> int:
         if options.follow:
             _follow(reader, to_line, options)
         is_empty = True
-        for event in reader.read_all():
+        for event in filter(options.selects, reader.read_all()):
             is_empty = False
             print(to_line(event))
     if is_empty:
-        options.note("no matching events" if options.names or options.since else "no events")
+        is_filtered = options.names or options.since or options.failed
+        options.note("no matching events" if is_filtered else "no events")
     return 0
 
 
@@ -81,7 +90,7 @@ def _follow(
     is_in_outage = False
 
     def print_new_events() -> None:
-        for event in reader.read_new():
+        for event in filter(options.selects, reader.read_new()):
             print(to_line(event))
         print(end="", flush=True)
 
@@ -97,16 +106,25 @@ def _follow(
         time.sleep(POLL_SECONDS)
 
 
-def _to_text(event: Event) -> str:
+def format_time(event: Event) -> str:
+    """Return an event's local time, with its date unless that is today."""
     local = event.time.astimezone()
-    when = f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M:%S}"
+    return f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M:%S}"
+
+
+def to_json_object(event: Event) -> dict[str, object]:
+    """Return an event in the form that --json prints."""
+    utc = event.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    return {**event._asdict(), "time": utc}
+
+
+def _to_text(event: Event) -> str:
     line = format_event(event.name, event.epoch, event.worker, event.event, event.detail)
-    return f"{when}  {escape_unprintable(line)}"
+    return f"{format_time(event)}  {escape_unprintable(line)}"
 
 
 def _to_json(event: Event) -> str:
-    utc = event.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    return json.dumps({**event._asdict(), "time": utc})
+    return json.dumps(to_json_object(event))
 
 
 def _parse_since(text: str) -> float | datetime:
@@ -133,6 +151,12 @@ def _parse(argv: Sequence[str]) -> LogOptions:
         metavar="TIME",
         help="skip events older than a duration such as 12h, or before a date such as "
         "2026-12-02 or 2026-12-02T14:30, which is in local time unless it has Z or an offset",
+    )
+    parser.add_argument(
+        "--failed",
+        action="store_true",
+        help="show only what went wrong: failures, timeouts, takeovers, rejections, requeues after "
+        "a fault, and results that were not stored",
     )
     parser.add_argument(
         "-f", "--follow", action="store_true", help="keep printing new events until interrupted"

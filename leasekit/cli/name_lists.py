@@ -6,9 +6,13 @@ import codecs
 import io
 import os
 import re
-from collections.abc import Iterable, Iterator
-from typing import Final
+import sys
+from argparse import ArgumentParser
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, TypeVar, cast
 
+from leasekit.backends.suspension import allow_suspension
+from leasekit.cli.options import NameOptions
 from leasekit.jobs.names import MAX_NAME_BYTES, check_job_name, check_length
 
 CHUNK_BYTES: Final = 64 * 1024
@@ -30,6 +34,64 @@ UNDECODED_BYTE: Final = re.compile("[\udc80-\udcff]")
 
 class _ListTooLong(ValueError):
     """No particular line is at fault."""
+
+
+class NameListOptions(NameOptions):
+    """The arguments of a subcommand that can read its names from standard input."""
+
+    null: bool
+    stdin: bool
+
+
+_Options = TypeVar("_Options", bound=NameListOptions)
+
+
+def parse_with_null_option(
+    parser: ArgumentParser, argv: Sequence[str], options: _Options
+) -> _Options:
+    """Add the option -0, and parse `argv` into `options`."""
+    parser.add_argument(
+        "--null",
+        action="store_true",
+        help="read NUL-separated names from standard input, without trimming or unquoting "
+        "them (short form: -0)",
+    )
+    # If argparse knew an option -0, it would no longer accept names such as -1.
+    options_end = argv.index("--") if "--" in argv else len(argv)
+    expanded = ["--null" if argument == "-0" else argument for argument in argv[:options_end]]
+    parser.parse_args([*expanded, *argv[options_end:]], options)
+    if options.null and options.names:
+        parser.error("-0 reads standard input, and cannot be combined with NAME")
+    return options
+
+
+def parse_with_stdin_option(
+    parser: ArgumentParser, argv: Sequence[str], options: _Options
+) -> _Options:
+    """Add the options --stdin and -0, which implies it, and parse `argv` into `options`."""
+    parser.add_argument(
+        "--stdin",
+        action="store_true",
+        help="read one name per line from standard input, as `leases add` does; an empty list "
+        "selects nothing",
+    )
+    parse_with_null_option(parser, argv, options)
+    if options.stdin and options.names:
+        parser.error("--stdin cannot be combined with NAME")
+    options.stdin |= options.null
+    return options
+
+
+def read_names(options: NameListOptions) -> list[str]:
+    """Return the names on standard input. Raise ValueError if the list is invalid."""
+    if sys.stdin is None:
+        raise ValueError("no NAME was given, and standard input is closed")
+    if sys.stdin.isatty() and not options.null:
+        end_of_input = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
+        options.note(f"enter one name per line; {end_of_input} ends the list")
+    read = read_exact if options.null else read_lines
+    with allow_suspension():
+        return read(cast(io.BufferedIOBase, sys.stdin.buffer), sys.stdin.encoding)
 
 
 def read_exact(stream: io.BufferedIOBase, encoding: str) -> list[str]:

@@ -21,6 +21,7 @@ from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
 from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import Options, create_parser
+from leasekit.cli.shell import format_command
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
 from leasekit.events.recorder import record_separately
@@ -149,6 +150,7 @@ def _refuse_corrupt_file(path: str) -> None:
     with suppress(NoLeaseTables):
         if check_file(path).corruption:
             message = f"refusing to reconcile {path!r}: the file is corrupt"
+            command = format_command("check", db=path)
             raise CommandError(
-                ExitStatus.FAILED, f"{message}; run `leases check` for the recovery steps"
+                ExitStatus.FAILED, f"{message}; for the recovery steps, run: {command}"
             )

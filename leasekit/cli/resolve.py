@@ -3,38 +3,41 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
-from leasekit.cli.exits import usage_errors
-from leasekit.cli.options import Options, create_parser
+from leasekit.cli.exits import for_each_name, usage_errors
+from leasekit.cli.options import NameOptions, create_parser
 from leasekit.jobs import values
 from leasekit.queue import api
 
 USAGE: Final = """\
-NAME STEP --attempt N (--done [JSON] | --again)
+NAME [NAME ...] STEP --attempt N (--done [JSON] | --again)
                       [--db PATH] [-v]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and its attempt. Look for the key at the receiver first.
 
 Once a job has no such effect left, it is requeued with its attempt count reset,
-unless it was cancelled. After resolving a `run --once`, run it again yourself."""
+unless it was cancelled. After resolving a `run --once`, run it again yourself.
+
+Until the name is done, --done can also supply a result that was not stored, or
+correct one that it supplied earlier. Neither permits another call."""
 EPILOG: Final = """\
-exit status:
+exit status (a rejected NAME does not stop the others from being processed):
     0  the outcome is recorded
     2  invalid arguments, or the step was never started, is at another attempt
-       or already has a stored result
+       or has a result that cannot be replaced
   125  database error
 
 example:
   leases resolve invoice/42 mail --attempt 1 --done '{"id": "m-17"}'"""
 
 
-class ResolveOptions(Options):
+class ResolveOptions(NameOptions):
     """The arguments of `leases resolve`."""
 
-    name: str
-    step: str
+    step: str | list[str]
     attempt: int
     done: str | None
 
@@ -42,15 +45,17 @@ class ResolveOptions(Options):
 def resolve(argv: Sequence[str]) -> int:
     """Run `leases resolve` and return its exit status."""
     parser = create_parser("resolve", USAGE, DESCRIPTION, EPILOG, has_events=True)
-    parser.add_argument("name", metavar="NAME", help="name of the job, or of a `run --once`")
+    parser.add_argument(
+        "names", metavar="NAME", nargs="+", help="name of the job, or of a `run --once`"
+    )
     parser.add_argument("step", metavar="STEP", help="name of the step")
     parser.add_argument(
         "--attempt",
         type=int,
         required=True,
         metavar="N",
-        help="the step's attempt number, from 1, so that repeating this command cannot resolve a "
-        "later call",
+        help="the number of the step's latest call, from 1, so that repeating this command cannot "
+        "resolve a later one",
     )
     decision = parser.add_mutually_exclusive_group(required=True)
     decision.add_argument(
@@ -68,11 +73,10 @@ def resolve(argv: Sequence[str]) -> int:
         "and its children are dead and no request is in flight",
     )
     options = parser.parse_args(argv, ResolveOptions())
-    name, step, attempt = options.name, options.step, options.attempt
+    step = "--" if isinstance(options.step, list) else options.step  # which argparse may drop
+    resolve_name = partial(api.resolve, step=step, attempt=options.attempt, db=options.db)
+    if options.done is None:
+        return for_each_name(options.names, partial(resolve_name, again=True))
     with usage_errors():
-        if options.done is None:
-            api.resolve(name, step, attempt=attempt, again=True, db=options.db)
-        else:
-            value = values.decode("the value of --done", options.done)
-            api.resolve(name, step, attempt=attempt, done=value, db=options.db)
-    return 0
+        value = values.decode("the value of --done", options.done)
+    return for_each_name(options.names, partial(resolve_name, done=value))

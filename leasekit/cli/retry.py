@@ -6,10 +6,17 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from leasekit.backends.pool import connect
+from leasekit.cli.causes import CauseKey, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
-from leasekit.cli.options import NameOptions, create_parser
+from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
+from leasekit.cli.options import create_parser
 from leasekit.queue import api
+from leasekit.queue.status import read_report
 
+USAGE: Final = """\
+[--db PATH] [-q] [-v] [--queue Q] [--same-reason]
+                    [--stdin | -0 | NAME ...]"""
 DESCRIPTION: Final = """\
 Requeue jobs that were cancelled or given up, and reset their attempt counts.
 A named job that is waiting for its retry delay becomes available immediately.
@@ -21,17 +28,61 @@ exit status (a rejected NAME does not stop the others from being processed):
   125  a NAME is already done, or a database error occurred"""
 
 
+class RetryOptions(NameListOptions):
+    """The arguments of `leases retry`."""
+
+    queue: str | None
+    same_reason: bool
+
+
 def retry(argv: Sequence[str]) -> int:
     """Run `leases retry` and return its exit status."""
-    parser = create_parser(
-        "retry", "[--db PATH] [-q] [-v] [NAME ...]", DESCRIPTION, EPILOG, has_events=True
-    )
+    options = _parse(argv)
+    with usage_errors():
+        if not (options.names or options.stdin):
+            options.note(f"jobs requeued: {len(api.retry(queue=options.queue, db=options.db))}")
+            return 0
+        names = read_names(options) if options.stdin else options.names
+        if options.same_reason:
+            names = _list_with_same_reason(names, options)
+            options.note(f"jobs to requeue: {len(names)}")
+        db = connect(options.db)
+    with db:
+        return for_each_name(names, partial(api.retry, db=db))
+
+
+def _list_with_same_reason(names: list[str], options: RetryOptions) -> list[str]:
+    """Return the jobs that `leases status` groups with any of these, which were given up."""
+    report = read_report((), options.queue, options.db, done=False)
+    unseen = set(names)
+    keys: set[CauseKey] = set()
+    for job in report.jobs("given up"):
+        if job.name in unseen:
+            unseen.remove(job.name)
+            keys.update(dict(list_causes(report, job)))
+    if unseen:
+        raise ValueError(f"{min(unseen)!r} is not among the jobs that were given up")
+    jobs = report.jobs("given up")
+    return [job.name for job in jobs if not keys.isdisjoint(dict(list_causes(report, job)))]
+
+
+def _parse(argv: Sequence[str]) -> RetryOptions:
+    parser = create_parser("retry", USAGE, DESCRIPTION, EPILOG, has_events=True)
     name_help = "job to requeue (default: all jobs that were given up)"
     parser.add_argument("names", metavar="NAME", nargs="*", help=name_help)
-    options = parser.parse_args(argv, NameOptions())
-    if options.names:
-        return for_each_name(options.names, partial(api.retry, db=options.db))
-    with usage_errors():
-        requeued = api.retry(db=options.db)
-    options.note(f"jobs requeued: {len(requeued)}")
-    return 0
+    parser.add_argument(
+        "--queue", metavar="Q", help="requeue only the jobs of this queue that were given up"
+    )
+    parser.add_argument(
+        "--same-reason",
+        action="store_true",
+        help="requeue all jobs that were given up for the same reason as NAME, as `leases status` "
+        "groups them",
+    )
+    options = parse_with_stdin_option(parser, argv, RetryOptions())
+    has_names = options.names or options.stdin
+    if options.same_reason and not has_names:
+        parser.error("--same-reason requires a NAME")
+    if options.queue is not None and has_names and not options.same_reason:
+        parser.error("--queue cannot be combined with names, which are unique across queues")
+    return options

@@ -26,7 +26,7 @@ from leasekit.cli.messages import describe_error
 from leasekit.cli.options import parse_leading_name
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, EffectUnknown, Taken
-from leasekit.text import describe_exception
+from leasekit.events.exceptions import describe_exception
 from leases import LeaseLost
 
 USAGE: Final = """\

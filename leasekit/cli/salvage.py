@@ -22,6 +22,7 @@ from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
 from leasekit.cli.integrity import is_corruption
 from leasekit.cli.messages import print_message
 from leasekit.cli.options import Options, create_parser
+from leasekit.cli.shell import format_command
 from leasekit.cli.sqlite_pages import PageReader
 from leasekit.jobs.schema import EFFECT_TABLE, GET_VERSION, check_version
 from leasekit.jobs.sql import EFFECT_VERSION, LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS, ROW_VERSION
@@ -91,7 +92,8 @@ def salvage(argv: Sequence[str]) -> int:
             message = f"the schema of {database!r} is unreadable; restore a backup"
             raise CommandError(ExitStatus.FAILED, message) from None
         raise
-    options.note(f"run `leases reconcile` before workers use {options.file!r}")
+    command = format_command("reconcile", db=file)
+    options.note(f"before workers use {options.file!r}, run: {command}")
     return 0
 
 

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import io
 import json
-import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import chain, islice
-from shutil import get_terminal_size
+from itertools import islice
 from typing import Final
-from unicodedata import combining, east_asian_width
 
 from leasekit.backends.lock_holder import describe_lock_holder
 from leasekit.backends.retry import DATABASE_ERRORS, is_transient
@@ -21,24 +18,30 @@ from leasekit.backends.urls import locate
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, usage_errors
 from leasekit.cli.health import describe_problem, format_metrics, list_problems
+from leasekit.cli.job_details import format_job
+from leasekit.cli.log import to_json_object
 from leasekit.cli.messages import print_message
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.errors import EffectUnknown, ServerError
+from leasekit.cli.overview import format_overview
+from leasekit.errors import ServerError
 from leasekit.events.reader import HistoryReader
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.sql import MAX_REQUEUES
+from leasekit.queue.details import Details
 from leasekit.queue.requeues import find_requeued
-from leasekit.queue.status import Job, Report, UnknownEffect, read_report
-from leasekit.text import escape_unprintable
+from leasekit.queue.status import Job, Report, read_report
 
 USAGE: Final = """\
 [--db PATH] [--queue Q] [--json | --prometheus] [--done]
                      [--check [--max-age TIME]] [NAME ...]"""
 DESCRIPTION: Final = """\
 Show the number of jobs in each state, the jobs that are not done, and leases
-that are held outside the queue. Does not modify the database. On a terminal,
-the table is shortened to fit one screen unless NAME is given. For earlier
-attempts and finished runs, see `leases log`."""
+that are held outside the queue. Jobs that failed for the same reason are
+grouped, with the command that repairs them. Does not modify the database.
+
+With NAME, show its state, payload, result, effects, first and last error, and
+recent history, or the outcome of a run that has ended. Only on a terminal, the
+list is shortened to fit one screen, and so are large values."""
 EPILOG: Final = """\
 states:
   waiting     queued for its first attempt, or its delay has not passed
@@ -49,6 +52,7 @@ states:
   cancelled   cancelled or skipped; `leases retry NAME` requeues it
   unknown     an effect may or may not have happened; see `leases resolve`
   held        not a job, but leased, for example by `leases run`
+  ended       not a job, and no longer leased; shown only for a NAME
 
 The "time left" column shows when the lease expires unless it is renewed
 (running, held), or when the delay ends (waiting).
@@ -56,27 +60,9 @@ The "time left" column shows when the lease expires unless it is renewed
 exit status:
     0  the status was printed; without --check, even if jobs have failed
     1  --check found a problem
-    2  invalid arguments, or a NAME is neither in the queue, held nor done
+    2  invalid arguments, or a NAME is neither in the queue, held nor done,
+       even if the outcome of its last run was printed
   125  the database is missing or cannot be read"""
-
-MAX_ROWS: Final = 15  # in an abbreviated table, so that it fits on one screen with the counts
-MAX_EFFECTS: Final = 2  # explained below an abbreviated table
-MIN_TABLE_WIDTH: Final = 80
-MAX_NAME_WIDTH: Final = 30  # in an abbreviated table
-FIXED_COLUMNS_WIDTH: Final = 35  # state, attempts, time left, and the gaps between all columns
-MAX_QUEUE_WIDTH: Final = 12  # in an abbreviated table
-HEADINGS: Final = "name", "queue", "state", "attempts", "time left", "worker or error"
-STATE_ORDER: Final = (
-    "running",
-    "held",
-    "free again",
-    "unknown",
-    "given up",
-    "cancelled",
-    "waiting",
-    "done",
-)
-TIME_UNITS: Final = (86400, "d"), (3600, "h"), (60, "min")
 
 
 class StatusOptions(NameOptions):
@@ -102,7 +88,7 @@ def status(argv: Sequence[str]) -> int:
     if lock_holder := describe_lock_holder(locate(options.db).address, only_stopped=True):
         options.note(f"writes to the database are blocked: {lock_holder}")
     unknown = {*options.names} - {job.name for job in report.jobs()} if options.names else set()
-    for name in sorted(unknown):
+    for name in sorted(unknown - {job.name for job in report.ended()}):
         where = "the queue and is not held" if options.queue is None else f"queue {options.queue!r}"
         print_message(f"{name!r} is not in {where}")
     if options.json:
@@ -112,7 +98,7 @@ def status(argv: Sequence[str]) -> int:
             sys.stdout.reconfigure(encoding="utf-8", newline="\n")  # as the format requires
         print(format_metrics(report, options.queue or DEFAULT_QUEUE), end="")
     else:
-        _print_table(report, options)
+        _print_text(report, options)
     print(end="", flush=True)  # so that the problems come last
     problems = []
     if options.check:
@@ -141,7 +127,7 @@ def _check_requeues(options: StatusOptions) -> Iterator[str]:
 def _parse(argv: Sequence[str]) -> StatusOptions:
     parser = create_parser("status", USAGE, DESCRIPTION, EPILOG)
     parser.add_argument(
-        "names", metavar="NAME", nargs="*", help="show only these names, even if they are done"
+        "names", metavar="NAME", nargs="*", help="show these names in detail, even if they are done"
     )
     parser.add_argument(
         "--queue", metavar="Q", help="show only the jobs of this queue (default: all queues)"
@@ -177,20 +163,19 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
     return options
 
 
-def _print_table(report: Report, options: StatusOptions) -> None:
+def _print_text(report: Report, options: StatusOptions) -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
-    for state, count in report.counts().items():
-        if count:
-            print(f"{count:9,} {state}")
-    if report.count_listed():
-        abbreviate = bool(sys.stdout) and sys.stdout.isatty() and not options.names
-        print()
-        for line in _format_table(report, abbreviate=abbreviate):
+    abbreviate = bool(sys.stdout) and sys.stdout.isatty()
+    if options.names:
+        for index, job in enumerate((*report.jobs(), *report.ended())):
+            if index:
+                print()
+            print(*format_job(job, options.db, abbreviate=abbreviate), sep="\n")
+    elif report.totals:
+        for line in format_overview(report, options.queue, options.db, abbreviate=abbreviate):
             print(line)
-        for line in _format_effects(report.jobs_with_effects(), options.db, abbreviate=abbreviate):
-            print(escape_unprintable(line))
-    elif not report.totals and not options.names:
+    else:
         has_events = False
         with suppress(*DATABASE_ERRORS):  # this role may not be allowed to read them
             has_events = HistoryReader(locate(options.db), (), None).read_last_number() > 0
@@ -205,114 +190,24 @@ def _print_json(report: Report) -> None:
     while page := list(islice(jobs, PAGE_ROWS)):
         print(separator, json.dumps(page)[1:-1], sep="", end="")
         separator = ", "
-    print("]}")
+    ended = [_to_json(job) for job in report.ended()]
+    print(f'], "ended": {json.dumps(ended)}}}' if ended else "]}")
 
 
 def _to_json(job: Job) -> dict[str, object]:
     fields = {**job._asdict(), "queue": job.queue, "priority": job.priority}
     if job.effects:
         fields["effects"] = [effect._asdict() for effect in job.effects]
+    if job.details is not None:
+        fields["details"] = _details_to_json(job.details)
     return fields
 
 
-def _format_effects(jobs: list[Job], db: str | None, *, abbreviate: bool) -> Iterator[str]:
-    """Yield the step, the key and the two ways to resolve each effect whose outcome is unknown."""
-    effects = [(job.name, effect) for job in jobs for effect in job.effects]
-    shown = effects[:MAX_EFFECTS] if abbreviate else effects
-    for name, effect in shown:
-        yield ""
-        yield str(EffectUnknown(name, *effect))
-        yield "  if it took effect (--done also accepts the result as JSON):"
-        yield f"    {_resolve_command(name, effect, '--done', db)}"
-        yield "  if it did not, and its worker is dead and no request is in flight:"
-        yield f"    {_resolve_command(name, effect, '--again', db)}"
-    if len(effects) > len(shown):
-        yield ""
-        yield f"and {len(effects) - len(shown):,} more effects; use `leases status NAME` or --json"
-
-
-def _resolve_command(name: str, effect: UnknownEffect, decision: str, db: str | None) -> str:
-    options = [*([] if db is None else [f"--db={db}"]), "--attempt", str(effect.attempt)]
-    if name.startswith("-") or effect.step.startswith("-"):
-        arguments = [decision, *options, "--", name, effect.step]
-    else:
-        arguments = [name, effect.step, *options, decision]
-    return shlex.join(["leases", "resolve", *arguments])
-
-
-def _format_table(report: Report, *, abbreviate: bool) -> Iterator[str]:
-    """Yield a line for each job, active and failed ones first; `abbreviate` fits one screen."""
-
-    def list_shown() -> Iterator[Job]:
-        jobs = chain.from_iterable(map(report.jobs, STATE_ORDER))
-        return islice(jobs, MAX_ROWS if abbreviate else None)
-
-    name_width, queue_width = len(HEADINGS[0]), len(HEADINGS[1])
-    has_named_queues = False
-    for job in list_shown():
-        name_width = max(name_width, _width(escape_unprintable(job.name)))
-        queue_width = max(queue_width, _width(escape_unprintable(job.queue or "")))
-        has_named_queues |= job.queue not in (None, DEFAULT_QUEUE)
-    name_width = min(name_width, MAX_NAME_WIDTH if abbreviate else MIN_TABLE_WIDTH)
-    if abbreviate:
-        queue_width = min(queue_width, MAX_QUEUE_WIDTH)
-    table_width = max(MIN_TABLE_WIDTH, get_terminal_size().columns)
-    for name, queue, state, attempts, time_left, detail in chain(
-        [HEADINGS], map(_to_cells, list_shown())
-    ):
-        start = _pad(_elide_middle(name, name_width) if abbreviate else name, name_width)
-        if has_named_queues:
-            start += "  " + _pad(_elide_middle(queue, queue_width), queue_width)
-        if abbreviate:
-            detail = _truncate(detail, table_width - _width(start) - FIXED_COLUMNS_WIDTH)
-        yield f"{start}  {state:10}  {attempts:>8}  {time_left:>9}  {detail}".rstrip()
-    if abbreviate and report.count_listed() > MAX_ROWS:
-        yield f"and {report.count_listed() - MAX_ROWS:,} more; use --json to list all"
-
-
-def _to_cells(job: Job) -> tuple[str, ...]:
-    detail = job.owner if job.state in ("running", "held") else job.reason
-    return (
-        escape_unprintable(job.name),
-        escape_unprintable(job.queue or ""),
-        job.state,
-        "" if job.state in ("held", "unknown") and job.queue is None else str(job.attempts),
-        _format_duration(job.seconds),
-        escape_unprintable(detail or ""),
-    )
-
-
-def _pad(text: str, width: int) -> str:
-    return text + " " * (width - _width(text))
-
-
-def _format_duration(seconds: float | None) -> str:
-    """Format a duration, rounded to the largest unit that fits."""
-    if seconds is None:
-        return ""
-    for unit_seconds, unit in TIME_UNITS:
-        if seconds >= unit_seconds:
-            return f"{seconds / unit_seconds:.0f} {unit}"
-    return f"{seconds:.0f} s"
-
-
-def _elide_middle(name: str, width: int) -> str:
-    """Remove the middle of a name that is wider than its column."""
-    if _width(name) > width:
-        tail = _truncate(name[::-1], width // 2)[::-1]
-        name = _truncate(name, width - _width(tail) - len("...")) + "..." + tail
-    return name
-
-
-def _truncate(text: str, width: int) -> str:
-    """Return the longest prefix of `text` that fits in `width` columns."""
-    while _width(text) > width:
-        text = text[:width] if len(text) > width else text[:-1]
-    return text
-
-
-def _width(text: str) -> int:
-    """Return the number of terminal columns that `text` occupies."""
-    if text.isascii():
-        return len(text)
-    return sum(2 if east_asian_width(c) in ("W", "F") else 1 for c in text if not combining(c))
+def _details_to_json(details: Details) -> dict[str, object]:
+    fields = details._asdict()
+    fields["steps"] = [step._asdict() for step in details.steps]
+    fields["history"] = [to_json_object(event) for event in details.history]
+    for key in "first_error", "last_error", "outcome":
+        if event := fields[key]:
+            fields[key] = {**to_json_object(event), "traceback": event.traceback}
+    return fields

@@ -47,4 +47,5 @@ def format_event(name: str, epoch: int, worker: str, kind: str, detail: str) -> 
 
 def _print_event(event: NewEvent) -> None:
     if _VerboseAction.is_enabled:
-        print_message(format_event(*event._replace(detail=event.clean_detail())))
+        detail = event.clean_detail()
+        print_message(format_event(event.name, event.epoch, event.worker, event.kind, detail))

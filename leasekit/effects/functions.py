@@ -13,8 +13,9 @@ from weakref import WeakKeyDictionary
 from leasekit.backends.base import Session
 from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
-from leasekit.effects.transitions import Caller
-from leasekit.errors import EffectResultUnavailable
+from leasekit.effects.transitions import Call, Caller
+from leasekit.errors import EffectResultUnavailable, NotPerformed
+from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.outcomes import JobResult
@@ -118,11 +119,16 @@ class _FunctionCall:
         caller = Caller(name, client.lease.owner, client.initial_epoch, self._gate.kind == "job")
         call = protocol.new_call(caller, self._steps.scope, self._step, repeat=repeat)
         confirm = partial(self._confirm, check) if check else None
-        return await protocol.perform(self, call, partial(self._call, function), confirm)
+        return await protocol.perform(self, call, partial(self._call, function, call), confirm)
 
-    async def _call(self, function: UserFunction, key: str) -> JobResult:
-        value = await self._value_of("function", function, key)
-        return values.to_result(value, "the function's return value")
+    async def _call(self, function: UserFunction, call: Call, key: str) -> JobResult:
+        try:
+            value = await self._value_of("function", function, key)
+        except Exception as error:
+            if not isinstance(error, NotPerformed) and error is not self._gate.outage:
+                await protocol.note_failure(self, call, describe_exception(error))
+            raise
+        return values.to_step_result(value, "the function's return value")
 
     async def _confirm(self, check: UserFunction, key: str) -> JobResult | None:
         value = await self._value_of("check", check, key)

@@ -70,7 +70,8 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
     if effect.state == "done":
         return _result_of(call, effect)
     if not effect.is_open_intent_of(call):
-        raise EffectUnknown(call.caller.name, call.step, effect.key, effect.attempt)
+        name = call.caller.name
+        raise EffectUnknown(name, call.step, effect.key, effect.attempt, effect.result_error)
 
     try:
         result = await function(effect.key)
@@ -81,6 +82,12 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
             await run_with_retries(driver, withdraw, if_interrupted=withdraw)
         raise
     return await _record(driver, call, effect, result)
+
+
+async def note_failure(driver: Driver, call: Call, error: str) -> None:
+    """Try to store how a call failed, which tells an operator how to resolve it."""
+    with suppress(*DATABASE_ERRORS, OSError):  # which must not replace the call's own error
+        await driver.run(partial(store.set_call_error, call=call, error=error))
 
 
 async def _run_fenced(

@@ -12,12 +12,14 @@ from typing import Final, cast
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import transitions
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
+from leasekit.errors import EffectResultUnavailable
 from leasekit.events.logger import log_event
-from leasekit.events.model import NewEvent, StepKind
+from leasekit.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import sql
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.rows import Changes, parse_job, parse_lease_and_sink, transact
+from leasekit.text import storable_text
 from leases import check_name
 
 MAX_STEP_BYTES: Final = 1024  # in UTF-8; PostgreSQL indexes it together with the name
@@ -59,6 +61,20 @@ def withdraw(session: Session, call: Call) -> None:
     """Try to clear the intent of a call that had no effect."""
     transition = partial(transitions.withdraw, call=call)
     update_step(session, call.caller.name, call.step, transition, call.caller)
+
+
+def set_call_error(session: Session, call: Call, error: str) -> None:
+    """Store how a call failed, if its intent is still the open one. No decision depends on it."""
+    with session.transaction() as transaction:
+        text = transaction.make_storable(storable_text(error, MAX_DETAIL_LENGTH))
+        parameters = {"name": call.caller.name, "step": call.step, "call_id": call.id}
+        transaction.execute(sql.SET_CALL_ERROR, {**parameters, "error": text})
+
+
+def find_missing_result(session: Session, name: str) -> EffectResultUnavailable | None:
+    """Return the exception for a step of `name` that took effect but has no result, if any."""
+    (rows,) = session.read((sql.GET_MISSING_RESULT, {"name": name})).results
+    return EffectResultUnavailable(*rows[0]) if rows else None
 
 
 def resolve_step(
@@ -118,6 +134,8 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
     detail = f"step {step!r}, attempt {new.attempt}"
     if caller is None:
         decision = "it took effect" if new.state == "done" else "it may be called again"
+        if old.effect and old.effect.is_supplied():
+            decision = "its result is corrected"
         name, epoch = old.lease.resource, old.lease.epoch
         return NewEvent(name, epoch, worker_id(), "resolved", f"{detail}: {decision}")
     kind: StepKind = "effect_done" if new.state == "done" else "effect_cleared"

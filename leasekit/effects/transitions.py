@@ -4,13 +4,16 @@
     record, or resolve with a result   open or cleared -> done
     withdraw, or resolve without one   open -> cleared
 
+A step that is done changes again in two cases. An operator can supply a missing result, and correct
+it. If the step lacks its result and may be repeated, `resolve` or `retry` can instead clear it.
+
 Only `begin` is fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.jobs import transitions as job_transitions
@@ -19,6 +22,8 @@ from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
 from leasekit.lease.client import loss_error
 from leases import Lease, LeaseRow, SinkRow
+
+OPERATOR_CALL_ID: Final = "operator"  # marks a result that `resolve` supplied
 
 
 class Caller(NamedTuple):
@@ -55,13 +60,22 @@ class Effect(NamedTuple):
     was_reported: bool  # whether a later holder has raised EffectUnknown for the intent
     was_resolved: bool  # at any attempt
     epoch: int  # of the caller that committed the intent
-    call_id: str
-    result_error: str | None = None
+    call_id: str  # of that call, or OPERATOR_CALL_ID
+    result_error: str | None = None  # why there is no result, even if the step is not done
     result: str | None = None
 
     def is_open_intent_of(self, call: Call) -> bool:
         """Return whether `call` committed the latest intent, and that intent is still open."""
         return self.state == "open" and self.call_id == call.id
+
+    def is_supplied(self) -> bool:
+        """Return whether the step has a result that came from an operator."""
+        if self.state != "done" or self.result_error is not None:
+            return False
+        # Releases before 0.20.0 left no mark. A step that was resolved and then called again is
+        # past its first attempt.
+        is_unmarked_null = self.was_resolved and self.attempt == 1 and self.result is None
+        return self.call_id == OPERATOR_CALL_ID or bool(is_unmarked_null)
 
     def with_result(self, result: JobResult) -> Effect:
         """Return the row of the step once it is done."""
@@ -164,20 +178,32 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
         raise ValueError("it was never started")
     if effect.attempt != attempt:
         raise ValueError(f"it is at attempt {effect.attempt}, not {attempt}")
+    is_done = stored.lease.result is not None or (stored.job is not None and stored.job.is_done())
+    lacks_result = effect.state != "done" or effect.result_error is not None
     if result is None:
-        if effect.state == "done":
+        if effect.state == "done" and (is_done or not (lacks_result and effect.may_repeat)):
             raise ValueError("it took effect")
         new = effect._replace(state="cleared")
-    elif effect.state != "done" or effect.result_error is not None:
-        new = effect.with_result(result)
-    elif values.is_same_value(effect.result, result.json):
+    elif not lacks_result and values.is_same_value(effect.result, result.json):
         new = effect
     else:
-        raise ValueError("it already has a different result")
+        if not lacks_result:
+            _check_correction(effect, result, is_done=is_done)
+        new = effect.with_result(result)._replace(call_id=OPERATOR_CALL_ID)
     if new == effect:
         return stored
     resolved = stored._replace(effect=new._replace(was_resolved=True))
     return _update_job(resolved, now, job_transitions.resume)
+
+
+def _check_correction(effect: Effect, result: JobResult, *, is_done: bool) -> None:
+    """Raise ValueError unless `result` may replace the step's own."""
+    if not effect.is_supplied():
+        raise ValueError("it already has a different result, which its call returned")
+    if is_done:
+        raise ValueError("it already has a different result, with which the work has finished")
+    if result.json is None:  # or repeating the first, bare `--done` would undo the correction
+        raise ValueError("it already has a different result, which null cannot replace")
 
 
 def _update_job(stored: StepRecord, now: int, transition: Transition) -> StepRecord:

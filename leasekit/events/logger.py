@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from leasekit.events.model import NewEvent
+from leasekit.events.model import WARNING_KINDS, NewEvent
 from leasekit.text import escape_unprintable
 
 if TYPE_CHECKING:  # slow to import
@@ -16,17 +16,6 @@ if TYPE_CHECKING:  # slow to import
 
 INFO: Final = 20  # as in `logging`
 WARNING: Final = 30
-WARNING_KINDS: Final = frozenset(
-    (
-        "taken_over",
-        "rejected",
-        "transaction_rejected",
-        "effect_rejected",
-        "effect_unknown",
-        "given_up",
-        "unknown",
-    )
-)
 
 Listener = Callable[[NewEvent], None]
 _listeners: Final[list[Listener]] = []  # the last one replaces the logger

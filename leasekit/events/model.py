@@ -32,9 +32,24 @@ EventKind = StartingKind | EndingKind | StepKind | JobKind | OperatorKind
 
 STARTING_KINDS: Final = get_args(StartingKind)
 ENDING_KINDS: Final = get_args(EndingKind)
+# The events that say why an attempt did not succeed. A takeover stands for a worker that died.
+ERROR_KINDS: Final = "failed", "timed_out", "interrupted", "taken_over"
+WARNING_KINDS: Final = frozenset(
+    (
+        "taken_over",
+        "rejected",
+        "transaction_rejected",
+        "effect_rejected",
+        "effect_unknown",
+        "given_up",
+        "unknown",
+    )
+)
 NO_EPOCH: Final = 0
 WHOLE_DATABASE: Final = ""  # in place of a name
 MAX_DETAIL_LENGTH: Final = 1000  # characters
+# In the column `detail`, it precedes the traceback. A column of its own would need a migration.
+TRACEBACK_SEPARATOR: Final = "\f"
 # The details of the requeues that are not faults. The last two are prefixes.
 STOPPED_DETAIL: Final = "the worker stopped"
 NOT_STARTED_DETAIL: Final = "the worker did not start it"
@@ -53,6 +68,7 @@ class NewEvent(NamedTuple):
     worker: str
     kind: EventKind
     detail: str = ""
+    traceback: str = ""  # from `format_traceback`; stored, but not logged
 
     def with_kind(self, kind: EventKind, detail: str = "") -> NewEvent:
         """Return another event of the same attempt."""
@@ -61,6 +77,18 @@ class NewEvent(NamedTuple):
     def clean_detail(self) -> str:
         """Return the detail without passwords, and of bounded length."""
         return storable_text(self.detail, MAX_DETAIL_LENGTH)
+
+
+def is_problem(kind: str, detail: str) -> bool:
+    """Return whether an event shows that something went wrong."""
+    if kind == "requeued":
+        routine = STOPPED_DETAIL, NOT_STARTED_DETAIL
+        return detail not in routine and not detail.startswith(
+            (OUTPUT_TAKEN_DETAIL, POSTPONED_DETAIL)
+        )
+    if kind == "succeeded":
+        return NO_RESULT_DETAIL in detail
+    return kind in ERROR_KINDS or kind in WARNING_KINDS
 
 
 def start_event(old: LeaseRow, new: LeaseRow, now: int) -> NewEvent:

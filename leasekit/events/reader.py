@@ -14,6 +14,7 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.events import sql
+from leasekit.events.model import TRACEBACK_SEPARATOR
 from leases import check_name, to_seconds
 
 UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -25,7 +26,17 @@ GAP_TIMEOUT_SECONDS: Final = 60.0
 Since = float | timedelta | datetime | None
 
 
-class Event(NamedTuple):
+class _EventFields(NamedTuple):
+    number: int
+    time: datetime
+    name: str
+    epoch: int
+    worker: str
+    event: str
+    detail: str
+
+
+class Event(_EventFields):
     """One entry of the list that `history` returns. A named tuple.
 
     Attributes:
@@ -40,15 +51,11 @@ class Event(NamedTuple):
             `"rejected"`. docs/reference/events.md lists all kinds. Later releases can add more.
         detail: Text for people, such as an error message, truncated after 1,000 characters. It can
             be empty, and can contain control characters.
+        traceback: The traceback of a Python attempt that failed, of at most 4,000 characters, or
+            `None`. It is not part of the tuple.
     """
 
-    number: int
-    time: datetime
-    name: str
-    epoch: int
-    worker: str
-    event: str
-    detail: str
+    traceback: str | None = None
 
 
 def history(
@@ -96,7 +103,7 @@ class HistoryReader:
         for name in names:
             check_name("name", name)
         self._backend = backend
-        self._names = {*names, *(backend.local_host + _real_path(name) for name in names)}
+        self._names = {*names, *(backend.local_host + real_path(name) for name in names)}
         now, (tables,) = self._read((sql.LIST_TABLES, {}))
         self._since_ms = _to_milliseconds(since, now)
         self._has_table = len(tables) == len(sql.TABLES)
@@ -139,7 +146,7 @@ class HistoryReader:
             if number < gap.last:
                 self._gaps.append(gap)
             if recorded_at >= self._since_ms and (name in self._names or not self._names):
-                yield _to_event(row)
+                yield parse_event(row)
 
     def _read_selected(self, first: int, last: int) -> Iterator[Event]:
         since: Parameters = {"since": self._since_ms}
@@ -148,7 +155,7 @@ class HistoryReader:
             for name in self._names
         ]
         rows = heapq.merge(*ranges or [self._read_range(sql.LIST_PAGE, first, last, since)])
-        return map(_to_event, rows)
+        return map(parse_event, rows)
 
     def _read_range(self, template: str, first: int, last: int, where: Parameters) -> Iterator[Row]:
         while first <= last:
@@ -174,7 +181,7 @@ def has_history(backend: Backend) -> bool:
     return len(tables) == len(sql.TABLES)
 
 
-def _real_path(name: str) -> str:
+def real_path(name: str) -> str:
     """Return the path under which an edit of the file `name` is recorded, or else `name`."""
     try:
         path = os.path.realpath(name)
@@ -195,6 +202,11 @@ def _to_milliseconds(since: Since, now: int) -> int:
         raise ValueError(f"since is out of range: {since.isoformat()}") from None
 
 
-def _to_event(row: Row) -> Event:
-    number, recorded_at, *fields = row
-    return Event(number, UNIX_EPOCH + recorded_at * MILLISECOND, *fields)
+def parse_event(row: Row) -> Event:
+    """Convert a row of the table."""
+    number, recorded_at, name, epoch, worker, kind, text = row
+    detail, _, traceback = text.partition(TRACEBACK_SEPARATOR)
+    event = Event(number, UNIX_EPOCH + recorded_at * MILLISECOND, name, epoch, worker, kind, detail)
+    if traceback:
+        event.traceback = traceback
+    return event

@@ -11,7 +11,7 @@ from leasekit.backends.base import Row, Session, Transaction, Values
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.events import sql
 from leasekit.events.logger import log_event, warn_of_missing_history
-from leasekit.events.model import NewEvent
+from leasekit.events.model import TRACEBACK_SEPARATOR, NewEvent
 
 PRUNING_INTERVAL: Final = sql.PAGE_SIZE // 2  # events, so that pruning outpaces recording
 _COLUMNS: Final = "recorded_at", "name", "epoch", "worker", "kind", "detail"
@@ -98,5 +98,8 @@ def _prepare_tables(session: Session) -> bool:
 
 
 def _to_row(transaction: Transaction, event: NewEvent) -> Values:
-    detail = event.detail and transaction.make_storable(event.clean_detail())
+    detail = event.clean_detail().replace(TRACEBACK_SEPARATOR, " ")
+    if event.traceback:
+        detail += TRACEBACK_SEPARATOR + event.traceback
+    detail = detail and transaction.make_storable(detail)
     return transaction.now, event.name, event.epoch, event.worker, event.kind, detail

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from leasekit.backends.base import RowUpdate, copy_grants
-from leasekit.events.model import ENDING_KINDS
+from leasekit.events.model import ENDING_KINDS, ERROR_KINDS, STARTING_KINDS
 
 EVENT_TABLE: Final = "leases_event"
 RETENTION_TABLE: Final = "leases_retention"
@@ -111,10 +111,8 @@ PRUNE: Final = f"DELETE {_FROM_EXPIRED}"
 
 # ---- Reading
 
-_LIST_SINCE: Final = """
-SELECT number, recorded_at, name, epoch, worker, kind, detail FROM leases_event
-WHERE recorded_at >= {since}
-"""
+_SELECT: Final = "SELECT number, recorded_at, name, epoch, worker, kind, detail FROM leases_event"
+_LIST_SINCE: Final = f"{_SELECT} WHERE recorded_at >= {{since}}"
 LIST_PAGE: Final = f"""
 {_LIST_SINCE} AND number BETWEEN {{first}} AND {{last}} ORDER BY number LIMIT {PAGE_SIZE}
 """
@@ -122,3 +120,36 @@ LIST_PAGE_OF_NAME: Final = f"""
 {_LIST_SINCE} AND {_HAS_NAME} AND {_ORDER_KEY} BETWEEN {{first}} AND {{last}}
 ORDER BY {_ORDER_KEY} LIMIT {PAGE_SIZE}
 """
+
+# ---- The events that `status` shows for one name
+
+SHOWN_EVENTS: Final = 10
+_NEWEST_FIRST: Final = f"ORDER BY {_ORDER_KEY} DESC"
+
+
+def _latest(condition: str, columns: str = "number") -> str:
+    return f"""(
+SELECT {columns} FROM leases_event WHERE {_HAS_NAME} AND {condition} {_NEWEST_FIRST} LIMIT 1
+)"""
+
+
+def _is_after(condition: str) -> str:
+    return f"{_ORDER_KEY} > coalesce({_latest(condition)}, 0)"
+
+
+_IS_START: Final = f"kind IN {STARTING_KINDS}"
+_IS_FORGETTING: Final = "kind = 'forgotten'"
+_SELECT_CURRENT: Final = f"{_SELECT} WHERE {_HAS_NAME} AND {_is_after(_IS_FORGETTING)}"
+_IS_EARLIER_SUCCESS: Final = f"kind = 'succeeded' AND number < {_latest(_IS_START)}"
+_SELECT_ERRORS: Final = f"""
+{_SELECT} WHERE {_HAS_NAME} AND kind IN {ERROR_KINDS}
+AND {_is_after(f"({_IS_FORGETTING} OR {_IS_EARLIER_SUCCESS})")}
+"""
+GET_FIRST_ERROR: Final = f"{_SELECT_ERRORS} ORDER BY {_ORDER_KEY} LIMIT 1"
+GET_LAST_ERROR: Final = f"{_SELECT_ERRORS} {_NEWEST_FIRST} LIMIT 1"
+# A superseded attempt can end after the latest one.
+GET_OUTCOME: Final = f"""
+{_SELECT_CURRENT} AND kind IN {ENDING_KINDS}
+AND (epoch, worker) = {_latest(_IS_START, "epoch, worker")} {_NEWEST_FIRST} LIMIT 1
+"""
+LIST_RECENT: Final = f"{_SELECT_CURRENT} {_NEWEST_FIRST} LIMIT {SHOWN_EVENTS}"

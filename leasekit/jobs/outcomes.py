@@ -5,26 +5,29 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from leasekit.errors import GiveUp
-from leasekit.text import describe_exception, storable_text
+from leasekit.errors import EffectResultUnavailable, GiveUp
+from leasekit.events.exceptions import describe_exception
+from leasekit.text import storable_text
 
 
 class Failure(NamedTuple):
     """Why a job's handler or command failed, or why its output could not be published."""
 
     reason: str
-    error: BaseException | None = None  # its traceback is logged
+    error: BaseException | None = None  # its traceback is logged and stored
     stops_worker: bool = False  # whether the worker raises `error` after recording the failure
+    lacks_result: bool = False  # whether a step whose result was not stored may be the cause
 
     @classmethod
     def from_exception(cls, error: Exception) -> Failure:
         """Describe an exception in one line."""
-        # A timeout with a message is usually `limit`, for which a traceback says nothing.
-        if isinstance(error, TimeoutError) and error.args:
-            return cls(str(error))
+        summary = ""
         if isinstance(error, GiveUp):
-            return cls(str(error) or "the handler gave up", error)
-        return cls(describe_exception(error), error)
+            summary = str(error) or "the handler gave up"
+        elif isinstance(error, TimeoutError):  # its message, as that of `limit`, says so
+            summary = str(error)
+        lacks_result = isinstance(error, EffectResultUnavailable)
+        return cls(describe_exception(error, summary), error, lacks_result=lacks_result)
 
     def storable_reason(self) -> str:
         """Return the reason in the form in which it is stored."""

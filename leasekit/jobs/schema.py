@@ -149,7 +149,7 @@ _GRANT_VERSION_2: Final = "GRANT SELECT ON leases_schema, leases_job TO PUBLIC"
 
 _OLD_QUEUE_AS_NEW: Final = f"""(
 SELECT {_OLD_COLUMNS}, '{DEFAULT_QUEUE}' AS queue, 0 AS priority, 0 AS ready_at,
-    NULL AS result_error, NULL AS result
+    NULL AS result_error, NULL AS result, NULL AS payload
 FROM leases_job
 )"""
 

@@ -38,7 +38,7 @@ WHERE intent.state = 'open' AND may_repeat = 0
 _INTENTS_OF: Final = f"{_FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
 _OPEN_INTENT_OF: Final = f"SELECT coalesce(max(1 + was_reported), 0) {_INTENTS_OF}"  # an OpenIntent
 GET_OPEN_INTENT: Final = f"{_OPEN_INTENT_OF} {{name}}"
-_LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt"
+_LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt, intent.result_error"
 LIST_OPEN_INTENTS: Final = f"{_LIST_INTENTS} {_FROM_OPEN_INTENTS} ORDER BY intent.name, step"
 LIST_OPEN_INTENTS_OF_NAME: Final = f"{_LIST_INTENTS} {_INTENTS_OF} {{name}} ORDER BY step"
 
@@ -229,7 +229,10 @@ WHERE coalesce(queue, '') <> CAST({{queue}} AS text)
 OR coalesce(payload, '') <> coalesce(new_payload, '')
 GROUP BY queue, payload, new_payload
 """
-LIST_GIVEN_UP: Final = "SELECT name FROM leases_queue WHERE state = 'given up' ORDER BY number"
+_IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all queues
+LIST_GIVEN_UP: Final = f"""
+SELECT name FROM leases_queue WHERE state = 'given up' AND {_IN_QUEUE} ORDER BY number
+"""
 LIST_COMPLETED_PAGE: Final = """
 SELECT resource FROM lease WHERE resource > {after} AND result IS NOT NULL
 AND deadline BETWEEN {earliest} AND {latest} ORDER BY resource LIMIT 10000
@@ -294,13 +297,16 @@ HAS_EFFECTS: Final = "SELECT 1 FROM leases_effect LIMIT 1"
 LOCK_LEASE: Final = GET_LEASE + " {for_update}"
 # In the order in which the queue updates these rows.
 LOCK_NAME: Final = LOCK_JOB, GET_SINK + " {for_update}", LOCK_LEASE
+_EFFECT_COLUMNS: Final = """
+operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
+effect.epoch, call_id, effect.result_error, effect.result
+"""
 # One row, even if the name is not a job or the step is new.
 GET_STEP: Final = f"""
 SELECT job.name, job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
     {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}),
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}}),
-    operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
-    effect.epoch, call_id, effect.result_error, effect.result
+    {_EFFECT_COLUMNS}
 FROM (SELECT 1) AS only_row
 LEFT JOIN leases_queue AS job ON job.name = {{name}}
 LEFT JOIN lease ON lease.resource = {{name}}
@@ -318,11 +324,24 @@ first_open_attempt = excluded.first_open_attempt, may_repeat = excluded.may_repe
 was_reported = excluded.was_reported, epoch = excluded.epoch, call_id = excluded.call_id,
 result_error = excluded.result_error, result = excluded.result
 """
+# Until a step is done, `result_error` says how its latest call failed.
+SET_CALL_ERROR: Final = """
+UPDATE leases_effect SET result_error = {error}
+WHERE name = {name} AND step = {step} AND state = 'open' AND call_id = {call_id}
+"""
+_LACKS_RESULT: Final = "effect.state = 'done' AND effect.result_error IS NOT NULL"
+GET_MISSING_RESULT: Final = f"""
+SELECT name, step, attempt, result_error FROM leases_effect AS effect
+WHERE name = {{name}} AND {_LACKS_RESULT} ORDER BY epoch DESC, step LIMIT 1
+"""
+CLEAR_REPEATABLE_STEPS: Final = f"""
+UPDATE leases_effect AS effect SET state = 'cleared'
+WHERE name = {{name}} AND {_LACKS_RESULT} AND may_repeat = 1
+"""
 COMPLETE_LEASE: Final = "UPDATE lease SET result = {result} WHERE resource = {name}"
 
-# ---- `status`. The parameter `queue` is NULL to select all queues.
+# ---- `status`
 
-_IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"
 COUNT_DONE: Final = f"""
 SELECT queue, 'done', count(*), NULL FROM leases_queue AS job
 WHERE state = 'done' AND {_IN_QUEUE} GROUP BY queue
@@ -370,6 +389,18 @@ STATUS_OF_UNKNOWN_HOLDS: Final = f"""
 """
 STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
 IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
+
+GET_PAYLOAD: Final = "SELECT payload FROM leases_queue AS job WHERE name = {name}"
+LIST_STEPS: Final = f"""
+SELECT step, {_EFFECT_COLUMNS} FROM leases_effect AS effect
+WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
+"""
+# `retry` does not help these jobs. With CROSS JOIN, SQLite reads only their steps.
+LIST_MISSING_RESULTS: Final = f"""
+SELECT job.name, step, attempt, effect.result_error
+FROM leases_queue AS job CROSS JOIN leases_effect AS effect
+WHERE job.state = 'given up' AND effect.name = job.name AND {_LACKS_RESULT} AND may_repeat = 0
+"""
 
 MAX_REQUEUES: Final = 2  # in a row, before `leases status --check` fails
 _EVENTS_OF_JOB: Final = f"FROM leases_event AS event WHERE {has_name('job.name', 'event')}"

@@ -15,6 +15,8 @@ MAX_JSON_BYTES: Final = 1024 * 1024  # as compact JSON in UTF-8
 MAX_SOURCE_BYTES: Final = 8 * MAX_JSON_BYTES  # of a file, which may have indentation and escapes
 # Python's own limit depends on the stack, so one process might not read what another wrote.
 MAX_DEPTH: Final = 100
+MAX_REPR_LENGTH: Final = 2000  # characters
+REPR_SEPARATOR: Final = "; the value was "
 
 _CONTAINERS: Final = dict, list, tuple
 _ASCII: Final = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
@@ -85,6 +87,18 @@ def to_result(value: object, what: str = "the handler's return value") -> JobRes
         return unstorable_result(str(error))
     except Exception as error:  # from a subclass of dict or list, or a concurrent change
         return unstorable_result(f"encoding {what} raised {type(error)}")
+
+
+def to_step_result(value: object, what: str) -> JobResult:
+    """Like `to_result`, but keep the start of a value that cannot be stored, for an operator."""
+    result = to_result(value, what)
+    if result.error is None:
+        return result
+    try:
+        text = storable_text(repr(value), MAX_REPR_LENGTH)
+    except Exception:
+        text = object.__repr__(value)
+    return unstorable_result(f"{result.error}{REPR_SEPARATOR}{text}")
 
 
 def unstorable_result(reason: str) -> JobResult:

@@ -18,8 +18,8 @@ from leasekit.effects.store import check_step_name, resolve_step
 from leasekit.errors import Done
 from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
-from leasekit.jobs import transitions, values
-from leasekit.jobs.names import quoted
+from leasekit.jobs import sql, transitions, values
+from leasekit.jobs.names import check_queue_name, quoted
 from leasekit.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.schema import DEFAULT_QUEUE
@@ -172,16 +172,22 @@ def _revoke_lease(store: JobStore, name: str) -> None:
         raise ValueError(f"{name!r} is not in the queue and is not held")
 
 
-def retry(*names: str, name: str = _OMITTED, db: DatabaseArgument = None) -> list[str]:
+def retry(
+    *names: str, name: str = _OMITTED, queue: str | None = None, db: DatabaseArgument = None
+) -> list[str]:
     """Requeue jobs that were cancelled or given up, and reset their attempt counts.
 
     A job that is waiting for its retry delay becomes available immediately. A running job
     continues, and its current attempt counts as the first. The names are processed in order, so
     after an exception the earlier ones remain requeued.
 
+    Recorded effects are replayed. Only a step with `repeat=True` whose result could not be stored
+    is called again.
+
     Args:
         *names: Jobs to requeue. The default is all jobs that were given up, but no cancelled ones.
         name: One more job to requeue: `retry(name="a")` is the same as `retry("a")`.
+        queue: Requeue only this queue's jobs that were given up. It cannot be combined with names.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Returns:
@@ -194,14 +200,18 @@ def retry(*names: str, name: str = _OMITTED, db: DatabaseArgument = None) -> lis
     """
     if name is not _OMITTED:
         names = (*names, name)
-    return _call_with_store(locate_existing(db), partial(_retry, names))
+    if queue is not None:
+        check_queue_name(queue)
+        if names:
+            raise ValueError("retry() accepts either names or queue=, but not both")
+    return _call_with_store(locate_existing(db), partial(_retry, names, queue))
 
 
-def _retry(names: Sequence[str], store: JobStore) -> list[str]:
-    requeued = list(names) or retry_briefly(store.list_given_up)
+def _retry(names: Sequence[str], queue: str | None, store: JobStore) -> list[str]:
+    requeued = list(names) or retry_briefly(partial(store.list_given_up, queue))
     for name in requeued:
         check_name("name", name)
-        job = _update(store, name, transitions.retry, describe_retry)
+        job = _update(store, name, transitions.retry, describe_retry, sql.CLEAR_REPEATABLE_STEPS)
         if job is None:
             raise ValueError(f"{name!r} is not in the queue")
         if job.state == "done":
@@ -231,19 +241,22 @@ def resolve(
     Args:
         name: Name of the job, or of a hold with `once=True`.
         step: Name of the step.
-        attempt: The step's attempt number, from 1, as `status` and `EffectUnknown` report it. It
+        attempt: The number of the step's latest call, as `status` and `EffectUnknown` report it. It
             keeps a late or repeated call from resolving a later attempt. It is not `Held.attempt`.
         done: The step took effect, and this is its result: JSON of at most 1 MiB, or `None`. It can
-            also replace a result that could not be stored.
+            also replace a result that could not be stored. Until the name is done, any value but
+            `None` can correct a result that `resolve` supplied.
         again: The step did not take effect, so the next attempt may call it, with the same key.
             This is safe only if the earlier worker and its children are dead, and no request is in
-            flight.
+            flight. A step that took effect accepts this only if it has `repeat=True` and its result
+            could not be stored.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:
         TypeError: Neither or both of `done` and `again` were given, or JSON cannot represent a type
             in `done`.
-        ValueError: The step was never started, is at another attempt, or already has a result.
+        ValueError: The step was never started, is at another attempt, or has a result that cannot
+            be replaced.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)
@@ -332,9 +345,9 @@ def _forget_completed(store: JobStore, age_seconds: float) -> int:
 
 
 def _update(
-    store: JobStore, name: str, transition: Transition, describe: Describe
+    store: JobStore, name: str, transition: Transition, describe: Describe, if_open: str = ""
 ) -> JobRecord | None:
-    job, events = retry_briefly(partial(store.update, name, transition, describe))
+    job, events = retry_briefly(partial(store.update, name, transition, describe, if_open=if_open))
     for event in events:
         log_event(event)
     return job

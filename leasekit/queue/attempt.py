@@ -17,7 +17,9 @@ from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, is_transient
 from leasekit.blocks.held import Held
 from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.effects.intents import list_open_intents, raise_if_intent_is_open
-from leasekit.errors import GiveUp, Retry, Taken
+from leasekit.effects.store import find_missing_result
+from leasekit.errors import EffectResultUnavailable, GiveUp, Retry, Taken
+from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.model import (
     NO_RESULT_DETAIL,
     OUTPUT_TAKEN_DETAIL,
@@ -372,19 +374,30 @@ class Attempt:
             if not self._retry.call(partial(list_open_intents, self._store.session, self.name)):
                 detail = f"{POSTPONED_DETAIL} {format_seconds(cause.after)}"
                 detail += f": {cause.reason}" if cause.reason else ""
-                return self._requeue(detail, delay_ms=delay_ms)
+                return self._requeue(describe_exception(cause, detail), delay_ms=delay_ms)
             self.failure_note = "; it counts as a failure because an effect's outcome is unknown"
 
+        is_final = isinstance(cause, GiveUp)
+        if failure.lacks_result and (missing := self._find_missing_result()):
+            is_final = True  # every replay of the step would fail in the same way
+            if failure.error is None:  # a command, whose exit status does not name the step
+                self.failure_note = f": {missing}"
+
         reason = Failure(failure.reason + self.failure_note).storable_reason()
-        max_attempts = 0 if isinstance(cause, GiveUp) else self._settings.max_attempts
+        max_attempts = 0 if is_final else self._settings.max_attempts
         fail = partial(
             transitions.fail, reason=reason, max_attempts=max_attempts, min_delay_ms=delay_ms
         )
         has_timed_out = isinstance(self._cancellation.reason, TimeoutError)
-        job = self._end(fail, "timed_out" if has_timed_out else "failed", reason)
-        # A handler's own decision needs no traceback, unless another exception led to it.
+        # A traceback says nothing about `limit`, or about a decision that no exception led to.
         is_plain = isinstance(cause, GiveUp) and not (cause.__cause__ or cause.__context__)
-        return self._describe_failure(job, reason, None if is_plain else failure.error, delay_ms)
+        error = None if is_plain or (has_timed_out and failure.error is cause) else failure.error
+        kind: EndingKind = "timed_out" if has_timed_out else "failed"
+        job = self._end(fail, kind, reason, traceback=format_traceback(error))
+        return self._describe_failure(job, reason, error, delay_ms)
+
+    def _find_missing_result(self) -> EffectResultUnavailable | None:
+        return self._retry.call(partial(find_missing_result, self._store.session, self.name))
 
     def _requeue(self, detail: str, message: str = "", *, delay_ms: int = 0) -> AttemptOutcome:
         """End the attempt without counting it."""
@@ -435,11 +448,13 @@ class Attempt:
         kind: EndingKind,
         detail: str,
         retry: RetryPolicy | None = None,
+        *,
+        traceback: str = "",
     ) -> JobRecord | None:
         """Apply a final transition with its event, and return the job as it is stored now."""
         lease = self._client.stop_renewal()  # which could claim a released lease again
         has_output = self._settings.output_pattern is not None
-        ending = Ending(self.claimed, lease, kind, detail, has_output)
+        ending = Ending(self.claimed, lease, kind, detail, has_output, traceback=traceback)
         end = transitions.end_attempt(lease, transition, self._discount.full_count)
         job, self.events = (retry or self._retry).call(partial(self._update, end, ending.describe))
         self._uncount_if_lost_in_outage(job, retry or self._retry)

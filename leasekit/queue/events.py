@@ -33,11 +33,14 @@ class Ending(NamedTuple):
     detail: str
     has_output: bool = False
     published: str = ""  # the name of the output file, if it was replaced
+    traceback: str = ""
 
     def event(self) -> NewEvent:
         """Return the event for this ending."""
         job = self.claimed
-        return NewEvent(job.name, job.epoch, job.lease.owner, self.kind, self.detail)
+        return NewEvent(
+            job.name, job.epoch, job.lease.owner, self.kind, self.detail, self.traceback
+        )
 
     def rejection(self, job: JobRecord | None) -> NewEvent:
         """Return the event for a superseded attempt, given the job as it is stored now."""

@@ -12,6 +12,7 @@ from types import FrameType
 from typing import Final
 
 from leasekit.blocks.held import Held
+from leasekit.events.exceptions import describe_exception
 from leasekit.events.logger import get_logger
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import NO_RESULT, Failure, HandlerOutcome, JobResult, Unfinished
@@ -107,7 +108,7 @@ def outcome_of_exception(error: BaseException) -> HandlerOutcome:
         return Failure.from_exception(error)
     if _is_shutdown(error):
         return Unfinished(error)
-    reason = f"the handler raised {error!r}"
+    reason = describe_exception(error, f"the handler raised {error!r}")
     if isinstance(error, getattr(sys.modules.get("asyncio"), "CancelledError", ())):
         return Failure(reason, error)  # it awaited something that was cancelled
     if not isinstance(error, SystemExit):

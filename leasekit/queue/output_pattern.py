@@ -38,6 +38,8 @@ class OutputPattern:
         parts = _without_leading_dot(name).replace(os.sep, "/").split("/")
         if not {"", ".", ".."}.isdisjoint(parts):
             problem = "it has '.', '..' or an empty part"
+            if os.path.isabs(name) or name.startswith("/"):
+                problem = "it is an absolute path; add the job under a relative name"
             raise ValueError(f"{quoted(name)} can't be part of a path: {problem}")
         path = self._path(name)
         check_windows_path(path)

@@ -6,7 +6,7 @@ import time
 from datetime import timedelta
 from typing import Any, Final
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Row
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Row
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, POLL_SECONDS, RetryPolicy, is_transient
 from leasekit.backends.urls import locate_pooled, require_existing
@@ -67,7 +67,7 @@ class ResultPoller:
     def poll(self) -> float | None:
         """Set `value` and return None, or return the seconds to sleep before the next call."""
         try:
-            self.value = self._parse(self._read())
+            self.value = parse_result(self.backend, self._name, self._read())
             return None
         except JobUnfinished:
             if self._retry.has_expired():
@@ -101,21 +101,22 @@ class ResultPoller:
         query = schema.for_version(sql.GET_RESULT, version), {"name": self._name}
         return self.backend.read(query).results[0]
 
-    def _parse(self, rows: list[Row]) -> Any:
-        if not rows:
-            raise JobNotFound(self._name)
-        ((state, reason, text, result_error, epoch),) = rows
-        if state in ("given up", "cancelled"):
-            raise JobFailed(self._name, state, reason)
-        if state != "done":
-            raise JobUnfinished(self._name, is_unknown=state == "unknown")
-        if result_error is not None:
-            raise ResultUnavailable(self._name, result_error)
-        if epoch == 0 and self._has_rows(sql.WAS_SALVAGED) and self._has_rows(sql.HAS_LOST_RESULT):
-            raise ResultUnavailable(
-                self._name, "`leases salvage` found none; forget the job to run it again"
-            )
-        return values.decode("the result", text)
 
-    def _has_rows(self, template: str) -> bool:
-        return bool(self.backend.read((template, {"name": self._name})).results[0])
+def parse_result(backend: Backend, name: str, rows: list[Row]) -> Any:
+    """Return the result in the rows of GET_RESULT, or raise an exception as `result` does."""
+
+    def has_rows(template: str) -> bool:
+        return bool(backend.read((template, {"name": name})).results[0])
+
+    if not rows:
+        raise JobNotFound(name)
+    ((state, reason, text, result_error, epoch),) = rows
+    if state in ("given up", "cancelled"):
+        raise JobFailed(name, state, reason)
+    if state != "done":
+        raise JobUnfinished(name, is_unknown=state == "unknown")
+    if result_error is not None:
+        raise ResultUnavailable(name, result_error)
+    if epoch == 0 and has_rows(sql.WAS_SALVAGED) and has_rows(sql.HAS_LOST_RESULT):
+        raise ResultUnavailable(name, "`leases salvage` found none; forget the job to run it again")
+    return values.decode("the result", text)

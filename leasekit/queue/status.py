@@ -15,22 +15,28 @@ from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.jobs import schema, sql
 from leasekit.jobs.names import check_queue_name
+from leasekit.queue.details import Details, DetailsReader
 
 STATES: Final = "done", "running", "free again", "waiting", "given up", "cancelled", "held"
 
 
-class UnknownEffect(NamedTuple):
+class _UnknownEffectFields(NamedTuple):
+    step: str
+    key: str
+    attempt: int
+
+
+class UnknownEffect(_UnknownEffectFields):
     """One entry of `Job.effects`: a step that was started, and has no result. A named tuple.
 
     Attributes:
         step: Name of the step.
         key: The key that the step's function received.
-        attempt: The step's attempt number, from 1, which `resolve` requires.
+        attempt: The number of the step's latest call, which `resolve` requires.
+        error: How the call failed, or `None` if that is not known. It is not part of the tuple.
     """
 
-    step: str
-    key: str
-    attempt: int
+    error: str | None = None
 
 
 class _JobFields(NamedTuple):
@@ -59,6 +65,7 @@ class Job(_JobFields):
     - `"held"`: the name is not a job, but has an unexpired lease, for example from `hold`.
     - `"unknown"`: the job, or a hold with `once=True`, ended with an effect whose outcome is
       unknown. A job does not run again until a late result arrives or you call `resolve`.
+    - `"ended"`: the name is not a job, and its last hold has ended. Only in `Status.ended`.
 
     Attributes:
         name: Name of the job or lease. An edit is listed under the path of its file.
@@ -78,16 +85,24 @@ class Job(_JobFields):
             a release before 0.12.0 added it, and did not store that time.
         effects: An `UnknownEffect` for each step that keeps the name from finishing. It is empty
             while the name is running or held, because a call may still be in progress.
+        details: A `Details` with the payload, the result, all steps, the errors and the recent
+            history, if the name was passed to `status`. Otherwise `None`.
     """
 
     queue: str | None = None
     priority: int = 0
     due_seconds: float = 0.0
     effects: tuple[UnknownEffect, ...] = ()
+    details: Details | None = None
 
 
-class Status(NamedTuple):
-    """The snapshot of the queue that `status` returns. A named tuple.
+class _StatusFields(NamedTuple):
+    counts: dict[str, int]
+    jobs: list[Job]
+
+
+class Status(_StatusFields):
+    """The snapshot of the queue that `status` returns. A named tuple of `counts` and `jobs`.
 
     Attributes:
         counts: The number of names in each state. It always has the keys `"done"`, `"running"`,
@@ -95,10 +110,11 @@ class Status(NamedTuple):
             defines. The key `"unknown"` is present only if a name is in that state. Jobs that are
             done are counted even if they are not listed.
         jobs: A `Job` for each listed name: first the jobs in the queue, then other leases.
+        ended: A `Job` for each name that was passed to `status` and is not in `jobs`, but that an
+            earlier hold, `leases run` or edit has left in the history.
     """
 
-    counts: dict[str, int]
-    jobs: list[Job]
+    ended: tuple[Job, ...] = ()
 
 
 class Report:
@@ -107,17 +123,24 @@ class Report:
     Attributes:
         totals: The number of names for each queue and state. The queue of a hold is None.
         due_seconds: The highest `Job.due_seconds` of each queue.
+        missing_results: For a job that was given up, the step, attempt and error of each effect
+            that `retry` would replay without a result. It is empty if names were given.
+        details: Those of each given name, if they were requested.
     """
 
     def __init__(self, now: int, intents: Iterable[Row], *, list_done: bool) -> None:
         self.totals: Counter[tuple[str | None, str]] = Counter()
         self.due_seconds: dict[str | None, float] = {}
+        self.missing_results: dict[str, list[Row]] = {}
+        self.details: dict[str, Details] = {}
         self._now = now
         self._list_done = list_done
         self._lists: list[Iterable[Row]] = []
         self._effects: dict[str, list[UnknownEffect]] = {}
-        for name, *fields in intents:
-            self._effects.setdefault(name, []).append(UnknownEffect(*fields))
+        for name, step, key, attempt, error in intents:
+            effect = UnknownEffect(step, key, attempt)
+            effect.error = error
+            self._effects.setdefault(name, []).append(effect)
 
     def add_totals(self, rows: Iterable[Row]) -> None:
         """Count the rows of a summary query."""
@@ -150,14 +173,23 @@ class Report:
             if row[1] in wanted:
                 yield self._describe_job(row)
 
-    def jobs_with_effects(self) -> list[Job]:
-        """Return the listed jobs that have an open intent."""
-        rows = chain.from_iterable(self._lists if self._effects else ())
-        return [
-            self._describe_job(row)
-            for row in rows
-            if row[0] in self._effects and self._is_listed(row[1])
-        ]
+    def failed_jobs(self) -> Iterator[Job]:
+        """Iterate over the jobs that have an open intent, or whose latest attempt failed."""
+        for row in chain.from_iterable(self._lists):
+            name, state, _, _, _, reason = row[:6]
+            has_failed = reason is not None and state != "cancelled"
+            if state not in ("done", "running", "held") and (has_failed or name in self._effects):
+                yield self._describe_job(row)
+
+    def ended(self) -> tuple[Job, ...]:
+        """Return `Status.ended`."""
+        unlisted = {name: details for name, details in self.details.items() if details.history}
+        for job in self.jobs() if unlisted else ():
+            unlisted.pop(job.name, None)
+        jobs = tuple(Job(name, "ended", None, 0, None, None) for name in unlisted)
+        for job in jobs:
+            job.details = unlisted[job.name]
+        return jobs
 
     def _is_listed(self, state: str) -> bool:
         return self._list_done or state != "done"
@@ -176,6 +208,8 @@ class Report:
         job.queue, job.priority, job.due_seconds = queue, priority, self._age(due_since)
         if name in self._effects and not is_held:
             job.effects = tuple(self._effects[name])
+        if self.details:
+            job.details = self.details.get(name)
         return job
 
     def _age(self, due_since: int | None) -> float:
@@ -195,6 +229,7 @@ def status(
     Args:
         *names: Count and list only these names, even if they are done. Unknown names are omitted. A
             name that was completed outside the queue is reported only if it is given here.
+            Their `Job.details` are read just after the snapshot.
         done: Whether to list the jobs that are done. By default, they are only counted.
         queue: Count and list only the jobs of this queue. The default is all queues, and the names
             that are held outside them.
@@ -208,7 +243,9 @@ def status(
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     report = read_report(names, queue, db, done=done)
-    return Status(report.counts(), list(report.jobs()))
+    snapshot = Status(report.counts(), list(report.jobs()))
+    snapshot.ended = report.ended()
+    return snapshot
 
 
 def read_report(
@@ -250,6 +287,7 @@ def _read_snapshot(backend: Backend, selection: _Selection, version: int) -> Rep
     jobs: list[Query] = []
     holds: list[Query] = []
     intents: list[Query] = []
+    missing: list[Query] = []
     if has_queue and not names:
         summaries = [
             (each, {"queue": queue}) for each in (sql.SUMMARIZE_JOBS_NOT_DONE, sql.COUNT_DONE)
@@ -265,18 +303,28 @@ def _read_snapshot(backend: Backend, selection: _Selection, version: int) -> Rep
             holds += selection.queries(*unknown)
     if has_effects:
         intents = selection.queries(sql.LIST_OPEN_INTENTS_OF_NAME, sql.LIST_OPEN_INTENTS)
+        if list_jobs and not names:
+            missing = [(sql.LIST_MISSING_RESULTS, {})]
 
     queries = [
         (schema.for_version(template, version), values)
-        for template, values in (*intents, *summaries, *jobs, *holds)
+        for template, values in (*intents, *missing, *summaries, *jobs, *holds)
     ]
     now, results = backend.read(*queries) if names else backend.scan(*queries)
     remaining: Iterator[Iterable[Row]] = iter(results)
     report = Report(now, chain.from_iterable(islice(remaining, len(intents))), list_done=list_done)
+    for row in chain.from_iterable(islice(remaining, len(missing))):
+        report.missing_results.setdefault(row[0], []).append(row[1:])
     for rows in islice(remaining, len(summaries)):
         report.add_totals(rows)
     for rows in islice(remaining, len(jobs)):
         report.add_list(rows, is_counted=bool(summaries))
     for rows in remaining:
         report.add_list(rows, is_counted=False)
+    if names and list_jobs:
+        listed = {job.name for job in report.jobs()}
+        reader = DetailsReader(backend, version)
+        for name in names:
+            if name in listed or queue is None:
+                report.details[name] = reader.read(name, is_listed=name in listed)
     return report

@@ -245,10 +245,13 @@ class JobStore:
         transition: Transition,
         describe: Describe | None = None,
         session: Session | None = None,
+        *,
+        if_open: str = "",
     ) -> JobUpdate:
         """Apply a transition, and record the events that `describe` returns for it.
 
-        Another thread can call this method with a `session` of its own.
+        Another thread can call this method with a `session` of its own. The statement `if_open`
+        runs in the same transaction, if the job is open afterwards.
         """
         recorder = recorder_for(session) if session else self._recorder
 
@@ -261,6 +264,8 @@ class JobStore:
                 changes.replace_job(old, new)
             changes.add_events(events, may_repeat=True)
             changes.save()
+            if if_open and new and new.is_open():
+                transaction.execute(if_open, {"name": name})
             return JobUpdate(new, events)
 
         return transact(session or self.session, job_queries(name), apply)
@@ -353,9 +358,9 @@ class JobStore:
         # "0" is the character after "/".
         return bool(self._select(sql.HAS_NAME_BETWEEN, low=f"{prefix}/", high=f"{prefix}0"))
 
-    def list_given_up(self) -> list[str]:
-        """Return the names of the jobs that were given up."""
-        return [name for (name,) in self._select(sql.LIST_GIVEN_UP)]
+    def list_given_up(self, queue: str | None) -> list[str]:
+        """Return the names of the jobs that were given up, in one queue or in all."""
+        return [name for (name,) in self._select(sql.LIST_GIVEN_UP, queue=queue)]
 
     def list_completed(self, earliest_ms: int, latest_ms: int, *, after: str) -> list[str]:
         """Return the next page of completed names whose lease deadline is in a range."""
@@ -364,7 +369,7 @@ class JobStore:
         )
         return [name for (name,) in rows]
 
-    def _select(self, template: str, **parameters: str | int) -> list[Row]:
+    def _select(self, template: str, **parameters: str | int | None) -> list[Row]:
         (rows,) = self.session.read((template, parameters)).results
         return rows
 

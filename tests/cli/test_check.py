@@ -207,7 +207,7 @@ class DamageTest(DatabaseTestCase):
         self.corrupt_index()
         commands = re.findall(r"(?m)^ {7}(.*)", self.assert_damaged("missing from index"))
         script = "\n".join(command for command in commands if omit not in command)
-        script = script.replace("DB", "jobs.db").replace("BACKUP", "copy.db")
+        script = f"cd /; BACKUP=copy.db\n{script}"
         script = f'leases() {{ "{sys.executable}" -m leasekit "$@"; }}\n{script}'
         self.assertEqual(self.leases(script, program=("sh", "-c"))[0], 0)
         self.assertEqual(self.run_in_process("check"), OK)

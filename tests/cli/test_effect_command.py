@@ -63,6 +63,15 @@ class EffectCommandTest(EffectCommandTestCase):
             self.assertEqual((status, stdout), (2, "65\n"))
         self.assertEqual(self.calls(), ["x"])
 
+    def test_only_a_missing_result_makes_status_65_final(self):
+        self.run_in_process("add", "large")
+        self.work(f"{EFFECT} mail sh -c 'echo ch_47; yes | head -c 3000000'", "--attempts=2")
+        self.run_in_process("add", "other")
+        self.work("exit 65", "--attempts=2")
+        large, other = self.jobs()
+        self.assertEqual((large["attempts"], other["attempts"]), (1, 2))
+        self.assertIn("ch_47", large["reason"])
+
     def test_step_cannot_be_reused_within_an_attempt(self):
         self.environment["TMPDIR"] = str(self.folder)
         script = f"{EFFECT} mail {SEND} && {EFFECT} mail {SEND}"
@@ -199,6 +208,7 @@ class UnknownJobTest(EffectCommandTestCase):
         output = self.run_in_process("status")[1]
         for key in self.calls():
             self.assertIn(key, output)
+        output = self.run_in_process("status", "--", *names)[1]
         commands = [line for line in output.splitlines() if line.startswith("    leases resolve")]
         for command in commands[0], commands[3]:  # --done for one job, and --again for the other
             script = command.replace("leases", shlex.join(LEASES), 1)

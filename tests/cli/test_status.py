@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import io
 import json
 import os
+import re
 import sqlite3
 import stat
 import sys
 import unittest
-from contextlib import closing, redirect_stdout
+from contextlib import closing
 from pathlib import Path
 from unittest import mock
 
 from leasekit import Held, add, cancel, hold, status, work
 from leasekit.backends import sqlite
-from leasekit.cli.status import _width
+from leasekit.cli.columns import width_of
 from leasekit.queue.status import STATES
 from tests.support.commands import CommandTest
 from tests.support.holds import write_output
@@ -195,22 +195,17 @@ os._exit(0)"""
 class TableTest(CommandTest):
     """The table fits a terminal of 80 columns and 24 lines."""
 
-    def on_terminal(self, *argv):
-        """Run a subcommand whose standard output claims to be a terminal."""
-        with redirect_stdout(io.StringIO()) as screen:
-            screen.isatty = lambda: True
-            exit_status, _, stderr = self.run_in_process(*argv)
-        return exit_status, screen.getvalue(), stderr
-
     def test_nothing_is_truncated_when_piped_or_requested_by_name(self):
         names = [f"{number}/{'long' * 50}" for number in range(20)]
         add(*names, db=self.db)
         with self.assertLogs("leasekit", "WARNING"):
             work(mock.Mock(side_effect=ValueError("why" * 500)), attempts=1, db=self.db)
-        for _, output, _ in self.run_in_process("status"), self.on_terminal("status", *names):
-            rows = [line.split() for line in output.splitlines()[3:]]
-            self.assertCountEqual([row[0] for row in rows], names)
-            self.assertEqual({row[-1] for row in rows}, {"why" * 500})
+        rows = [line.split() for line in self.run_in_process("status")[1].splitlines()[3:23]]
+        self.assertCountEqual([row[0] for row in rows], names)
+        self.assertEqual({row[-1] for row in rows}, {"why" * 500})
+        output = self.on_terminal("status", names[0])[1]
+        self.assertIn(names[0], output)
+        self.assertIn("why" * 500, output)
 
     def add_and_show(self, *names: str) -> list[str]:
         """Add jobs, assert that the status table fits the terminal, and return its lines."""
@@ -221,7 +216,8 @@ class TableTest(CommandTest):
         lines = stdout.splitlines()
         self.assertLess(len(lines), 24)
         for line in lines:
-            self.assertLessEqual(_width(line), 80, line)
+            if not line.startswith("    leases "):  # a command must stay whole
+                self.assertLessEqual(width_of(line), 80, line)
         return lines
 
     def test_password_in_a_misplaced_url_is_not_printed(self):
@@ -262,15 +258,6 @@ class TableTest(CommandTest):
         report = json.loads(self.run_in_process("status", "--json")[1])
         self.assertEqual((report["counts"]["waiting"], len(report["jobs"])), (1200, 1200))
 
-    def test_only_the_first_unknown_effects_are_explained(self):
-        add(*"abcde", db=self.db)
-        with self.assertLogs("leasekit", "WARNING"):
-            work(lambda held: held.effect("mail", lambda key: 1 / 0), attempts=1, db=self.db)
-        output = self.on_terminal("status")[1]
-        self.assertEqual(output.count("--again"), 2)
-        self.assertIn("and 3 more effects", output)
-        self.assertEqual(self.run_in_process("status")[1].count("--again"), 5)
-
     def test_long_and_wide_names_and_errors_fit(self) -> None:
         long_name = "a/very/long/name/of/a/report/that/ends/in/its/day/2026-12-02"
         self.run_in_process("add", long_name, "报告" * 30 + "/2026", "\x1b[2J")
@@ -306,23 +293,15 @@ class TableTest(CommandTest):
         self.run_in_process("add", "a", "b", "c")
         work(lambda _: None, db=self.db)
         self.run_in_process("add", "d")
-        lines = self.run_in_process("status", "a", "d")[1].splitlines()
-        self.assertEqual(
-            [line.split() for line in lines if line],
-            [
-                ["1", "done"],
-                ["1", "waiting"],
-                ["name", "state", "attempts", "time", "left", "worker", "or", "error"],
-                ["d", "waiting", "0"],
-                ["a", "done", "1"],
-            ],
-        )
+        output = self.run_in_process("status", "a", "d")[1]
+        shown = re.findall(r"(?m)^name +(\w+)\nstate +(\w+)", output)
+        self.assertEqual(shown, [("a", "done"), ("d", "waiting")])
         jobs = json.loads(self.run_in_process("status", "--json", "--done")[1])["jobs"]
         self.assertEqual([job["name"] for job in jobs], ["a", "b", "c", "d"])
         self.assertEqual(len(json.loads(self.run_in_process("status", "--json")[1])["jobs"]), 1)
         message = "leases: 'e' is not in the queue and is not held\n"
         self.assertEqual(self.run_in_process("status", "e"), (2, "", message))
-        self.assertIn("1 done", self.run_in_process("status", "a", "e")[1])
+        self.assertIn("done, 1 attempt", self.run_in_process("status", "a", "e")[1])
 
     def test_empty_queue_is_distinguished_from_a_missing_database(self) -> None:
         add(db=self.db)

@@ -151,7 +151,7 @@ class WorkTest(QueueCommandTestCase):
         self.assertEqual(self.jobs(), [("a", "given up", 1), ("b", "done", 1)])
         self.assertEqual(
             self.run_in_process("run", "--once", "a", "true"),
-            (75, "", "leases: 'a' was given up; requeue it with `leases retry`\n"),
+            (75, "", "leases: 'a' was given up; requeue it with `leases retry NAME`\n"),
         )
         self.assertEqual(self.run_in_process("retry", "a"), (0, "", ""))
         self.assertEqual(self.run_in_process("work", "true"), (0, "", ""))

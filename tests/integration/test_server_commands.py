@@ -10,7 +10,13 @@ from contextlib import AbstractContextManager, contextmanager
 
 import psycopg
 
-from tests.cli import test_payloads, test_stdout, test_work_concurrency
+from tests.cli import (
+    test_details,
+    test_payloads,
+    test_repair_commands,
+    test_stdout,
+    test_work_concurrency,
+)
 from tests.cli.workers import EXIT_ON_SIGTERM, WorkerTestCase
 from tests.integration.test_server_hold import PostgresMixin
 
@@ -32,6 +38,14 @@ class AddTest(PostgresMixin, test_payloads.AddTest):
 
 
 class StatusTest(PostgresMixin, test_payloads.StatusTest):
+    pass
+
+
+class DetailsTest(PostgresMixin, test_details.DetailsTest):
+    pass
+
+
+class MorningAfterTest(PostgresMixin, test_repair_commands.MorningAfterTest):
     pass
 
 

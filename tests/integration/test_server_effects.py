@@ -18,7 +18,7 @@ from leasekit.effects import intents, store
 from leasekit.effects.transitions import Call, Caller
 from leasekit.jobs import sql
 from tests.cli import test_effect_command
-from tests.effects import test_admission, test_jobs, test_steps
+from tests.effects import test_admission, test_jobs, test_repair, test_steps
 from tests.effects.support import EffectTestCase
 from tests.integration.test_server_hold import SECRET, PostgresMixin
 from tests.integration.test_server_queue import COUNT_LOCK_WAITERS, PostgresQueueTestCase
@@ -57,6 +57,18 @@ class GiveUpTest(PostgresJobTestCase, test_retry_and_give_up.GiveUpTest):
 
 
 class ResolveTest(PostgresJobTestCase, test_jobs.ResolveTest):
+    pass
+
+
+class CorrectionTest(PostgresJobTestCase, test_repair.CorrectionTest):
+    pass
+
+
+class MissingResultTest(PostgresJobTestCase, test_repair.MissingResultTest):
+    pass
+
+
+class CallErrorTest(PostgresJobTestCase, test_repair.CallErrorTest):
     pass
 
 

@@ -169,6 +169,8 @@ class PrivilegeTest(PostgresMixin, test_log.LogTestCase):
             self.assertEqual(stderr.count("history is not recorded"), 0 if is_recorded else 1)
         self.assertEqual(self.run_in_process("status", "--check")[0], 0)
         self.assertEqual(len(history()), 5 if is_recorded else 0)
+        add("c")
+        self.assertEqual(self.run_in_process("status", "c")[0], 0)
 
     def test_role_that_cannot_create_the_tables_works_without_them(self):
         self.assert_works(is_recorded=False)

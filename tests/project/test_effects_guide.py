@@ -12,6 +12,7 @@ from tests.support.slow import slow
 
 PAGE = "docs/guides/effects.md"
 PROGRAMS = "Call a function", "With asyncio"
+SDK = "Turn off an SDK's retries"
 CHECK = "Confirm an earlier call"
 REPEAT = "Allow a repeated call"
 NOT_PERFORMED = "Report that nothing happened"
@@ -45,7 +46,7 @@ class EffectsGuideTest(ExampleTest):
         return result(JOB, db=self.db)
 
     def test_every_python_block_has_a_test(self):
-        headings = [*PROGRAMS, CHECK, REPEAT, NOT_PERFORMED]
+        headings = [*PROGRAMS, SDK, CHECK, REPEAT, NOT_PERFORMED]
         self.assertEqual(list(blocks_by_heading(PAGE, "python")), headings)
 
     @slow
@@ -66,6 +67,15 @@ class EffectsGuideTest(ExampleTest):
             self.assertEqual(send_invoice(held), "m-17")
         self.mail.send.assert_called_once()
         self.mail.find.assert_called_with(**self.mail.send.call_args.kwargs)
+
+    def test_sdk_example_stores_json_and_turns_off_retries(self):
+        openai = mock.Mock()
+        openai.OpenAI().responses.create().model_dump.return_value = {"id": "r-1"}
+        with mock.patch.dict("sys.modules", openai=openai):
+            summarize = self.load(SDK, "summarize")
+        add(JOB, payload={"input": "text"}, db=self.db)
+        self.assertEqual(self.finish(summarize), {"id": "r-1"})
+        openai.OpenAI.assert_called_with(max_retries=0)
 
     def test_repeat_calls_again_with_the_same_key(self):
         draft_reply = self.load(REPEAT, "draft_reply")
@@ -93,4 +103,6 @@ class EffectsGuideTest(ExampleTest):
         _, make_unknown, _ = code_blocks(PAGE, "console")
         self.run_session(make_unknown)
         (documented,) = code_blocks(PAGE, "text")
-        self.assertIn(KEY.sub("", documented), KEY.sub("", self.shell(f"leases status {JOB}")))
+        printed = KEY.sub("", self.shell(f"leases status {JOB}"))
+        for part in KEY.sub("", documented).split("...\n"):
+            self.assertIn(part, printed)

@@ -202,6 +202,8 @@ class PlaceholderTest(test_work.QueueCommandTestCase):
         for *command, variable in (
             ("true", "--to=my files/{name}", "$LEASE_NAME"),
             ("true", "{output}.tmp", "$LEASE_OUTPUT"),
+            ("true", "{}", "{name}"),
+            ("sh", "-c", 'true "{}.bak"', "$LEASE_NAME"),
             ("sh", "-c", 'true "{name}"', "$LEASE_NAME"),
         ):
             self.assertIn(variable, self.run_in_process("run", "a", "--", *command)[2])
@@ -216,3 +218,9 @@ class PlaceholderTest(test_work.QueueCommandTestCase):
             'print(f"{name}")',
         )
         self.assertEqual(self.run_in_process("run", "a", "true", *arguments), (0, "", ""))
+        for others in ("find", "-exec", "{}"), ("--data", "{}"), ('print("{}".format(1))',):
+            self.assertEqual(self.run_in_process("run", "a", "true", *others), (0, "", ""))
+
+    def test_absolute_name_is_given_up_for_that_reason(self):
+        self.run_in_process("add", "/data/a.csv")
+        self.assertIn("absolute", self.run_in_process("work", "--output={name}", "true")[2])

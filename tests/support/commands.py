@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import select
@@ -13,7 +14,7 @@ import tempfile
 import time
 import unittest
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Any, Final
 from unittest import mock
@@ -91,6 +92,13 @@ class CommandTest(unittest.TestCase):
             except SystemExit as error:
                 status = int(error.code or 0)
             return status, read_stdout(), read_stderr()
+
+    def on_terminal(self, *argv: str) -> tuple[int, str, str]:
+        """Like `run_in_process`, with a standard output that claims to be a terminal."""
+        with redirect_stdout(io.StringIO()) as screen:
+            screen.isatty = lambda: True
+            status, _, stderr = self.run_in_process(*argv)
+        return status, screen.getvalue(), stderr
 
     def wait_until(self, condition: Callable[[], object], description: str) -> None:
         """Poll until `condition` is true, or fail the test after the timeout."""

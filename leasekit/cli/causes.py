@@ -1,0 +1,153 @@
+"""Group the jobs that failed for the same reason, and suggest the commands that repair them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from leasekit.cli.shell import format_command, quote
+from leasekit.jobs.values import REPR_SEPARATOR
+from leasekit.queue.status import Job, Report
+
+MAX_CAUSES: Final = 1000  # further ones are only counted
+MAX_NAMES_LENGTH: Final = 200  # characters in one command, unless its first name is longer
+MAX_COMPARED_LENGTH: Final = 500  # characters of a reason
+RETRYING: Final = "to be retried"  # in place of the states "waiting" and "free again"
+# A word with a digit is usually an ID, a time or a size, but a status tells two causes apart.
+STATUS_OR_NUMBER: Final = re.compile(
+    r"(?i)((?:status|errno|signal|code|error)\W{1,3}\d{1,5}\b|\b[45]\d\d\b(?![.-]\d))"
+    r"|\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b[^\W\d]*\d\w*"
+)
+
+
+class CauseKey(NamedTuple):
+    """What the jobs of a cause have in common."""
+
+    state: str
+    pattern: str  # the reason, without the parts that differ between jobs
+    step: str = ""  # that `resolve` must settle, if any
+    attempt: int = 0  # of that step
+    took_effect: bool = False  # if so, the step lacks only its result
+
+
+@dataclass
+class Cause:
+    """The jobs that failed in one way."""
+
+    key: CauseKey
+    reason: str  # of the first job
+    count: int = 0
+    jobs: list[Job] = field(default_factory=list)  # the first ones, whose names fit in a command
+    names_length: int = 0
+
+    def add(self, job: Job) -> None:
+        """Count a job."""
+        self.count += 1
+        if self.names_length <= MAX_NAMES_LENGTH:
+            self.names_length += len(quote(job.name)) + 1
+            if self.names_length <= MAX_NAMES_LENGTH or not self.jobs:
+                self.jobs.append(job)
+
+    def list_keys(self) -> Iterator[tuple[str, str]]:
+        """Yield the name and the key of the step for each of `jobs`, if the step is open."""
+        for job in self.jobs:
+            yield from ((job.name, each.key) for each in job.effects if each.step == self.key.step)
+
+
+def find_causes(report: Report) -> tuple[list[Cause], int]:
+    """Return the causes, the most frequent first, and the number of failures that they omit."""
+    causes: dict[CauseKey, Cause] = {}
+    omitted_count = 0
+    for job in report.failed_jobs():
+        for key, reason in list_causes(report, job):
+            if key not in causes and len(causes) < MAX_CAUSES:
+                causes[key] = Cause(key, reason)
+            if key in causes:
+                causes[key].add(job)
+            else:
+                omitted_count += 1
+    ranked = sorted(causes.values(), key=lambda cause: (cause.key.state == RETRYING, -cause.count))
+    return ranked, omitted_count
+
+
+def list_causes(report: Report, job: Job) -> Iterator[tuple[CauseKey, str]]:
+    """Yield the key and the reason of each of a job's causes. Each open intent is one."""
+    state = RETRYING if job.state in ("waiting", "free again") else job.state
+    for effect in job.effects:
+        failure = f"failed with {effect.error}" if effect.error else "did not return"
+        reason = f"step {effect.step!r} {failure}"
+        yield CauseKey(state, _to_pattern(reason, job.name), effect.step, effect.attempt), reason
+    if job.effects or not job.reason:
+        return
+    for step, attempt, error in report.missing_results.get(job.name, ()):
+        problem = error.partition(REPR_SEPARATOR)[0]
+        if repr(step) in job.reason and problem in job.reason:  # the handler did not catch it
+            key = CauseKey(state, problem, step, attempt, took_effect=True)
+            yield key, f"step {step!r} took effect, but {problem}"
+            return
+    yield CauseKey(state, _to_pattern(job.reason, job.name)), job.reason
+
+
+def _to_pattern(reason: str, name: str) -> str:
+    text = reason.partition(REPR_SEPARATOR)[0].replace(repr(name), "#")
+    if not name.isdecimal():  # a job can have the name of its exit status
+        text = _mask_word(text, name)
+    return STATUS_OR_NUMBER.sub(lambda match: match[1] or "#", text[:MAX_COMPARED_LENGTH])
+
+
+def _mask_word(text: str, word: str) -> str:
+    """Replace `word` unless it is part of a longer one. Compiling a pattern per job is slow."""
+    start = text.find(word)
+    while start >= 0:
+        before, after = text[:start], text[start + len(word) :]
+        if not (before[-1:].isalnum() or after[:1].isalnum()):
+            text = f"{before}#{after}"
+        start = text.find(word, start + 1)
+    return text
+
+
+def suggest_repair(cause: Cause, queue: str | None, db: str | None) -> list[tuple[str, str]]:
+    """Return the commands for a cause, each after the condition under which to run it."""
+    key, names = cause.key, [job.name for job in cause.jobs]
+    is_partial = cause.count > len(names)
+    if key.step:
+        suggestions = suggest_resolve(names, key.step, key.attempt, db, is_open=not key.took_effect)
+        prefix = f"for the first {len(names)}, " if is_partial else ""
+        return [(prefix + condition, command) for condition, command in suggestions]
+    if key.state != "given up":
+        return []
+    if not is_partial:
+        return [("", format_command("retry", names, db=db))]
+    options = ["--same-reason"] if queue is None else ["--same-reason", f"--queue={queue}"]
+    return [("", format_command("retry", names[:1], *options, db=db))]
+
+
+def suggest_resolve(
+    names: Sequence[str], step: str, attempt: int, db: str | None, *, is_open: bool
+) -> list[tuple[str, str]]:
+    """Like `suggest_repair`, for a step that has an open intent or lacks its result."""
+
+    def resolve(decision: str) -> str:
+        return format_command("resolve", [*names, step], "--attempt", str(attempt), decision, db=db)
+
+    if len(names) > 1:
+        done = "if all took effect, and their jobs can do without the results"
+        again = "if none did, and their workers are dead and no request is in flight"
+        missing = "if the jobs can do without the results (or see `leases status NAME`)"
+    else:
+        done = "if it took effect (put its result after --done as JSON, if the job reads it)"
+        again = "if it did not, and its worker is dead and no request is in flight"
+        missing = "to continue (put its result after --done as JSON, if the job reads it)"
+    if is_open:
+        return [(done, resolve("--done")), (again, resolve("--again"))]
+    return [(missing, resolve("--done"))]
+
+
+def format_suggestions(suggestions: Sequence[tuple[str, str]]) -> Iterator[str]:
+    """Yield indented lines, with each command on a line of its own."""
+    for condition, command in suggestions:
+        if condition:
+            yield f"  {condition}:"
+        yield f"    {command}"

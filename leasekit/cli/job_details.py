@@ -1,0 +1,138 @@
+"""`leases status NAME`: everything that is stored about one name, and how to repair it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Final
+
+from leasekit.cli.causes import format_suggestions, suggest_resolve
+from leasekit.cli.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
+from leasekit.cli.log import format_time
+from leasekit.cli.shell import format_command
+from leasekit.cli.verbose import format_event
+from leasekit.events.reader import Event
+from leasekit.queue.details import Details, StepStatus
+from leasekit.queue.status import Job
+from leasekit.text import escape_unprintable
+
+LABEL_WIDTH: Final = len("first error")
+MAX_VALUE_LINES: Final = 3  # of a payload or result on a terminal
+MAX_SETTLED_STEPS: Final = 10  # on a terminal
+
+
+def format_job(job: Job, db: str | None, *, abbreviate: bool) -> Iterator[str]:
+    """Yield the lines for a job that has details. `abbreviate` shortens large values."""
+    details = job.details or Details()
+    fields = [("name", job.name), ("state", _describe_state(job))]
+    if job.queue is not None:
+        fields += ("queue", job.queue), ("priority", str(job.priority))
+        fields.append(("payload", _format_value(details.payload, abbreviate=abbreviate)))
+        if details.result_error is not None:
+            fields.append(("no result", details.result_error))
+        elif job.state == "done":
+            fields.append(("result", _format_value(details.result, abbreviate=abbreviate)))
+    elif job.state not in ("held", "done"):
+        fields.append(("outcome", _describe_outcome(details.outcome)))
+    if job.reason and not (details.last_error and details.last_error.detail == job.reason):
+        fields.append(("reason", job.reason))
+    yield from (_format_field(label, text) for label, text in fields)
+    yield from _format_steps(details.steps, abbreviate=abbreviate)
+    yield from _format_errors(details.first_error, details.last_error)
+    if details.history:
+        yield from ("", "recent history")
+        for event in details.history:
+            line = escape_unprintable(f"  {_describe_event(event)}")
+            yield _shorten(line, screen_size()[0]) if abbreviate else line
+    for heading, suggestions in _list_repairs(job, details.steps, db):
+        yield from ("", escape_unprintable(heading), *format_suggestions(suggestions))
+
+
+def _format_field(label: str, text: str) -> str:
+    return f"{label:{LABEL_WIDTH}}  {escape_unprintable(text)}"
+
+
+def _describe_state(job: Job) -> str:
+    parts = [job.state]
+    if job.queue is not None:
+        parts.append("1 attempt" if job.attempts == 1 else f"{job.attempts} attempts")
+    if job.state in ("running", "held"):
+        parts.append(f"the lease of {job.owner} expires in {format_duration(job.seconds)}")
+    elif job.seconds is not None:
+        parts.append(f"due in {format_duration(job.seconds)}")
+    return ", ".join(parts)
+
+
+def _describe_outcome(outcome: Event | None) -> str:
+    if outcome is None:
+        return "none was recorded; its worker may have died or been paused"
+    return f"{outcome.event} at {format_time(outcome)}: {outcome.detail}"
+
+
+def _describe_event(event: Event) -> str:
+    return format_event(format_time(event), event.epoch, event.worker, event.event, event.detail)
+
+
+def _format_value(value: object, *, abbreviate: bool) -> str:
+    text = json.dumps(value, ensure_ascii=False)
+    if not text.isprintable():
+        text = json.dumps(value)  # whose escapes, unlike Python's, are still JSON
+    width = MAX_VALUE_LINES * screen_size()[0] - LABEL_WIDTH
+    if abbreviate and width_of(text) > width:
+        note = f" ({len(text):,} characters; use --json)"
+        return _shorten(text, width - len(note) - len("  ")) + note
+    return text
+
+
+def _shorten(text: str, width: int) -> str:
+    return text if width_of(text) <= width else truncate(text, width - len(ELLIPSIS)) + ELLIPSIS
+
+
+def _format_steps(steps: tuple[StepStatus, ...], *, abbreviate: bool) -> Iterator[str]:
+    settled_count = 0
+    for step in steps:
+        if step.state == "done" and step.error is None and not step.supplied:
+            settled_count += 1
+            if abbreviate and settled_count > MAX_SETTLED_STEPS:
+                continue
+        state = f"{step.state}, call {step.attempt}" + (", may be repeated" if step.repeat else "")
+        yield from ("", _format_field("step", step.step), _format_field("  key", step.key))
+        yield _format_field("  state", state)
+        if step.error is not None:
+            yield _format_field("  error", step.error)
+        elif step.state == "done":
+            result = _format_value(step.result, abbreviate=abbreviate)
+            yield _format_field("  result", result + (" (from `resolve`)" if step.supplied else ""))
+    if abbreviate and settled_count > MAX_SETTLED_STEPS:
+        yield f"and {settled_count - MAX_SETTLED_STEPS:,} more steps that are done; use --json"
+
+
+def _format_errors(first: Event | None, last: Event | None) -> Iterator[str]:
+    if first is None or last is None:
+        return
+    errors = {"error": last} if first == last else {"first error": first, "last error": last}
+    for label, error in errors.items():
+        yield from ("", _format_field(label, _describe_event(error)))
+        if error is last or error.traceback != last.traceback:
+            for line in error.traceback.split("\n") if error.traceback else ():
+                yield f"  {escape_unprintable(line)}"
+
+
+def _list_repairs(
+    job: Job, steps: tuple[StepStatus, ...], db: str | None
+) -> Iterator[tuple[str, list[tuple[str, str]]]]:
+    """Yield a heading and its suggestions for each thing that an operator can do now."""
+    if job.state in ("done", "running", "held"):
+        return
+    for step in steps:
+        is_open = step.state == "open" and not step.repeat
+        if is_open or (step.state == "done" and step.error is not None):
+            problem = "has an unknown outcome" if is_open else "took effect, but has no result"
+            suggestions = suggest_resolve([job.name], step.step, step.attempt, db, is_open=is_open)
+            yield f"step {step.step!r} {problem}", suggestions
+        elif step.supplied:
+            options = "--attempt", str(step.attempt), "--done", json.dumps(step.result)
+            command = format_command("resolve", [job.name, step.step], *options, db=db)
+            yield f"to correct the result of step {step.step!r}, edit and run:", [("", command)]
+    if job.state in ("given up", "cancelled") and not job.effects:
+        yield "to run it again:", [("", format_command("retry", [job.name], db=db))]

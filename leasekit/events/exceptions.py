@@ -1,0 +1,85 @@
+"""Describe the exceptions of failed attempts: in one line with their causes, and as a traceback."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from leasekit.text import storable_text
+
+MAX_CAUSES: Final = 3  # in one line: the nearest ones, and the original one
+MAX_TRACEBACK_LENGTH: Final = 4000  # characters
+MAX_ENTRY_LENGTH: Final = 1000  # of one frame or message in a traceback
+OMISSION: Final = "  ...\n"
+_OWN_FRAME: Final = f'File "{os.path.dirname(os.path.dirname(__file__))}{os.sep}'
+
+
+def describe_exception(error: BaseException, summary: str = "") -> str:
+    """Return an exception's type and message, or else `summary`, followed by its causes."""
+    text = summary or _format_message(error)
+    causes = _list_causes(error)
+    del causes[MAX_CAUSES - 1 : -1]
+    for relation, cause in causes:
+        description = _format_message(cause)
+        if description.partition(": ")[2] not in text or ": " not in description:
+            text += f"; {relation} {description}"
+    return text
+
+
+def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:
+    """Follow the chain that Python prints, and the first member of an exception group."""
+    causes: list[tuple[str, BaseException]] = []
+    seen = {id(error)}
+    while True:
+        if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
+            relation, error = "caused by", error.exceptions[0]  # type: ignore[attr-defined]
+        elif error.__cause__ is not None:
+            relation, error = "caused by", error.__cause__
+        elif error.__context__ is not None and not error.__suppress_context__:
+            relation, error = "while handling", error.__context__
+        if id(error) in seen:
+            return causes
+        seen.add(id(error))
+        causes.append((relation, error))
+
+
+def _format_message(error: BaseException) -> str:
+    from traceback import format_exception_only  # slow to import; survives a broken __str__
+
+    try:
+        return " ".join("".join(format_exception_only(error)).split())
+    except Exception:  # from its `__getattr__`, which an SDK may forward to a response
+        return type(error).__qualname__
+
+
+def format_traceback(error: BaseException | None) -> str:
+    """Return a traceback without passwords and this package's frames, and of bounded length.
+
+    It is empty unless the exception passed through other code. A long one loses its middle, because
+    the original cause is at the start and the final exception at the end.
+    """
+    if error is None:
+        return ""
+    from traceback import format_exception  # slow to import
+
+    try:
+        entries = format_exception(error)
+    except Exception:  # as in `_format_message`
+        return ""
+    entries = [entry for entry in entries if not entry.lstrip(" |").startswith(_OWN_FRAME)]
+    if not any(entry.lstrip(" |").startswith('File "') for entry in entries):
+        return ""
+    entries = [storable_text(entry.rstrip("\n"), MAX_ENTRY_LENGTH) + "\n" for entry in entries]
+    if sum(map(len, entries)) > MAX_TRACEBACK_LENGTH:
+        half = (MAX_TRACEBACK_LENGTH - len(OMISSION)) // 2
+        entries = [*_take(entries, half), OMISSION, *_take(entries[::-1], half)[::-1]]
+    return "".join(entries).rstrip("\n")
+
+
+def _take(entries: list[str], length: int) -> list[str]:
+    """Return the first entries that together have at most that length."""
+    for count, entry in enumerate(entries):
+        length -= len(entry)
+        if length < 0:
+            return entries[:count]
+    return entries

@@ -1,0 +1,150 @@
+"""Read what `status` reports only for a given name: its payload, result, steps and history."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from leasekit.backends.base import Backend, Query, Row
+from leasekit.backends.retry import is_transient
+from leasekit.effects.transitions import Effect
+from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerError
+from leasekit.events import sql as event_sql
+from leasekit.events.reader import Event, has_history, parse_event, real_path
+from leasekit.jobs import schema, sql, values
+from leasekit.queue.results import parse_result
+
+
+class StepStatus(NamedTuple):
+    """One entry of `Details.steps`: a step of `Held.effect` that was started. A named tuple.
+
+    Attributes:
+        step: Name of the step.
+        key: The key that the step's function received.
+        state: `"done"` if it took effect, `"open"` if its call is running or has no known outcome,
+            or `"cleared"` if it can be called again.
+        attempt: The number of its latest call, from 1, which `resolve` requires.
+        result: The recorded result, decoded from JSON, or `None`.
+        error: How its latest call failed, or why its result was not stored. Otherwise `None`.
+        repeat: Whether it was last used with `repeat=True`.
+        supplied: Whether the result came from `resolve`, which can then correct it.
+    """
+
+    step: str
+    key: str
+    state: str
+    attempt: int
+    result: Any
+    error: str | None
+    repeat: bool
+    supplied: bool
+
+
+class Details(NamedTuple):
+    """The value of `Job.details`. A named tuple.
+
+    The last four attributes come from the history. They omit what it has not recorded or no longer
+    keeps, and everything before the name was last forgotten.
+
+    Attributes:
+        payload: The job's payload, or `None`.
+        result: The job's result if it is done, or `None`.
+        result_error: Why a job that is done has no result, or `None`.
+        steps: A `StepStatus` for each effect, by the attempt that last called it and then by name.
+        first_error: The first `Event` of an attempt that failed, timed out, was interrupted or was
+            taken over, or `None`. For a recurring hold, the search starts after the success that
+            precedes its latest run.
+        last_error: The last such `Event`, or `None`.
+        outcome: The `Event` that ended the latest attempt. `None` if there was no attempt, if it is
+            running, or if its worker died.
+        history: The last ten events, oldest first.
+    """
+
+    payload: Any = None
+    result: Any = None
+    result_error: str | None = None
+    steps: tuple[StepStatus, ...] = ()
+    first_error: Event | None = None
+    last_error: Event | None = None
+    outcome: Event | None = None
+    history: tuple[Event, ...] = ()
+
+
+class DetailsReader:
+    """Reads the details of names from a queue of one version, without modifying the database."""
+
+    def __init__(self, backend: Backend, version: int) -> None:
+        self._backend = backend
+        self._version = version
+        self._has_history = has_history(backend)
+
+    def read(self, name: str, *, is_listed: bool) -> Details:
+        """Return the details of a name. One that is not listed can also be an edited file."""
+        details = self._read_history(name)
+        if not is_listed and not details.history:
+            details = self._read_history(self._backend.local_host + real_path(name))
+        if self._version == schema.NO_QUEUE:
+            return details
+        templates = [sql.GET_PAYLOAD, sql.GET_RESULT]
+        if self._version > schema.VERSION_WITHOUT_EFFECTS:
+            templates.append(sql.LIST_STEPS)
+        queries = [(schema.for_version(each, self._version), {"name": name}) for each in templates]
+        _, (payloads, results, *steps) = self._backend.scan(*queries)
+        for (payload,) in payloads:
+            details = details._replace(payload=_decode(payload))
+        if steps:
+            details = details._replace(steps=tuple(map(_parse_step, steps[0])))
+        try:
+            return details._replace(result=parse_result(self._backend, name, list(results)))
+        except (JobNotFound, JobUnfinished, JobFailed):
+            return details
+        except ResultUnavailable as error:
+            return details._replace(result_error=error.reason)
+        except ValueError as error:
+            return details._replace(result_error=str(error))
+
+    def _read_history(self, name: str) -> Details:
+        if not self._has_history:
+            return Details()
+        templates = event_sql.GET_FIRST_ERROR, event_sql.GET_LAST_ERROR, event_sql.GET_OUTCOME
+        queries: list[Query] = [
+            (template, {"name": name}) for template in (*templates, event_sql.LIST_RECENT)
+        ]
+        try:
+            *singles, recent = self._backend.read(*queries).results
+        except ServerError as error:
+            if is_transient(error):
+                raise
+            self._has_history = False  # this role may not read it
+            return Details()
+        first_error, last_error, outcome = map(_parse_first, singles)
+        history = tuple(map(parse_event, reversed(recent)))
+        return Details(
+            first_error=first_error, last_error=last_error, outcome=outcome, history=history
+        )
+
+
+def _parse_first(rows: Iterable[Row]) -> Event | None:
+    return next(map(parse_event, rows), None)
+
+
+def _parse_step(row: Row) -> StepStatus:
+    step, effect = row[0], Effect(*row[1:])
+    return StepStatus(
+        step=step,
+        key=effect.key,
+        state=effect.state,
+        attempt=effect.attempt,
+        result=_decode(effect.result),
+        error=effect.result_error,
+        repeat=bool(effect.may_repeat),
+        supplied=effect.is_supplied(),
+    )
+
+
+def _decode(text: str | None) -> Any:
+    """Return a stored value, or its text if a manual change has made it invalid."""
+    try:
+        return values.decode("the value", text)
+    except ValueError:
+        return text
