@@ -82,12 +82,18 @@ def list_causes(report: Report, job: Job) -> Iterator[tuple[CauseKey, str]]:
     if job.effects or not job.reason:
         return
     for step, attempt, error in report.missing_results.get(job.name, ()):
-        problem = error.partition(REPR_SEPARATOR)[0]
-        if repr(step) in job.reason and problem in job.reason:  # the handler did not catch it
+        if has_failed_without_result(job, step, error):
+            problem = error.partition(REPR_SEPARATOR)[0]
             key = CauseKey(state, problem, step, attempt, took_effect=True)
             yield key, f"step {step!r} took effect, but {problem}"
             return
     yield CauseKey(state, _to_pattern(job.reason, job.name)), job.reason
+
+
+def has_failed_without_result(job: Job, step: str, error: str) -> bool:
+    """Return whether a step's missing result failed the job, whose handler can also catch that."""
+    reason = job.reason or ""
+    return repr(step) in reason and error.partition(REPR_SEPARATOR)[0] in reason
 
 
 def _to_pattern(reason: str, name: str) -> str:

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
-from leasekit.cli.causes import format_suggestions, suggest_resolve
+from leasekit.cli.causes import format_suggestions, has_failed_without_result, suggest_resolve
 from leasekit.cli.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
 from leasekit.cli.log import format_time
 from leasekit.cli.shell import format_command
@@ -124,9 +124,13 @@ def _list_repairs(
     """Yield a heading and its suggestions for each thing that an operator can do now."""
     if job.state in ("done", "running", "held"):
         return
+    can_retry = job.state in ("given up", "cancelled") and not job.effects
     for step in steps:
         is_open = step.state == "open" and not step.repeat
-        if is_open or (step.state == "done" and step.error is not None):
+        lacks_result = step.state == "done" and step.error is not None
+        if lacks_result and job.state == "given up" and not step.repeat:
+            can_retry &= not has_failed_without_result(job, step.step, step.error or "")
+        if is_open or lacks_result:
             problem = "has an unknown outcome" if is_open else "took effect, but has no result"
             suggestions = suggest_resolve([job.name], step.step, step.attempt, db, is_open=is_open)
             yield f"step {step.step!r} {problem}", suggestions
@@ -134,5 +138,5 @@ def _list_repairs(
             options = "--attempt", str(step.attempt), "--done", json.dumps(step.result)
             command = format_command("resolve", [job.name, step.step], *options, db=db)
             yield f"to correct the result of step {step.step!r}, edit and run:", [("", command)]
-    if job.state in ("given up", "cancelled") and not job.effects:
+    if can_retry:
         yield "to run it again:", [("", format_command("retry", [job.name], db=db))]

@@ -89,9 +89,9 @@ def _describe_cause(cause: Cause, *, abbreviate: bool) -> Iterator[str]:
     heading = escape_unprintable(f"{cause.count:,} {cause.key.state}: {cause.reason}")
     columns = screen_size()[0]
     if abbreviate and width_of(heading) > columns:
-        first_line = truncate(heading, columns)
+        first_line = truncate(heading, columns).rpartition(" ")[0]
         yield first_line
-        yield "  " + elide_middle(heading[len(first_line) :], columns - 2)  # the cause comes last
+        yield " " + elide_middle(heading[len(first_line) :], columns - 1)  # the cause comes last
     else:
         yield heading
     keys = list(cause.list_keys())

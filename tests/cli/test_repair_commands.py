@@ -66,7 +66,8 @@ class MorningAfterTest(RepairTestCase):
         screen = self.on_terminal("status")[1]
         self.assertLess(sum(len(line) // 81 + 1 for line in screen.splitlines()), 24, screen)
         for cause in "4 unknown.*503", "4 given up.*not JSON", "4 given up.*no address":
-            self.assertRegex(screen.replace("\n  ", ""), cause)
+            self.assertRegex(screen.replace("\n  ", " "), cause)
+        self.assertNotIn("leases retry", self.run_in_process("status", "order/1")[1])  # a dead end
         _, *commands = self.commands(screen)  # the charges that failed did not take effect
         self.assertEqual(len(commands), 3)
         for command in commands:
