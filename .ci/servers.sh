@@ -5,8 +5,14 @@ check_store() {
     local store=(--store "examples/${1%3}_leases.py") on=("$bin/python" -m tools.servers "$1" -- "$bin/python")
     heading "$1: contract tests and experiment"
     "${on[@]}" test_leases.py "${store[@]}"
-    "${on[@]}" test_leases.py "${store[@]}" --soak 10
     "${on[@]}" run_experiment.py "${store[@]}" --check results.json --quiet
+}
+
+# soak_store SERVER: compare random sequences of calls with the oracle, and replay a schedule.
+soak_store() {
+    local store=(--store "examples/${1%3}_leases.py") on=("$bin/python" -m tools.servers "$1" -- "$bin/python")
+    heading "$1: random sequences"
+    "${on[@]}" test_leases.py "${store[@]}" --soak 10
     "${on[@]}" run_experiment.py "${store[@]}" --explain fenced window
 }
 
@@ -25,7 +31,7 @@ integration_modules() {
     local file stage
     for file in tests/integration/test_*.py; do
         case $file in
-            *_chaos.py | */test_effect_processes.py) stage=chaos ;;
+            *_chaos.py | */test_effect_processes.py | */test_server_explore.py) stage=chaos ;;
             *) grep -q etcd "$file" && stage=etcd || stage=postgres ;;
         esac
         [ "$stage" != "$1" ] || echo "tests.integration.$(basename "$file" .py)"

@@ -225,6 +225,7 @@ class RetryTest(HoldTestCase):
         self.time.sleep(5)
         self.assertEqual(policy.lease_grace_ms(), 0)
 
+    @slow
     def test_hold_waits_for_its_ttl_on_leaving(self):
         with mock.patch.object(intents, "complete_hold", side_effect=UNAVAILABLE):
             manager = hold("job", once=True, ttl=90)

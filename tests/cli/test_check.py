@@ -40,6 +40,7 @@ class HealthyTest(DatabaseTestCase):
             self.assertEqual(self.files(), before)
         self.assertEqual(self.run_in_process("check", "-q"), (0, "", ""))
 
+    @slow
     def test_library_use_needs_no_sink_seal_or_write(self):
         with LeaseTable(self.db) as table:
             table.complete(table.claim("a", "A", now=0, ttl=1), "done", now=0)

@@ -8,6 +8,7 @@ from unittest import mock
 
 from leasekit import LeaseLost, add, cancel, edit, forget, hold, retry, status, work
 from tests.support.commands import CommandTest
+from tests.support.slow import slow
 
 
 class DetailsTest(CommandTest):
@@ -32,6 +33,7 @@ class DetailsTest(CommandTest):
         retry(name)
         work(handler, attempts=1)
 
+    @slow
     def test_text_json_and_python_have_the_same_facts(self):
         add("order", payload={"to": "ada"})
         for error in KeyError("first"), *[KeyError("middle")] * 3, KeyError("last"), None:

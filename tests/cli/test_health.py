@@ -75,6 +75,7 @@ class CheckTest(HealthTestCase):
 
         self.assertRaises(KeyboardInterrupt, self.work, handler)
 
+    @slow
     def test_repeated_requeues_fail_the_check(self):
         add("job", "next")
         self.run_until_stopped(OUTAGE, OUTAGE)
@@ -124,6 +125,7 @@ class CheckTest(HealthTestCase):
         self.clock.sleep(7200)
         self.assert_due_for(3600)
 
+    @slow
     def test_running_job_is_not_due_until_its_lease_expires(self):
         add("job")
         self.clock.sleep(7200)

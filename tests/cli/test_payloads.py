@@ -223,6 +223,7 @@ class CommandFilesTest(JobTestCase):
         states = self.query("SELECT state FROM leases_queue ORDER BY name")
         self.assertEqual(states, [("given up",), ("done",)])
 
+    @slow
     def test_concurrent_commands_have_their_own_files(self) -> None:
         payloads = {"a": PAYLOAD, "b": "\ud800", "c": "x" * (MIB - 2)}
         for name, payload in payloads.items():

@@ -44,6 +44,7 @@ class RepairTestCase(CommandTest):
 
 
 class MorningAfterTest(RepairTestCase):
+    @slow
     def test_one_screen_shows_three_causes_and_one_command_repairs_each(self):
         charges = []
 

@@ -74,6 +74,7 @@ class InvocationTest(CommandTest):
         self.assertEqual(argv, ["n", "to=n", "{name}s", "a={name}=b", "x{output}"])
         self.assertRegex(path, r"^--to=/.*/\.o\.leases-[^/]+/o$")
 
+    @slow
     def test_nested_run_does_not_inherit_lease_output(self) -> None:
         inner = """exec "$0" -m leasekit run b -- sh -c 'echo "${LEASE_OUTPUT-none}"'"""
         status, stdout, _ = self.run_in_process(
@@ -81,6 +82,7 @@ class InvocationTest(CommandTest):
         )
         self.assertEqual((status, stdout), (125, "none\n"))
 
+    @slow
     def test_streams_and_descriptors_are_inherited(self) -> None:
         status, stdout, stderr = self.run_in_process(
             "run", "a", "sh", "-c", "cat; echo b >&2", stdin_text="a"

@@ -79,6 +79,7 @@ class SignalTest(ScriptTestCase):
         result = self.leases("run", "a", "--", "sh", "-c", "kill -PIPE $$; echo went on")
         self.assertEqual(result, (128 + signal.SIGPIPE, "", ""))
 
+    @slow
     def test_exit_status_is_kept_if_sigchld_was_ignored(self) -> None:
         ignore_sigchld = """
 import os, signal, sys; signal.signal(signal.SIGCHLD, signal.SIG_IGN)

@@ -39,6 +39,7 @@ class AddTest(QueueCommandTestCase):
         self.assertEqual(self.run_in_process("add", stdin_text="a b\n\nc\r\nd"), (0, "", ""))
         self.assertEqual([name for name, *_ in self.jobs()], ["a b", "c", "d"])
 
+    @slow
     def test_prompt_is_shown_on_a_terminal(self) -> None:
         terminal = Terminal(self)
         terminal.type(f"{ADD}\n")

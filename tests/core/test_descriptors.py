@@ -61,6 +61,7 @@ class DescriptorTest(MultiprocessTestCase):
         table.close()
         self.assertEqual((self.descriptors(), self.has_wal()), (0, False))
 
+    @slow
     def test_a_kept_descriptor_whose_number_the_program_reused_is_not_closed(self):
         with self.background_script(KEEP_OPEN_SCRIPT):
             output = self.run_script("""

@@ -142,6 +142,7 @@ os._exit(0)
 """)
         self.assertTrue(self.path.with_name("leases.db-journal").exists())
 
+    @slow
     def test_child_exit_keeps_the_parents_locks(self):
         program = """
 import os

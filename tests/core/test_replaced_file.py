@@ -9,6 +9,7 @@ from functools import partial
 
 from leases import Lease, LeaseTable
 from tests.support.core import DatabaseTest, FakeTime, patch_time, write_calls
+from tests.support.slow import slow
 
 
 class ReplacedFileTest(DatabaseTest):
@@ -24,6 +25,7 @@ class ReplacedFileTest(DatabaseTest):
             self.path.unlink()
 
     @unittest.skipIf(os.name == "nt", "Windows cannot replace an open file")
+    @slow
     def test_every_write_fails_and_changes_neither_file(self):
         # The eighth call only enters a block, and the file is checked when a block commits.
         for how, number in itertools.product(("removed", "moved", "replaced"), range(7)):

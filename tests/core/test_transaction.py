@@ -11,6 +11,7 @@ import leases
 from leases import SinkRow
 from tests.core.helpers import suppress_if
 from tests.support.core import DatabaseTest
+from tests.support.slow import slow
 
 TRANSACTION_ENDINGS = {
     "commit()": lambda connection: connection.commit(),
@@ -187,6 +188,7 @@ class SinkTransactionTest(DatabaseTest):
             self.assertEqual(self.work_rows() + self.stored_sink_rows(), [])
         self.assert_usable(self.fenced_sink)
 
+    @slow
     def test_block_cannot_modify_library_tables_or_connection_settings(self):
         table = self.table()
         lease = table.claim("r", "A", now=0, ttl=10)

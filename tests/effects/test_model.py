@@ -163,6 +163,7 @@ class EffectModelControlTest(unittest.TestCase):
     def test_clearing_while_another_call_is_open_causes_a_duplicate(self):
         self.find(MIXED_REPEAT, mutants.clears_while_other_call_is_open)
 
+    @slow
     def test_calling_after_check_finds_nothing_causes_a_duplicate(self):
         trace = self.find(TAKEOVERS, mutants.not_found_permits_call)
         self.assertIn("B checks and finds nothing", trace)

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from leasekit import GiveUp, NotPerformed, Retry, add, history, hold, status
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 
 def call_service():
@@ -25,6 +26,7 @@ class FailureTest(QueueTestCase):
         self.work(handler, attempts=1)
         return status(name).jobs[0]
 
+    @slow
     def test_wrappers_keep_their_cause(self):
         for wrapper in (
             NotPerformed(),

@@ -7,9 +7,11 @@ from contextlib import suppress
 from leasekit import LeaseLost, add, cancel, forget, history, hold, resolve, retention, retry
 from tests.events.support import HistoryTestCase, fail, succeed
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block
+from tests.support.slow import slow
 
 
 class LoggerTest(HistoryTestCase):
+    @slow
     def test_each_event_is_logged_once_with_its_fields(self):
         def interrupt(held):
             raise KeyboardInterrupt

@@ -100,6 +100,7 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertEqual((completed.returncode, completed.stderr), (0, ""))
         self.assertEqual(len(completed.stdout.strip().splitlines()), 2)
 
+    @slow
     def test_output_is_written_even_if_the_check_fails(self) -> None:
         tampered, output = self.directory / "tampered.json", self.directory / "out.json"
         tampered.write_text(RESULTS.read_text(encoding="utf-8").replace("stale", "written", 1))

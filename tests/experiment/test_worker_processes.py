@@ -50,6 +50,7 @@ class ParentSideTest(unittest.TestCase):
     def resume(self, pause_before: str | None = None, **overrides: Any) -> list[Any]:
         return [call for call, *_ in self.worker.resume({**self.job, **overrides}, 0, pause_before)]
 
+    @slow
     def test_worker_pauses_before_the_named_call(self) -> None:
         self.assertEqual(self.resume("write"), ["claim"])
         self.assertEqual(self.worker.next_call, "write")

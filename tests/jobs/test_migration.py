@@ -376,6 +376,7 @@ class ReadOnlyTest(SchemaTestCase):
         self.assert_succeeds("reconcile")
         self.assert_succeeds("check")
 
+    @slow
     def test_commands_do_not_change_a_new_queue(self) -> None:
         self.write_new_queue()
         self.assert_commands_keep_the_queue("leases_queue", {"out": "é"})
@@ -442,6 +443,7 @@ class ReadOnlyTest(SchemaTestCase):
     def test_result_succeeds_during_the_migration(self) -> None:
         self.assertEqual(self.run_during_migration("result", "done"), (0, "null\n", ""))
 
+    @slow
     def test_run_once_sees_a_cancelled_job_during_the_migration(self) -> None:
         self.assertEqual(self.run_during_migration("run", "--once", "cancelled", "true")[0], 75)
 

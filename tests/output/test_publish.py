@@ -17,11 +17,13 @@ from leasekit.output.publish import StagedFile, new_token, staging_path
 from tests.output.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCase
 from tests.support.core import run_with_mounts
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
+from tests.support.slow import slow
 
 MOUNT_SMALL_DISK: Final = 'mount -t tmpfs -o size=64k none "$0" && echo old > "$0/report.md"'
 PUBLISH_LARGE_FILE: Final = """
 import os, sys
 from leasekit import hold
+from tests.support.slow import slow
 
 try:
     with hold("job", output=sys.argv[1]) as held:
@@ -64,6 +66,7 @@ class OutputPathTest(HoldTestCase):
         expected = self.file_resource.replace("file://", "file://box")
         self.assertEqual(StagedFile(self.file, backend).resource, expected)
 
+    @slow
     def test_special_characters_in_names_are_literal(self) -> None:
         names = "a b", "'\"`$(x)", "two\nlines", "报告.md", "-rf", "%s {0} [a-z]*", "é" * 115
         if os.name == "nt":  # reserved characters are covered by test_windows.py
@@ -237,6 +240,7 @@ class UnusableOutputTest(UnprivilegedTestCase):
         stdout = self.publish_with_mounts(f'{MOUNT_SMALL_DISK} && mount -o remount,ro "$0"')
         self.assertEqual(stdout, f"{errno.EROFS} report.md")
 
+    @slow
     def test_full_disk_keeps_the_old_file(self) -> None:
         self.assertEqual(
             self.publish_with_mounts(MOUNT_SMALL_DISK), f"began {errno.ENOSPC} report.md"

@@ -116,6 +116,7 @@ class DocumentedCommandsTest(unittest.TestCase):
         self.assertGreaterEqual({script for script, *_ in seen}, {"test_leases.py"})
         self.assertGreaterEqual(len(seen), 9)
 
+    @slow
     def test_documented_options_exist(self) -> None:
         programs = [
             path for folder in SOURCE_DIRECTORIES for path in (PROJECT_ROOT / folder).glob("*.py")

@@ -193,12 +193,14 @@ class ReleasedPathsTest(CommandTest):
                 self.assertEqual((exit_status, stderr), (0, ""))
                 self.assertIn("jobs done: 1 of 1\n", stdout)
 
+    @slow
     def test_launcher_passes_on_the_exit_status(self):
         self.assertEqual(
             self.python(ROOT / "examples/worker_pool.py", "--chaos", "--seconds=1", "--store=gone"),
             (2, "", "worker_pool.py: ModuleNotFoundError: No module named 'gone'\n"),
         )
 
+    @slow
     def test_serve_exports_the_objects_of_tools_servers(self):
         names = (
             "Etcd Postgres Redis Server ServerError ZooKeeper etcd postgres program redis "

@@ -84,6 +84,7 @@ class PythonExamplesTest(ExampleTest):
         self.assertEqual((*worker.communicate(timeout=30), worker.returncode), ("", "", 0))
 
     @unittest.skipUnless(os.name == "posix", "`edit` requires POSIX")
+    @slow
     def test_shared_edits_guide(self):
         self.check_page("docs/guides/shared-edits.md")
 

@@ -94,6 +94,7 @@ class ReleasedExportsTest(unittest.TestCase):
 
 @unittest.skipUnless(os.name == "posix", "some subcommands require POSIX")
 class ReleasedOptionsTest(CommandTest):
+    @slow
     def test_every_subcommand_keeps_its_options(self):
         page = (extract_release(LATEST_RELEASE) / "docs/reference/cli.md").read_text("utf-8")
         helps = re.findall(r"(?s)### `leases (\w+)`\n\n```text\n(.*?)```", page)

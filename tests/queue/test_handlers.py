@@ -10,6 +10,7 @@ from unittest import mock
 from leasekit import add, coroutines
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
 
 
 async def coroutine(held):
@@ -40,6 +41,7 @@ def signal_handler_without_arguments(number, frame):
 
 
 class HandlerTest(QueueTestCase):
+    @slow
     def test_handler_that_did_not_run_raises_type_error_and_keeps_the_job(self):
         add("a")
         for function in (

@@ -61,6 +61,7 @@ class NameListTest(test_work.QueueCommandTestCase):
                 for stream in io.BytesIO, OneBytePipe:
                     self.assertEqual(read_lines(stream(data), "utf-8"), NAMES, data)
 
+    @slow
     def test_the_command_reads_a_list_from_powershell(self):
         self.assertEqual(
             self.add_bytes(PLAIN_LIST.replace("\n", " \r\n").encode("utf-16")), (0, "")
@@ -97,6 +98,7 @@ class NameListTest(test_work.QueueCommandTestCase):
         self.assertEqual(self.names(), ["-1", " a ", "-0"])
 
     @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
+    @slow
     def test_closed_standard_input_is_a_usage_error(self):
         program = "sh", "-c", 'exec "$0" -m leasekit "$@" <&-', sys.executable
         self.assertEqual(self.leases("add", program=program)[0], 2)

@@ -101,6 +101,7 @@ class PayloadTest(QueueTestCase):
             self.assertRaisesRegex(error, message, add_many, jobs)
         self.assertEqual(self.jobs("name"), [("a",), ("b",)])
 
+    @slow
     def test_size_limit_counts_utf8_bytes(self):
         largest = "я" * (MAX_JSON_BYTES // 2 - 1)  # and two quotes
         self.assertRaisesRegex(ValueError, "1 MiB", add, "a", payload=largest + "x")

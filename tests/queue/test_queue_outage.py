@@ -288,6 +288,7 @@ class BriefOutageTest(QueueTestCase):
         with mock.patch.object(cls, method, flaky):
             yield
 
+    @slow
     def test_every_database_call_of_the_worker_is_retried(self):
         def handler(held):
             if "bad" in held.name:

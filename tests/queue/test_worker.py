@@ -210,6 +210,7 @@ class WorkTest(QueueTestCase):
 class AttemptsTest(QueueTestCase):
     """What counts as an attempt, and when a job is retried."""
 
+    @slow
     def test_failing_job_is_retried_with_exponential_backoff(self):
         add("a")
         start_times_ns = []

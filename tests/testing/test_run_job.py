@@ -19,6 +19,7 @@ from leasekit import (
 )
 from leasekit.testing import explore, run_job
 from tests.support.holds import HoldTestCase
+from tests.support.slow import slow
 
 
 def raising(error):
@@ -108,6 +109,7 @@ class NextAttemptTest(HoldTestCase):
         self.assertEqual(self.run_job(handler), ["sent", 7])
         send.assert_called_once()
 
+    @slow
     def test_attempts_neither_run_out_nor_wait_for_a_backoff(self):
         for error in *[OSError()] * 6, Retry(after=3600):
             with self.assertRaises(type(error)):
