@@ -29,7 +29,7 @@ exit status (a rejected NAME does not stop the others from being processed):
 def cancel(argv: Sequence[str]) -> int:
     """Run `leases cancel` and return its exit status."""
     parser = create_parser(
-        "cancel", "[--db PATH] [-v] (--stdin | -0 | NAME ...)", DESCRIPTION, EPILOG, has_events=True
+        "cancel", "[--db PATH] [-v] (--stdin [-0] | NAME ...)", DESCRIPTION, EPILOG, has_events=True
     )
     parser.add_argument(
         "names",

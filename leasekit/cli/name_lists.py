@@ -47,9 +47,9 @@ _Options = TypeVar("_Options", bound=NameListOptions)
 
 
 def parse_with_null_option(
-    parser: ArgumentParser, argv: Sequence[str], options: _Options
+    parser: ArgumentParser, argv: Sequence[str], options: _Options, *, has_short_form: bool = True
 ) -> _Options:
-    """Add the option -0, and parse `argv` into `options`."""
+    """Add the option --null, or -0, and parse `argv` into `options`."""
     parser.add_argument(
         "--null",
         action="store_true",
@@ -58,7 +58,10 @@ def parse_with_null_option(
     )
     # If argparse knew an option -0, it would no longer accept names such as -1.
     options_end = argv.index("--") if "--" in argv else len(argv)
-    expanded = ["--null" if argument == "-0" else argument for argument in argv[:options_end]]
+    expanded = [
+        "--null" if argument == "-0" and has_short_form else argument
+        for argument in argv[:options_end]
+    ]
     parser.parse_args([*expanded, *argv[options_end:]], options)
     if options.null and options.names:
         parser.error("-0 reads standard input, and cannot be combined with NAME")
@@ -68,17 +71,19 @@ def parse_with_null_option(
 def parse_with_stdin_option(
     parser: ArgumentParser, argv: Sequence[str], options: _Options
 ) -> _Options:
-    """Add the options --stdin and -0, which implies it, and parse `argv` into `options`."""
+    """Add the options --stdin and --null, and parse `argv` into `options`."""
     parser.add_argument(
         "--stdin",
         action="store_true",
         help="read one name per line from standard input, as `leases add` does; an empty list "
         "selects nothing",
     )
-    parse_with_null_option(parser, argv, options)
+    # On its own, -0 is a name, as it was for earlier releases.
+    parse_with_null_option(parser, argv, options, has_short_form="--stdin" in argv)
     if options.stdin and options.names:
         parser.error("--stdin cannot be combined with NAME")
-    options.stdin |= options.null
+    if options.null and not options.stdin:
+        parser.error("--null requires --stdin")
     return options
 
 

@@ -16,7 +16,7 @@ from leasekit.queue.status import read_report
 
 USAGE: Final = """\
 [--db PATH] [-q] [-v] [--queue Q] [--same-reason]
-                    [--stdin | -0 | NAME ...]"""
+                    [--stdin [-0] | NAME ...]"""
 DESCRIPTION: Final = """\
 Requeue jobs that were cancelled or given up, and reset their attempt counts.
 A named job that is waiting for its retry delay becomes available immediately.

@@ -141,14 +141,18 @@ class SelectionTest(RepairTestCase):
         for subcommand, state in ("cancel", "cancelled"), ("retry", "waiting"):
             outcome = self.run_in_process(subcommand, "--stdin", stdin_text="\ufeffb\r\nx\r\nc\r\n")
             self.assertEqual((outcome[0], self.names(state)), (2, {"b", "c"}))
-            self.assertEqual(self.run_in_process(subcommand, "-0", stdin_text=" a\0")[0], 0)
+            self.assertEqual(
+                self.run_in_process(subcommand, "--stdin", "-0", stdin_text=" a\0")[0], 0
+            )
             self.assertEqual(self.names(state), {" a", "b", "c"})
 
     def test_empty_list_and_invalid_arguments_select_nothing(self):
-        for argv in ("retry", "--stdin"), ("retry", "-0"), ("cancel", "--stdin"):
+        for argv in ("retry", "--stdin"), ("cancel", "--stdin"):
             self.assertEqual(self.run_in_process(*argv), (0, "", ""))
         for argv in (
             ("cancel",),
+            ("retry", "-0"),  # a name that is not in the queue
+            ("retry", "--null"),
             ("cancel", "--stdin", "a"),
             ("retry", "--queue", "mail", "a"),
             ("retry", "--queue", ""),
