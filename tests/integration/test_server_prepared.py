@@ -44,7 +44,7 @@ class PreparedTest(PostgresQueueTestCase):
     def test_nothing_is_prepared_behind_a_pooler(self):
         with servers.pgbouncer(server()) as pooler:
             port = pooler.environment["PGPORT"]
-            self.assertEqual(self.run_jobs(f"{self.url}&port={port}"), 0)
+            self.assertEqual(self.run_jobs(f"{self.url}&port={port}&sslmode=disable"), 0)
 
     def test_worker_continues_after_its_session_was_reset(self):
         def handler(held):
