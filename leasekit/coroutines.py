@@ -40,12 +40,12 @@ from leasekit.files.edit import edit as blocking_edit
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.write_gate import WriteGate
 from leasekit.queue import api
-from leasekit.queue.async_executor import AsyncExecutor
-from leasekit.queue.dispatch import AsyncHandler, AsyncHook, by_queue, combine_async
 from leasekit.queue.results import ResultPoller
-from leasekit.queue.settings import check_concurrency, check_settings
-from leasekit.queue.sigterm import handle_sigterm
-from leasekit.queue.worker import LogReporter, Worker
+from leasekit.worker.async_executor import AsyncExecutor
+from leasekit.worker.dispatch import AsyncHandler, AsyncHook, by_queue, combine_async
+from leasekit.worker.loop import LogReporter, Worker
+from leasekit.worker.settings import check_concurrency, check_settings
+from leasekit.worker.sigterm import handle_sigterm
 
 __all__ = ["Done", "Held", "Taken", "add", "add_many", "edit", "hold", "result", "work"]
 

@@ -8,7 +8,7 @@ After a transient error, the caller tries again until the deadline of one `Retry
 try starts no later than that deadline, and runs to its end.
 
     Caller                                  Deadline                        Module
-    a queue worker                          MAX_OUTAGE_SECONDS per outage   queue.outage
+    a queue worker                          MAX_OUTAGE_SECONDS per outage   worker.outage
     `hold`, to acquire its leases           `wait`                          lease.hold
     `hold(once=True)`, to read the job      BUSY_TIMEOUT_SECONDS            lease.hold
     `hold`, on leaving                      `ttl` per step                  lease.hold

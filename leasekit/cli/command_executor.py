@@ -21,9 +21,9 @@ from leasekit.cli.progress import Progress
 from leasekit.cli.signals import Signals
 from leasekit.jobs.names import NAME_PLACEHOLDER
 from leasekit.jobs.outcomes import Failure, HandlerOutcome, Unfinished
-from leasekit.queue.attempt import Attempt
-from leasekit.queue.settings import WorkerSettings
-from leasekit.queue.worker import Worker
+from leasekit.worker.attempt import Attempt
+from leasekit.worker.loop import Worker
+from leasekit.worker.settings import WorkerSettings
 
 CANNOT_START_STATUSES: Final = ExitStatus.NOT_FOUND, ExitStatus.NOT_EXECUTABLE
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.cli.messages import print_message
-from leasekit.queue.worker import Worker
+from leasekit.worker.loop import Worker
 
 INTERVAL_SECONDS: Final = 1.0
 MAX_TIME_FRACTION: Final = 1 / 50  # for counting the jobs that are left, in a very long queue

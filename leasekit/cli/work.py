@@ -23,8 +23,8 @@ from leasekit.cli.signals import Signals
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_RESULT_DETAIL, NewEvent
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.queue.settings import MAX_CONCURRENCY, check_settings
-from leasekit.queue.worker import Worker
+from leasekit.worker.loop import Worker
+from leasekit.worker.settings import MAX_CONCURRENCY, check_settings
 
 USAGE: Final = """\
 [--queue Q]... [-j N] [--forever] [--grace TIME]

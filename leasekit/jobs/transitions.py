@@ -1,6 +1,6 @@
 """The state transitions of a job, as pure functions.
 
-This module does not access the database. `leasekit.queue.store` reads a job, applies one of these
+This module does not access the database. `leasekit.jobs.store` reads a job, applies one of these
 functions, and saves the result in one transaction. All times are in milliseconds.
 """
 

@@ -1,1 +1,1 @@
-"""The job queue: its public functions, transactions and workers."""
+"""The public functions of the job queue, and their types."""

@@ -19,14 +19,14 @@ from leasekit.errors import Done
 from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
 from leasekit.jobs import sql, transitions, values
+from leasekit.jobs.events import Describe, describe_cancel, describe_retry
 from leasekit.jobs.names import check_queue_name, quoted
 from leasekit.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord, Transition
 from leasekit.lease.client import CANCEL_OWNER
-from leasekit.queue.events import Describe, describe_cancel, describe_retry
-from leasekit.queue.store import JobStore
 from leases import LARGEST, check_int, check_name, to_seconds
 
 MIN_UNIX_TIME_MS: Final = 10**12  # in 2001; a lower deadline is in a low-level caller's own ticks

@@ -8,13 +8,13 @@ from datetime import timedelta
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.queue.dispatch import Handler, Hook, by_queue, combine
-from leasekit.queue.executors import ThreadExecutor
-from leasekit.queue.handlers import check_handler
-from leasekit.queue.inline_executor import InlineExecutor
-from leasekit.queue.settings import check_settings
-from leasekit.queue.sigterm import handle_sigterm
-from leasekit.queue.worker import LogReporter, Worker
+from leasekit.worker.dispatch import Handler, Hook, by_queue, combine
+from leasekit.worker.executors import ThreadExecutor
+from leasekit.worker.handlers import check_handler
+from leasekit.worker.inline_executor import InlineExecutor
+from leasekit.worker.loop import LogReporter, Worker
+from leasekit.worker.settings import check_settings
+from leasekit.worker.sigterm import handle_sigterm
 
 
 def work(

@@ -18,7 +18,6 @@ from leasekit.backends.sqlite import connect
 from leasekit.backends.urls import DB_VARIABLE
 from leasekit.events.reader import Event, history
 from leasekit.queue.api import add
-from leasekit.queue.dispatch import Handler
 from leasekit.queue.status import status
 from leasekit.testing import inherited, states
 from leasekit.testing.locks import Locks, is_blocking
@@ -26,6 +25,7 @@ from leasekit.testing.processes import Child, ProcessGroup
 from leasekit.testing.single_attempt import attempt_settings
 from leasekit.testing.tracing import Location, Point, Trace, UserCode
 from leasekit.testing.worker_process import Finished, Reached, Task, run_worker
+from leasekit.worker.dispatch import Handler
 from leases import LeaseTable
 
 POLL_SECONDS: Final = 0.1

@@ -16,16 +16,16 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
 from leasekit.events.model import NewEvent
 from leasekit.jobs import sql
+from leasekit.jobs.events import claim_event
 from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.jobs.store import Claim, QueueStep
 from leasekit.jobs.transitions import JobRecord
-from leasekit.queue.async_executor import AsyncExecutor
-from leasekit.queue.dispatch import AsyncHandler, Handler, combine, combine_async
-from leasekit.queue.events import claim_event
-from leasekit.queue.inline_executor import InlineExecutor
-from leasekit.queue.outage import OutagePolicy
-from leasekit.queue.settings import WorkerSettings, check_settings
-from leasekit.queue.store import Claim, QueueStep
-from leasekit.queue.worker import Worker
+from leasekit.worker.async_executor import AsyncExecutor
+from leasekit.worker.dispatch import AsyncHandler, Handler, combine, combine_async
+from leasekit.worker.inline_executor import InlineExecutor
+from leasekit.worker.loop import Worker
+from leasekit.worker.outage import OutagePolicy
+from leasekit.worker.settings import WorkerSettings, check_settings
 from leases import LARGEST, Lease
 
 TTL_SECONDS: Final = 30.0  # the default of `work`

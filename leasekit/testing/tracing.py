@@ -19,7 +19,7 @@ from typing import Any, Final, Literal, NamedTuple, cast
 import leases
 from leasekit.blocks.held import Held
 from leasekit.effects import functions as effect_functions
-from leasekit.queue.dispatch import AsyncHandler, Handler
+from leasekit.worker.dispatch import AsyncHandler, Handler
 
 MAX_VISITS: Final = 3  # to each line; enough to get from one pass of a loop into the next
 INSTALL_DIRECTORIES: Final = frozenset(("site-packages", "dist-packages"))

@@ -9,12 +9,12 @@ from multiprocessing.connection import Connection
 from typing import Final, NamedTuple
 
 from leasekit.events.logger import redirect_events
-from leasekit.queue.dispatch import Handler
-from leasekit.queue.settings import WorkerSettings
 from leasekit.testing import inherited
 from leasekit.testing.locks import Locks, find_locks
 from leasekit.testing.single_attempt import run_attempt
 from leasekit.testing.tracing import Location, Point, Trace, Tracer, UserCode, format_traceback
+from leasekit.worker.dispatch import Handler
+from leasekit.worker.settings import WorkerSettings
 
 MAX_ATTEMPTS: Final = 5  # for each process; the default of `work`
 

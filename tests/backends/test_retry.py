@@ -26,7 +26,7 @@ from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession, SQLiteTransac
 from leasekit.effects import intents
 from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient
-from leasekit.queue.outage import OutagePolicy
+from leasekit.worker.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
@@ -68,7 +68,7 @@ class RetryTest(HoldTestCase):
     def setUp(self):
         super().setUp()
         self.time = FakeTime()
-        modules = "backends.retry", "blocks.hold", "queue.outage", "queue.results", "queue.worker"
+        modules = "backends.retry", "blocks.hold", "worker.outage", "queue.results", "worker.loop"
         for module in modules:
             patch = mock.patch(f"leasekit.{module}.time", self.time)
             patch.start()

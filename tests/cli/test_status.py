@@ -37,7 +37,7 @@ class StateTest(QueueTestCase):
             if held.name == "bad":
                 raise ZeroDivisionError
 
-        with mock.patch("leasekit.queue.worker.time.sleep", side_effect=InterruptedError):
+        with mock.patch("leasekit.worker.loop.time.sleep", side_effect=InterruptedError):
             self.assertRaises(InterruptedError, work, handler, attempts=2)
         self.assertEqual(observed[0]["done"], "running")
         self.assertEqual(observed[1]["bad"], "running")

@@ -23,7 +23,7 @@ UserCodeRun.expire = expire_on_request"""
 # The worker receives a signal just after it has claimed its jobs. It prints each command it starts.
 SIGNAL_AFTER_CLAIM: Final = """
 import os
-from leasekit.queue.store import JobStore
+from leasekit.jobs.store import JobStore
 def claim_then_signal(*arguments, claim=JobStore.complete_and_claim):
     step = claim(*arguments)
     os.kill(os.getpid(), {signum})

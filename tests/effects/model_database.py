@@ -22,9 +22,9 @@ from leasekit.errors import EffectUnknown
 from leasekit.events.recorder import Recorder
 from leasekit.jobs import sql, transitions
 from leasekit.jobs.outcomes import NO_RESULT, JobResult
+from leasekit.jobs.store import JobStore, Success, _complete
 from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
 from leasekit.lease.client import DEFAULT_RESULT, is_same_grant
-from leasekit.queue.store import JobStore, Success, _complete
 from leases import Lease, LeaseRow, SinkRow
 
 NAME: Final = "job"
@@ -119,7 +119,7 @@ class ModelSession(JobStore):
             self.database = self.database.with_job(new.job)
         return new.effect
 
-    # ---- For `leasekit.queue.store`
+    # ---- For `leasekit.jobs.store`
 
     def update(
         self, name: str, transition: Transition, describe: object = None

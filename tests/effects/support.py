@@ -5,7 +5,7 @@ from unittest import mock
 
 from leasekit import NotPerformed, hold, status
 from leasekit.jobs import transitions
-from leasekit.queue.store import ClaimRequest, JobStore
+from leasekit.jobs.store import ClaimRequest, JobStore
 from tests.support.queues import QueueTestCase
 
 LONG_TTL_SECONDS = 600  # no renewal happens during a test
@@ -63,7 +63,7 @@ class EffectTestCase(QueueTestCase):
     def work_as_rival(self, handler, **options):
         """From inside a handler, run another worker as if this one had stalled."""
         self.expire_leases()
-        with mock.patch("leasekit.queue.worker.worker_id", return_value="rival"):
+        with mock.patch("leasekit.worker.loop.worker_id", return_value="rival"):
             return self.work(handler, **options)
 
     def claim_and_die(self):

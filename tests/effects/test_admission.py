@@ -21,7 +21,7 @@ from leasekit import (
 from leasekit.backends.base import worker_id
 from leasekit.effects import intents, protocol, store
 from leasekit.effects.transitions import Call, Caller
-from leasekit.queue.store import JobStore
+from leasekit.jobs.store import JobStore
 from leases import reconcile
 from tests.effects.support import EffectTestCase
 from tests.support.slow import slow

@@ -16,7 +16,7 @@ from leasekit import (
     status,
 )
 from leasekit.jobs import transitions
-from leasekit.queue.store import JobStore
+from leasekit.jobs.store import JobStore
 from tests.effects.support import EffectTestCase
 
 

@@ -12,7 +12,7 @@ from leasekit.events.recorder import Recorder
 from leasekit.jobs import schema
 from leasekit.jobs.new_jobs import JobOptions
 from leasekit.jobs.rows import Changes
-from leasekit.queue.store import JobStore
+from leasekit.jobs.store import JobStore
 from leases import LeaseRow, SinkRow
 from test_leases import TIMEOUT_SECONDS, temporary_databases
 from tests.effects import model_database

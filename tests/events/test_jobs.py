@@ -16,7 +16,7 @@ from leasekit import (
     status,
 )
 from leasekit.backends.base import worker_id
-from leasekit.queue.store import JobStore
+from leasekit.jobs.store import JobStore
 from tests.events.support import HistoryTestCase, fail, succeed
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 

@@ -13,8 +13,8 @@ from unittest import mock
 import psycopg
 
 from tests.integration.postgres_support import commit_reply_proxy
-from tests.queue import test_queue_chaos
 from tests.stress.postgres import faulty_server
+from tests.worker import test_queue_chaos
 from tools import servers
 
 

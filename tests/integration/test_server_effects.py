@@ -22,8 +22,8 @@ from tests.effects import test_admission, test_jobs, test_repair, test_steps
 from tests.effects.support import EffectTestCase
 from tests.integration.test_server_hold import SECRET, PostgresMixin
 from tests.integration.test_server_queue import COUNT_LOCK_WAITERS, PostgresQueueTestCase
-from tests.queue import test_retry_and_give_up
 from tests.support.holds import TIMEOUT_SECONDS
+from tests.worker import test_retry_and_give_up
 
 
 class PostgresJobTestCase(PostgresQueueTestCase):

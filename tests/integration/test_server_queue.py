@@ -28,30 +28,28 @@ from leasekit.errors import ServerBusy, ServerError
 from leasekit.jobs import sql, transitions
 from leasekit.jobs.admission import Admission
 from leasekit.jobs.rows import job_queries
+from leasekit.jobs.store import ClaimRequest, JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
-from leasekit.queue.store import ClaimRequest, JobStore
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
 from tests.integration.test_server_hold import PostgresMixin
 from tests.jobs import test_reference_rules
-from tests.queue import (
+from tests.queue import test_job_names, test_order, test_payloads
+from tests.support.commands import CommandTest
+from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
+from tests.support.queues import QueueTestCase
+from tests.worker import (
     test_async_worker,
     test_concurrency,
     test_handlers,
     test_isolation,
-    test_job_names,
     test_limit,
-    test_order,
-    test_payloads,
     test_sigterm,
     test_stalled_workers,
     test_worker,
 )
-from tests.support.commands import CommandTest
-from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
-from tests.support.queues import QueueTestCase
 
 INSERT_MANY_JOBS: Final = """
 INSERT INTO leases_queue (name, state, due)

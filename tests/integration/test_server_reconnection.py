@@ -13,10 +13,10 @@ from leasekit import add, cancel, hold, result, status, work
 from leasekit.backends.server.session import PostgresSession
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
+from leasekit.jobs.store import JobStore
 from leasekit.lease.client import LeaseClient
 from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
-from leasekit.queue.store import JobStore
 from leases import OutcomeUnknown
 from tests.integration.postgres_support import GONE, TERMINATE, commit_reply_proxy, server
 from tests.integration.test_server_hold import PostgresMixin

@@ -176,6 +176,6 @@ class SlowClientTest(RenewalTest):
 
     def test_worker_gets_more_time_for_its_transactions(self):
         add("job")
-        with self.delayed_commits(), mock.patch("leasekit.queue.outage.MAX_OUTAGE_SECONDS", 10):
+        with self.delayed_commits(), mock.patch("leasekit.worker.outage.MAX_OUTAGE_SECONDS", 10):
             self.assertEqual(work(lambda held: "finished", attempts=1), [])
         self.assertEqual(result("job"), "finished")

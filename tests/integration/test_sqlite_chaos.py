@@ -18,7 +18,7 @@ from contextlib import closing, contextmanager
 from typing import Final
 
 from tests.integration import chaos_support
-from tests.queue import test_queue_chaos
+from tests.worker import test_queue_chaos
 
 CHAOS_SECONDS: Final = 60.0
 

@@ -19,7 +19,8 @@ LAYERS = (
     ("output", "jobs"),
     ("effects",),
     ("blocks",),
-    ("files", "queue"),
+    ("files", "worker"),
+    ("queue",),
     ("coroutines", "sql", "cli", "__main__"),
     ("testing",),
     ("holding", "drivers", "etcd_client"),  # compatibility aliases

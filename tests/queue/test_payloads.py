@@ -26,8 +26,8 @@ from leasekit import (
     status,
 )
 from leasekit.backends.urls import locate
+from leasekit.jobs.store import JobStore
 from leasekit.jobs.values import MAX_JSON_BYTES
-from leasekit.queue.store import JobStore
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow

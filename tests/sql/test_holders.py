@@ -24,8 +24,8 @@ from leasekit import (
 )
 from leasekit.backends.urls import locate
 from leasekit.lease.client import LeaseClient
-from leasekit.queue.attempt import Attempt
 from leasekit.sql import coroutines
+from leasekit.worker.attempt import Attempt
 from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 

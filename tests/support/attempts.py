@@ -55,7 +55,11 @@ def _report_slow_calls(report_since):
     """Report renewals and completions that succeed, but slowly. The TTLs of the tests are short."""
     from leasekit.backends.retry import is_transient  # only now, from the library under test
     from leasekit.lease.renewal import RenewalScheduler, _Renewal
-    from leasekit.queue.store import JobStore
+
+    try:
+        from leasekit.jobs.store import JobStore
+    except ImportError:  # `--library` has selected version 0.20.0 or earlier
+        from leasekit.queue.store import JobStore
 
     state = threading.local()
 

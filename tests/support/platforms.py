@@ -32,7 +32,7 @@ POSIX_ONLY = {
         cli.test_command_line.MessageTest.test_unset_leases_db_is_a_one_line_usage_error
         cli.test_command_line.MessageTest.test_run_works_with_closed_standard_streams
         lease.test_outage.WaitingCommandTest
-        queue.test_queue_outage.SignalTest
+        worker.test_queue_outage.SignalTest
         cli.test_effect_command
         cli.test_run
         cli.test_run_cleanup
@@ -110,8 +110,8 @@ NEED_SYMLINKS = """
     output.test_publish.OutputPathTest.test_paths_that_resemble_staging_directories_are_kept
     output.test_publish.OutputPathTest.test_all_paths_to_a_file_share_one_lease
     output.test_publish.UnusableOutputTest.test_non_regular_staged_output_is_rejected
-    queue.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
-    queue.test_worker.CancelTest.test_job_cancelled_while_staging_behind_a_symlink_does_not_start
+    worker.test_worker.CancelTest.test_cancel_removes_the_staging_directory_behind_a_symlink
+    worker.test_worker.CancelTest.test_job_cancelled_while_staging_behind_a_symlink_does_not_start
     cli.test_status.ReadOnlyTest.test_wal_is_read_through_a_symlink
     core.test_busy_timeout.SelfDeadlockTest.test_self_deadlock_is_detected_through_a_symlink
 """

@@ -34,7 +34,7 @@ class QueueTestCase(HoldTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.clock = FastForwardClock()
-        for module in ("backends.base", "queue.worker"):
+        for module in ("backends.base", "worker.loop"):
             patch = mock.patch(f"leasekit.{module}.time", self.clock)
             patch.start()
             self.addCleanup(patch.stop)

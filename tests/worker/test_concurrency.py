@@ -13,9 +13,9 @@ from unittest import mock
 from leasekit import JobFailed, OutcomeUnknown, ServerBusy, add, cancel, result, status
 from leasekit.jobs import transitions
 from leasekit.jobs.outcomes import JobResult
+from leasekit.jobs.store import ClaimRequest, JobStore, Success
 from leasekit.output import listing
-from leasekit.queue.store import ClaimRequest, JobStore, Success
-from leasekit.queue.worker import FILE_POLL_SECONDS, MAX_BATCH_SIZE
+from leasekit.worker.loop import FILE_POLL_SECONDS, MAX_BATCH_SIZE
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
@@ -29,7 +29,7 @@ def in_full_batches(test):
     def wait(executor, timeout_seconds):
         test.wait_until(lambda: not executor._running)
 
-    return mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait)
+    return mock.patch("leasekit.worker.executors.ThreadExecutor.wait", wait)
 
 
 class ThreadTest(QueueTestCase):
@@ -125,7 +125,7 @@ class ThreadTest(QueueTestCase):
             self.assertTrue(events[0].wait(TIMEOUT_SECONDS))
 
         add("a")
-        with mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait_past_the_limit):
+        with mock.patch("leasekit.worker.executors.ThreadExecutor.wait", wait_past_the_limit):
             self.work(lambda held: events.append(held.lost), concurrency=2, limit=1, attempts=1)
         self.assertEqual(self.jobs(), [("a", "done", 1)])
 
@@ -147,7 +147,7 @@ class ThreadTest(QueueTestCase):
 
         add(*map(str, range(slots)))
         with (
-            mock.patch("leasekit.queue.executors.ThreadExecutor.wait", wait),
+            mock.patch("leasekit.worker.executors.ThreadExecutor.wait", wait),
             self.assertNoLogs("leasekit", "WARNING"),
         ):
             self.assertEqual(self.work(handler, concurrency=slots, ttl=600, attempts=1), [])

@@ -18,11 +18,11 @@ from typing import Final
 
 from leasekit.backends.threads import are_threads_greenlets, start_with_signals_blocked
 from leasekit.blocks.held import Held
-from leasekit.queue.attempt import Attempt
-from leasekit.queue.handlers import end_handler, run_handler
-from leasekit.queue.settings import WorkerSettings
-from leasekit.queue.wakeup import Wakeup
-from leasekit.queue.worker import Worker
+from leasekit.worker.attempt import Attempt
+from leasekit.worker.handlers import end_handler, run_handler
+from leasekit.worker.loop import Worker
+from leasekit.worker.settings import WorkerSettings
+from leasekit.worker.wakeup import Wakeup
 
 WATCH_SECONDS: Final = 0.1  # between the watchdog's checks
 INTERRUPT_SECONDS: Final = 3.0  # after the limit; enough for most handlers to notice `held.lost`

@@ -7,8 +7,8 @@ from collections import namedtuple
 from unittest import mock
 
 from leasekit import add, cancel, forget, hold, retry
+from leasekit.jobs.store import JobStore
 from leasekit.output.publish import StagedFile
-from leasekit.queue.store import JobStore
 from leases import OutcomeUnknown
 from tests.cli import test_work
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
@@ -130,7 +130,7 @@ class StalledWorkerTest(QueueTestCase):
             self.work(mock.Mock())
             return str(self.file)
 
-        with mock.patch("leasekit.queue.output_pattern.OutputPattern.prepare_path", stall):
+        with mock.patch("leasekit.worker.output_pattern.OutputPattern.prepare_path", stall):
             self.assertIn("lost the lease on 'report'", self.work_on("report"))
 
     def test_lost_commit_reply_is_not_logged_as_a_lost_job(self):

@@ -18,11 +18,11 @@ from leasekit import Done, Taken, hold
 from leasekit.backends.sqlite import render_sql
 from leasekit.jobs.admission import Admission
 from leasekit.jobs.sql import LOCK_NEXT_JOBS
+from leasekit.jobs.store import JobStore
 from leasekit.lease.client import acquire
 from leasekit.output.publish import StagedFile
 from leasekit.queue.api import add, cancel, retry
-from leasekit.queue.attempt import Attempt
-from leasekit.queue.store import JobStore
+from leasekit.worker.attempt import Attempt
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
@@ -268,7 +268,7 @@ class AttemptsTest(QueueTestCase):
             self.wait_until(lambda: len(set(threading.enumerate()) - before) == 1)
             raise sqlite3.DatabaseError("malformed")
 
-        with mock.patch("leasekit.queue.attempt.open_output", fail_once_renewing):
+        with mock.patch("leasekit.worker.attempt.open_output", fail_once_renewing):
             with self.assertRaises(sqlite3.DatabaseError):
                 self.work(succeed, output=self.folder / "{name}.md", ttl=0.3)
         self.wait_until(lambda: set(threading.enumerate()) <= before)
@@ -379,7 +379,7 @@ class AttemptsTest(QueueTestCase):
             return acquire(*arguments, **options)
 
         with (
-            mock.patch("leasekit.queue.attempt.acquire", stall_then_acquire),
+            mock.patch("leasekit.worker.attempt.acquire", stall_then_acquire),
             mock.patch("os.mkdir", side_effect=os.mkdir) as mkdir,
         ):
             self.assertEqual(self.work(fail, output=output), [])
@@ -664,7 +664,7 @@ class CancelTest(QueueTestCase):
 
     def test_worker_skips_the_backoff_of_a_job_completed_elsewhere(self):
         add("a")
-        with mock.patch("leasekit.queue.worker.time.sleep", side_effect=InterruptedError):
+        with mock.patch("leasekit.worker.loop.time.sleep", side_effect=InterruptedError):
             self.assertRaises(InterruptedError, self.work, fail)
             run_empty_block(hold("a", once=True))
             self.assertEqual(self.work(succeed), [])

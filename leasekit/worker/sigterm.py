@@ -15,9 +15,9 @@ from types import FrameType
 from typing import Any, Final
 
 from leasekit.backends.threads import start_with_signals_blocked
-from leasekit.queue.settings import WorkerSettings
-from leasekit.queue.wakeup import Wakeup
-from leasekit.queue.worker import Worker
+from leasekit.worker.loop import Worker
+from leasekit.worker.settings import WorkerSettings
+from leasekit.worker.wakeup import Wakeup
 
 SIGTERM_STATUS: Final = 128 + signal.SIGTERM
 

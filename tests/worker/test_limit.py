@@ -10,7 +10,7 @@ import unittest
 from unittest import mock
 
 from leasekit import add, coroutines, history, result
-from leasekit.queue.worker import MIN_STUCK_HANDLERS
+from leasekit.worker.loop import MIN_STUCK_HANDLERS
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
@@ -24,7 +24,7 @@ class LimitTest(QueueTestCase):
         super().setUp()
         self.unblock = threading.Event()
         self.addCleanup(self.end_handlers)
-        patch = mock.patch("leasekit.queue.worker.STOP_SECONDS", 0.05)
+        patch = mock.patch("leasekit.worker.loop.STOP_SECONDS", 0.05)
         patch.start()
         self.addCleanup(patch.stop)
 
@@ -123,7 +123,7 @@ class LimitTest(QueueTestCase):
                     caught.append(error)
 
         add("hang", "sound")
-        with mock.patch("leasekit.queue.inline_executor.INTERRUPT_SECONDS", 0.1):
+        with mock.patch("leasekit.worker.inline_executor.INTERRUPT_SECONDS", 0.1):
             self.assertEqual(self.work(handler, limit=LIMIT_SECONDS, attempts=1), ["hang"])
         self.assertEqual((caught, self.jobs("state")), ([], [("given up",), ("done",)]))
         self.assertEqual(signal.getsignal(signal.SIGURG), signal.SIG_DFL)

@@ -104,7 +104,7 @@ class ChaosTest(HoldTestCase):
             worker = workers[index]
             if rng.random() < 0.5:
                 # A worker that is killed just after a pause can leave a staging directory that no
-                # later attempt removes. tests.queue.test_staging_leftovers covers that case.
+                # later attempt removes. tests.worker.test_staging_leftovers covers that case.
                 if worker in attempts_when_resumed:
                     self.wait_for_more_attempts_than(attempts_when_resumed[worker], worker)
                 worker.kill()

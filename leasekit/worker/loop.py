@@ -20,16 +20,16 @@ from leasekit.events.logger import get_logger, log_event
 from leasekit.events.model import NewEvent
 from leasekit.jobs import transitions
 from leasekit.jobs.admission import Admission
+from leasekit.jobs.events import final_event
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
+from leasekit.jobs.store import Claim, ClaimRequest, Completion, JobStore, QueueStep
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
-from leasekit.queue.attempt import Attempt, AttemptState, final_outcome
-from leasekit.queue.events import final_event
-from leasekit.queue.outage import OutagePolicy
-from leasekit.queue.settings import WorkerSettings
-from leasekit.queue.store import Claim, ClaimRequest, Completion, JobStore, QueueStep
+from leasekit.worker.attempt import Attempt, AttemptState, final_outcome
+from leasekit.worker.outage import OutagePolicy
+from leasekit.worker.settings import WorkerSettings
 from leases import LARGEST
 
 # Between checks for a new job while a slot is free. On a server, `add` itself takes longer.

@@ -7,7 +7,7 @@ from unittest import mock
 from leasekit import OutcomeUnknown, add, result
 from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
-from leasekit.queue.store import ClaimRequest, JobStore
+from leasekit.jobs.store import ClaimRequest, JobStore
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 

@@ -11,9 +11,9 @@ from unittest import mock
 
 from leasekit.blocks.hold import HoldContextManager
 from leasekit.coroutines import hold, work
+from leasekit.jobs.store import JobStore
 from leasekit.queue.api import add, cancel
-from leasekit.queue.settings import MAX_CONCURRENCY
-from leasekit.queue.store import JobStore
+from leasekit.worker.settings import MAX_CONCURRENCY
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow

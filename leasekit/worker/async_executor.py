@@ -13,11 +13,11 @@ from functools import partial
 from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.blocks.held import Held, gate_of
 from leasekit.jobs.outcomes import NO_RESULT, HandlerOutcome, Unfinished
-from leasekit.queue import handlers
-from leasekit.queue.attempt import Attempt
-from leasekit.queue.executors import wait_for_batch
-from leasekit.queue.wakeup import Wakeup
-from leasekit.queue.worker import Worker
+from leasekit.worker import handlers
+from leasekit.worker.attempt import Attempt
+from leasekit.worker.executors import wait_for_batch
+from leasekit.worker.loop import Worker
+from leasekit.worker.wakeup import Wakeup
 
 
 class AsyncExecutor:

@@ -30,6 +30,7 @@ from leasekit.events.model import (
     format_seconds,
 )
 from leasekit.jobs import transitions, values
+from leasekit.jobs.events import Describe, Ending, describe_revival
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import (
     NO_RESULT,
@@ -40,16 +41,15 @@ from leasekit.jobs.outcomes import (
     OutcomeKind,
     Unfinished,
 )
+from leasekit.jobs.store import Claim, JobStore, JobUpdate, Success
 from leasekit.jobs.transitions import JobRecord, Transition
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import CANCEL_OWNER, LeaseClient, acquire, loss_error
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
-from leasekit.queue.discount import Discount
-from leasekit.queue.events import Describe, Ending, describe_revival
-from leasekit.queue.settings import WorkerSettings
-from leasekit.queue.store import Claim, JobStore, JobUpdate, Success
+from leasekit.worker.discount import Discount
+from leasekit.worker.settings import WorkerSettings
 from leases import LeaseLost
 
 # The job's name cannot be the path of a file, on any worker.

@@ -25,11 +25,11 @@ from leasekit.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import schema, sql, transitions
 from leasekit.jobs.admission import Admission
+from leasekit.jobs.events import Describe, Ending, cancel_event, claim_event, final_event
 from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
 from leasekit.jobs.outcomes import NO_RESULT, JobResult
 from leasekit.jobs.rows import Changes, job_queries, join_jobs, parse_job, transact
 from leasekit.jobs.transitions import JobRecord, Transition
-from leasekit.queue.events import Describe, Ending, cancel_event, claim_event, final_event
 from leases import Lease, LeaseRow, SinkRow
 
 ADMIT_ALL: Final = Admission()

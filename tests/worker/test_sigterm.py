@@ -111,7 +111,7 @@ work(signal_twice, grace=600)
     def test_job_claimed_as_the_grace_period_ends_does_not_start(self):
         add("a")
         program = """
-from leasekit.queue.store import JobStore
+from leasekit.jobs.store import JobStore
 def claim(*arguments, original=JobStore.complete_and_claim):
     step = original(*arguments)
     signal.raise_signal(signal.SIGTERM)
@@ -128,7 +128,7 @@ work(lambda held: say("started"), grace=0)
     def test_coroutine_is_interrupted_before_it_is_cancelled(self):
         add("a")
         program = """
-from leasekit.queue.attempt import Attempt
+from leasekit.worker.attempt import Attempt
 def slow_interrupt(attempt, original=Attempt.interrupt):
     if threading.current_thread().name == "leasekit-grace":
         time.sleep(0.3)
@@ -143,7 +143,7 @@ asyncio.run(coroutines.work(coroutine, forever=True))
     def test_idle_worker_does_not_spend_its_grace_period_on_an_outage(self):
         program = """
 from leasekit import ServerBusy
-from leasekit.queue.store import JobStore
+from leasekit.jobs.store import JobStore
 def fail(*arguments):
     signal.raise_signal(signal.SIGTERM)
     raise ServerBusy("restarting")

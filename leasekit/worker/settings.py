@@ -16,7 +16,7 @@ from leasekit.lease.durations import check_times
 from leases import to_seconds
 
 if TYPE_CHECKING:  # slow to import
-    from leasekit.queue.output_pattern import OutputPattern
+    from leasekit.worker.output_pattern import OutputPattern
 
 MAX_BUSY_TIMEOUT_SECONDS: Final = 1.0  # short, so that a blocked worker still reacts to signals
 MAX_CONCURRENCY: Final = 256  # one thread renews all the leases of a worker
@@ -62,7 +62,7 @@ def check_settings(
     ttl_ms = round(ttl_seconds * 1000)
     pattern = None
     if output is not None:
-        from leasekit.queue.output_pattern import OutputPattern  # slow to import
+        from leasekit.worker.output_pattern import OutputPattern  # slow to import
 
         pattern = OutputPattern(output)
     return WorkerSettings(

@@ -13,12 +13,12 @@ from leasekit import OutcomeUnknown, add, history, retry
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
+from leasekit.jobs.store import ClaimRequest, JobStore
 from leasekit.lease.client import LeaseClient
 from leasekit.output.publish import StagedFile
-from leasekit.queue.attempt import Attempt
-from leasekit.queue.outage import OutagePolicy
 from leasekit.queue.requeues import find_requeued
-from leasekit.queue.store import ClaimRequest, JobStore
+from leasekit.worker.attempt import Attempt
+from leasekit.worker.outage import OutagePolicy
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
@@ -208,7 +208,7 @@ class RivalAfterOutageTest(QueueTestCase):
     @slow
     def test_attempt_is_uncounted_even_if_the_rival_has_ended_the_job(self):
         def fail_as_rival():
-            with mock.patch("leasekit.queue.worker.worker_id", return_value="rival"):
+            with mock.patch("leasekit.worker.loop.worker_id", return_value="rival"):
                 self.work(mock.Mock(side_effect=ValueError), attempts=2)
 
         events = self.run_through_outage(fail_as_rival, attempts=2)
@@ -218,7 +218,7 @@ class RivalAfterOutageTest(QueueTestCase):
     @slow
     def test_attempt_is_uncounted_even_if_the_rival_has_requeued_the_job(self):
         def stop_as_rival():
-            with mock.patch("leasekit.queue.worker.worker_id", return_value="rival"):
+            with mock.patch("leasekit.worker.loop.worker_id", return_value="rival"):
                 self.assertRaises(GeneratorExit, self.work, mock.Mock(side_effect=GeneratorExit))
 
         events = self.run_through_outage(stop_as_rival)

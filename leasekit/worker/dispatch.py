@@ -16,7 +16,7 @@ from leasekit.blocks.held import Held, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.callables import check_function
-from leasekit.queue import django_connections
+from leasekit.worker import django_connections
 
 Handler = Callable[[Held], object]
 AsyncHandler = Callable[[Held], Awaitable[object]]

@@ -18,7 +18,7 @@ from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import NO_RESULT, Failure, HandlerOutcome, JobResult, Unfinished
 from leasekit.jobs.values import to_result
 from leasekit.lease.callables import check_function
-from leasekit.queue.attempt import Attempt
+from leasekit.worker.attempt import Attempt
 
 # With these statuses, a handler is probably stopping its worker on purpose. If the worker
 # continued, every remaining job would fail in the same way.

@@ -6,7 +6,7 @@ import unittest
 from unittest import mock
 
 from leasekit import add, coroutines, result
-from leasekit.queue.wakeup import Wakeup
+from leasekit.worker.wakeup import Wakeup
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 
@@ -34,7 +34,7 @@ class WorkerWakeupTest(QueueTestCase):
 
     def setUp(self):
         super().setUp()
-        patch = mock.patch("leasekit.queue.worker.FILE_POLL_SECONDS", TIMEOUT_SECONDS + 5)
+        patch = mock.patch("leasekit.worker.loop.FILE_POLL_SECONDS", TIMEOUT_SECONDS + 5)
         patch.start()
         self.addCleanup(patch.stop)
 
