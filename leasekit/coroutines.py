@@ -43,7 +43,8 @@ from leasekit.queue import api
 from leasekit.queue.results import ResultPoller
 from leasekit.worker.async_executor import AsyncExecutor
 from leasekit.worker.dispatch import AsyncHandler, AsyncHook, by_queue, combine_async
-from leasekit.worker.loop import LogReporter, Worker
+from leasekit.worker.loop import Worker
+from leasekit.worker.reporting import LogReporter
 from leasekit.worker.settings import check_concurrency, check_settings
 from leasekit.worker.sigterm import handle_sigterm
 

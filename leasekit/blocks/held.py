@@ -93,7 +93,8 @@ class Held(_HeldFields):
         `check` or `resolve` settles the step. Only `NotPerformed` clears the intent.
 
         If the lease database is unavailable, the method retries until `held.lost` is set, and for
-        at least 5 seconds.
+        at least 5 seconds. A result that is not stored by then is kept: a worker stores it when the
+        database returns, and a hold waits up to `ttl` for that on leaving.
 
         Args:
             step: Identifies the call within the job, in the same way in every attempt. At most

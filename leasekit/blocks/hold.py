@@ -6,7 +6,7 @@ import os
 import threading
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.lock_holder import explain_error
-from leasekit.backends.retry import RetryPolicy, Sleep, is_transient, retry_briefly
+from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep, is_transient, retry_briefly
 from leasekit.backends.urls import locate
 from leasekit.blocks.ending import describe_failure
 from leasekit.blocks.held import Held
@@ -193,10 +193,12 @@ class HoldContextManager:
             self._cancellation = self.alarm()
             gate, file_client = self._acquire_leases(wait_seconds)
             self._client = gate.client if gate else None
+            self._gate = gate
             self._user_code = UserCodeRun(self._name, gate, self._cancellation, self._limit_seconds)
             if self.output:
                 self._user_code.stage_output(self.output, file_client, self._cleanup)
-            held = self._user_code.start(self._cleanup)
+            held = self._user_code.start()
+            self._user_code.call_at_limit(self._user_code.expire, self._cleanup)
             self._has_started = True
             return held
         except BaseException as error:
@@ -282,6 +284,8 @@ class HoldContextManager:
         self._error = error
         with self._cleanup:
             unfinished = self._user_code.end()
+            if error is None or isinstance(error, Exception):  # an interrupt must not wait
+                self._store_backlog()
             if error is None:
                 if unfinished and self._client:
                     _check_intents(self._client)  # EffectUnknown says more about a call in flight
@@ -292,6 +296,13 @@ class HoldContextManager:
                 retry_briefly(self.output.raise_if_fenced, self._busy_timeout_seconds)
             else:
                 self._user_code.warn_if_discarded(error, once=self._once)
+
+    def _store_backlog(self) -> None:
+        """Wait up to `ttl` to store the results of effects that an outage has delayed."""
+        if (gate := self._gate) and gate.backlog:
+            retry = self._retry_policy(self._ttl_ms / 1000, self._report_wait)
+            with suppress(*DATABASE_ERRORS):  # their intents stay open
+                retry.call(partial(gate.session.call, gate.backlog.store))
 
     def confirm(self) -> None:
         """Verify that the name and the output file are still held.

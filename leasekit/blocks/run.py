@@ -6,6 +6,7 @@ import math
 import os
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
@@ -48,20 +49,24 @@ class UserCodeRun:
         cleanup.callback(output.clean_up)
         output.stage(file_client, check_work=self._check_may_publish)
 
-    def start(self, cleanup: ExitStack) -> Held:
+    def start(self) -> Held:
         """Start the time limit, and return what the user's code receives."""
         if self._limit_seconds is not None:
             self._limit_at = time.monotonic() + self._limit_seconds
-            # The timer has its own thread, so that it fires even while a renewal is blocked.
-            timer = threading.Timer(min(self._limit_seconds, threading.TIMEOUT_MAX), self.expire)
-            timer.daemon = True
-            cleanup.callback(timer.cancel)
-            start_with_signals_blocked(timer)
         epoch = self._gate.client.initial_epoch if self._gate else 0
         path = self.output.path if self.output else None
         held = Held(self._name, epoch, self._cancellation.lost, path)
         held._gate = self._gate
         return held
+
+    def call_at_limit(self, callback: Callable[[], object], cleanup: ExitStack) -> None:
+        """Call `callback` when the limit passes, unless `cleanup` has run by then."""
+        if self._limit_seconds is not None:
+            # The timer has its own thread, so that it fires even while a renewal is blocked.
+            timer = threading.Timer(min(self._limit_seconds, threading.TIMEOUT_MAX), callback)
+            timer.daemon = True
+            cleanup.callback(timer.cancel)
+            start_with_signals_blocked(timer)
 
     def end(self) -> Exception | None:
         """Record that the user's code has ended. Return an error if it left work unfinished."""
@@ -76,8 +81,11 @@ class UserCodeRun:
 
     def expire(self) -> None:
         """Cancel the work because `limit` has passed."""
-        message = f"{self._name!r} has taken longer than {self._limit_seconds:g} s"
-        self._cancellation.cancel(TimeoutError(message))
+        self._cancellation.cancel(TimeoutError(self.describe_timeout()))
+
+    def describe_timeout(self) -> str:
+        """Return the reason for a run that has exceeded its limit."""
+        return f"{self._name!r} has taken longer than {self._limit_seconds:g} s"
 
     def published_name(self) -> str:
         """Return the name of the output file if it has been replaced, and otherwise nothing."""

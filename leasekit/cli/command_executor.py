@@ -20,8 +20,10 @@ from leasekit.cli.messages import describe_error
 from leasekit.cli.progress import Progress
 from leasekit.cli.signals import Signals
 from leasekit.jobs.names import NAME_PLACEHOLDER
-from leasekit.jobs.outcomes import Failure, HandlerOutcome, Unfinished
+from leasekit.jobs.outcomes import Verdict, VerdictKind
+from leasekit.worker import exits
 from leasekit.worker.attempt import Attempt
+from leasekit.worker.exits import HandlerExit
 from leasekit.worker.loop import Worker
 from leasekit.worker.settings import WorkerSettings
 
@@ -45,7 +47,7 @@ class CommandExecutor:
         self._options = options
         self._signals = signals
         self._log_dir = log_dir
-        self._running: dict[Attempt, Supervision[HandlerOutcome]] = {}
+        self._running: dict[Attempt, Supervision[HandlerExit]] = {}
         worker.sleep = self._sleep
         worker.is_draining = self._is_draining
         worker.stop_seconds = math.inf  # a command that ignores SIGTERM is killed
@@ -53,7 +55,7 @@ class CommandExecutor:
     def submit(self, attempt: Attempt) -> None:
         """Start COMMAND, unless the worker has been told to stop since it claimed the job."""
         if self._is_draining():  # COMMAND would miss a Ctrl-C, or a signal already forwarded
-            attempt.set_outcome(Unfinished())
+            attempt.end(exits.stopped())
             return
         self._running[attempt] = self._run_logged(attempt)
         self._resume(attempt, None)
@@ -88,7 +90,7 @@ class CommandExecutor:
         while self._running and time.monotonic() < deadline:
             self._supervise()
         if not self._running:
-            if not self._worker.retry.is_in_outage():
+            if not self._worker.outage.is_in_outage():
                 self.progress.update(0)
             self._signals.sleep(max(0.0, deadline - time.monotonic()))
             self._check_grace()
@@ -110,11 +112,14 @@ class CommandExecutor:
         try:
             next(supervision) if signum is None else supervision.send(signum)
         except StopIteration as stop:
-            attempt.set_outcome(stop.value)
+            attempt.end(stop.value)
         else:
             self._running[attempt] = supervision
+            # A timer would also fail a command that exited while the worker was in a database call.
+            if attempt.seconds_past_limit() >= 0:
+                attempt.time_out()
 
-    def _run_logged(self, attempt: Attempt) -> Supervision[HandlerOutcome]:
+    def _run_logged(self, attempt: Attempt) -> Supervision[HandlerExit]:
         """Run the job, with its output in the log directory if there is one."""
         held = attempt.held
         if self._log_dir is None:
@@ -123,19 +128,19 @@ class CommandExecutor:
         try:
             logs = AttemptLogs(self._log_dir, held.name, held.epoch, has_stdout=has_stdout)
         except OSError as error:  # every other job would probably fail in the same way
-            return Unfinished(log_dir_error(error))
+            return exits.stopped(log_dir_error(error))
         with closing(logs):
-            outcome = yield from self._run_job(held, logs.descriptors)
+            handler_exit = yield from self._run_job(held, logs.descriptors)
             if line := logs.read_last_error_line():
                 attempt.failure_note = f": {line}"
-        return outcome
+        return handler_exit
 
-    def _run_job(self, held: Held, redirections: Mapping[int, int]) -> Supervision[HandlerOutcome]:
+    def _run_job(self, held: Held, redirections: Mapping[int, int]) -> Supervision[HandlerExit]:
         try:
             files = JobFiles(held.payload, self._settings.backend)
         except OSError as error:  # every other job would fail in the same way
             message = f"cannot create $LEASE_PAYLOAD: {describe_error(error)}; check $TMPDIR"
-            return Unfinished(CommandError(ExitStatus.FAILED, message))
+            return exits.stopped(CommandError(ExitStatus.FAILED, message))
         variables = {
             "LEASE_ATTEMPT": str(held.attempt),
             "LEASE_QUEUE": held.queue,
@@ -155,25 +160,27 @@ class CommandExecutor:
                     redirections=redirections,
                 )
             except (Interrupted, CommandError) as error:
-                return self._outcome_of(error)
+                return self._exit_of(error)
             except Exception as error:
-                return Failure.from_exception(error)
-            return files.read_result()
+                return exits.raised(error)
+            return exits.returned(files.read_result())
 
-    def _outcome_of(self, error: Interrupted | CommandError) -> HandlerOutcome:
+    def _exit_of(self, error: Interrupted | CommandError) -> HandlerExit:
         """Decide whether a command that did not succeed counts as the job's own failure."""
         if self._signals.shutdown_signal():
-            return Unfinished()
+            return exits.stopped()
         if isinstance(error, Interrupted):
             # Only COMMAND received SIGINT, and it could do so again after every restart.
-            return Failure("killed by SIGINT", error, stops_worker=True)
+            return exits.failed("killed by SIGINT", error, stops_worker=True)
         is_in_grace = self._signals.grace_deadline is not None
         if is_in_grace and error.status == SIGNAL_STATUS_BASE + signal.SIGTERM:
-            return Unfinished()  # systemd, for example, signals all processes by default
+            return exits.stopped()  # systemd, for example, signals all processes by default
         cannot_start = error.status in CANNOT_START_STATUSES and error.message
         depends_on_job = self._options.command[0] == NAME_PLACEHOLDER or isinstance(
             error, InvalidArguments
         )
         if cannot_start and not depends_on_job:
-            return Unfinished(error)  # every other job would fail in the same way
-        return Failure(str(error), lacks_result=error.status == ExitStatus.NO_RESULT)
+            return exits.stopped(error)  # every other job would fail in the same way
+        if error.status == ExitStatus.NO_RESULT:
+            return HandlerExit(Verdict(VerdictKind.LACKS_RESULT, str(error)))
+        return exits.failed(str(error))

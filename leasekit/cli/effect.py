@@ -7,15 +7,16 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from functools import partial
 from typing import Final, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Session
-from leasekit.backends.retry import retry_briefly
+from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.urls import locate, require_existing
 from leasekit.cli.capture import capture_output
-from leasekit.cli.effect_context import CONTEXT_VARIABLE, DATABASE_VARIABLE, read_context
+from leasekit.cli.child import KILL_GRACE_SECONDS
+from leasekit.cli.effect_context import CONTEXT_VARIABLE, DATABASE_VARIABLE, mark_wait, read_context
 from leasekit.cli.execution import SPAWN_STATUS_HELP, raise_for_status
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
 from leasekit.cli.options import (
@@ -33,6 +34,7 @@ from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
 from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
 from leasekit.jobs.outcomes import JobResult
+from leasekit.lease.backlog import Backlog
 from leasekit.lease.lazy_session import LazySession
 from leasekit.lease.synchronous import run_synchronously
 from leases import LeaseLost
@@ -95,7 +97,7 @@ def effect(argv: Sequence[str]) -> int:
     try:
         with Signals() as signals, _reserve_step(steps_dir, options.step):
             signals.defer()  # so that no signal comes between COMMAND's exit and its record
-            with closing(_CommandCall(backend, options, signals)) as call:
+            with closing(_CommandCall(backend, options, signals, steps_dir)) as call:
                 result = run_synchronously(call.perform(caller))
     except EffectUnknown as error:
         raise CommandError(ExitStatus.UNKNOWN, str(error)) from None
@@ -172,17 +174,26 @@ def _reserve_step(steps_dir: str, step: str) -> Iterator[None]:
 class _CommandCall:
     """One use of `leases effect`. It is also the protocol's `Driver`."""
 
-    def __init__(self, backend: Backend, options: EffectOptions, signals: Signals) -> None:
+    def __init__(
+        self, backend: Backend, options: EffectOptions, signals: Signals, steps_dir: str
+    ) -> None:
+        self.backlog = Backlog()
+        self._steps_dir = steps_dir
         self._backend = backend
         self._options = options
         self._signals = signals
         self._session = LazySession(backend, BUSY_TIMEOUT_SECONDS)
 
     def close(self) -> None:
-        self._session.close()
+        """Store a result that an outage has delayed, in the time that a stopped command has."""
+        with closing(self._session):
+            if self.backlog:
+                retry = RetryPolicy(KILL_GRACE_SECONDS)
+                retry.call(lambda: self.backlog.store(self._session.open()))
 
     async def perform(self, caller: Caller) -> object:
-        retry_briefly(partial(require_existing, self._backend))
+        with self.waiting():
+            retry_briefly(partial(require_existing, self._backend))
         scope = await protocol.run_with_retries(self, partial(read_scope, name=caller.name))
         call = protocol.new_call(caller, scope, self._options.step, repeat=self._options.repeat)
         return await protocol.perform(self, call, partial(self._run_command, call), None)
@@ -214,6 +225,9 @@ class _CommandCall:
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
+
+    def waiting(self) -> AbstractContextManager[object]:
+        return mark_wait(self._steps_dir)
 
     def is_stopping(self) -> bool:
         return bool(self._signals.shutdown_signal())

@@ -6,8 +6,10 @@ $LEASE_CONTEXT is a comma-separated `EffectContext`.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Backend
@@ -16,6 +18,7 @@ from leasekit.blocks.held import Held
 
 DATABASE_VARIABLE: Final = "LEASE_STORE"
 CONTEXT_VARIABLE: Final = "LEASE_CONTEXT"
+WAIT_PREFIX: Final = "waiting-"  # of the markers of database calls, beside those of the steps
 
 
 class EffectContext(NamedTuple):
@@ -39,6 +42,7 @@ def provide_context(environment: dict[str, str], held: Held, db: str | None) -> 
     address = (db or os.environ[DB_VARIABLE]) if backend.is_server else backend.address
     environment[DATABASE_VARIABLE] = address
     environment[CONTEXT_VARIABLE] = ",".join(context)
+    gate.list_child_waits = partial(_list_waits, steps_dir)
     try:
         yield
     finally:
@@ -52,6 +56,30 @@ def read_context() -> EffectContext | None:
     """Return the context of the enclosing `run` or `work`, if there is one."""
     fields = os.environ.get(CONTEXT_VARIABLE, "").split(",", len(EffectContext._fields) - 1)
     return EffectContext(*fields) if len(fields) == len(EffectContext._fields) else None
+
+
+@contextmanager
+def mark_wait(steps_dir: str) -> Iterator[None]:
+    """Show the enclosing worker that this process is calling the lease database during a block."""
+    marker = os.path.join(steps_dir, f"{WAIT_PREFIX}{os.getpid()}")
+    with suppress(OSError):  # the attempt has ended, or the disk is full
+        open(marker, "wb").close()
+    try:
+        yield
+    finally:
+        with suppress(OSError):
+            os.remove(marker)
+
+
+def _list_waits(steps_dir: str) -> list[float]:
+    """Return the age in seconds of each marker of `mark_wait`."""
+    ages = []
+    with suppress(OSError), os.scandir(steps_dir) as entries:
+        for entry in entries:
+            if entry.name.startswith(WAIT_PREFIX):
+                with suppress(FileNotFoundError):
+                    ages.append(time.time() - entry.stat().st_mtime)
+    return ages
 
 
 def _temporary_directory(backend: Backend) -> str:

@@ -34,6 +34,7 @@ SPAWN_STATUS_HELP: Final = f"""\
 MISSING_OUTPUT_MESSAGE: Final = """\
 COMMAND succeeded but did not create $LEASE_OUTPUT; add --stdout, or try: \
 sh -c '... > "$LEASE_OUTPUT"'"""
+REMOVED_OUTPUT_MESSAGE: Final = "COMMAND succeeded, but its staging directory was removed"
 
 
 class CommandOptions(Options):
@@ -141,7 +142,8 @@ def supervise_command(
         return  # the hold or attempt reports the reason instead of publishing
     raise_for_status(status)
     if held.output and not os.path.lexists(held.output):
-        raise CommandFailed(ExitStatus.FAILED, MISSING_OUTPUT_MESSAGE)
+        message = MISSING_OUTPUT_MESSAGE if held.output.parent.exists() else REMOVED_OUTPUT_MESSAGE
+        raise CommandFailed(ExitStatus.FAILED, message)
 
 
 def raise_for_status(status: int) -> None:

@@ -44,15 +44,19 @@ def retry(argv: Sequence[str]) -> int:
             return 0
         names = read_names(options) if options.stdin else options.names
         if options.same_reason:
-            names = _list_with_same_reason(names, options)
-            options.note(f"jobs to requeue: {len(names)}")
+            reasons = _list_with_same_reason(names, options)
+            options.note(f"jobs to requeue: {len(reasons)}")
         db = connect(options.db)
     with db:
-        return for_each_name(names, partial(api.retry, db=db))
+        if not options.same_reason:
+            return for_each_name(names, partial(api.retry, db=db))
+        for name, reason in reasons.items():
+            api.retry_if_given_up(name, reason, db)
+    return 0
 
 
-def _list_with_same_reason(names: list[str], options: RetryOptions) -> list[str]:
-    """Return the jobs that `leases status` groups with any of these, which were given up."""
+def _list_with_same_reason(names: list[str], options: RetryOptions) -> dict[str, str | None]:
+    """Return the reason of each given-up job that `leases status` groups with any of these."""
     report = read_report((), options.queue, options.db, done=False)
     unseen = set(names)
     keys: set[CauseKey] = set()
@@ -63,7 +67,9 @@ def _list_with_same_reason(names: list[str], options: RetryOptions) -> list[str]
     if unseen:
         raise ValueError(f"{min(unseen)!r} is not among the jobs that were given up")
     jobs = report.jobs("given up")
-    return [job.name for job in jobs if not keys.isdisjoint(dict(list_causes(report, job)))]
+    return {
+        job.name: job.reason for job in jobs if not keys.isdisjoint(dict(list_causes(report, job)))
+    }
 
 
 def _parse(argv: Sequence[str]) -> RetryOptions:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -81,6 +82,7 @@ class _FunctionCall:
     """One use of `Held.effect`. It is also the protocol's `Driver`."""
 
     def __init__(self, gate: WriteGate, step: str, *, is_async: bool) -> None:
+        self.backlog = gate.backlog
         self._gate = gate
         self._step = step
         self._is_async = is_async
@@ -166,6 +168,9 @@ class _FunctionCall:
         import asyncio  # slow to import
 
         await asyncio.sleep(seconds)
+
+    def waiting(self) -> AbstractContextManager[object]:
+        return self._gate.waiting()
 
     def is_stopping(self) -> bool:
         return self._gate.client.cancellation.lost.is_set()

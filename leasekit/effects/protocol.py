@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
@@ -21,6 +21,7 @@ from leasekit.events.recorder import report_rejection
 from leasekit.jobs import schema, values
 from leasekit.jobs.operations import OperationScope
 from leasekit.jobs.outcomes import JobResult
+from leasekit.lease.backlog import Backlog
 from leases import LeaseLost
 
 _Result = TypeVar("_Result")
@@ -31,11 +32,16 @@ Check = Callable[[str], Awaitable[JobResult | None]]  # returns None if it finds
 class Driver(Protocol):
     """Reaches the lease database for one caller."""
 
+    backlog: Backlog
+
     async def run(self, operation: Callable[[Session], _Result]) -> _Result:
         """Call `operation` with a session. Operations end in the order in which they start."""
 
     async def sleep(self, seconds: float) -> None:
         """Wait before a retry."""
+
+    def waiting(self) -> AbstractContextManager[object]:
+        """Let the worker know that a block's time is spent on the database, and not on the job."""
 
     def is_stopping(self) -> bool:
         """Return whether to stop waiting for an unavailable database."""
@@ -64,9 +70,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
             return await _record(driver, call, effect, confirmed)
 
     withdraw = partial(store.withdraw, call=call)
-    effect = await _run_fenced(
-        driver, call, partial(store.begin, call=call), if_interrupted=withdraw
-    )
+    effect = await _run_fenced(driver, call, partial(store.begin, call=call), settle=withdraw)
     if effect.state == "done":
         return _result_of(call, effect)
     if not effect.is_open_intent_of(call):
@@ -79,7 +83,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
         # If it comes from a nested effect, it says nothing about the rest of this function.
         error._key = error._key or effect.key
         if error._key == effect.key:
-            await run_with_retries(driver, withdraw, if_interrupted=withdraw)
+            await run_with_retries(driver, withdraw, settle=withdraw)
         raise
     return await _record(driver, call, effect, result)
 
@@ -95,11 +99,11 @@ async def _run_fenced(
     call: Call,
     operation: Callable[[Session], _Result],
     *,
-    if_interrupted: Callable[[Session], object] | None = None,
+    settle: Callable[[Session], object] | None = None,
 ) -> _Result:
     """Run an operation that rejects a stale caller, and report the rejection."""
     try:
-        return await run_with_retries(driver, operation, if_interrupted=if_interrupted)
+        return await run_with_retries(driver, operation, settle=settle)
     except LeaseLost as error:
         event = call.caller.new_event("effect_rejected", describe_refusal(call.step, error))
         await report_rejection(event, driver.run)
@@ -114,7 +118,7 @@ def describe_refusal(step: str, error: LeaseLost) -> str:
 async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Any:
     """Record a result, and return the one that stands."""
     record = partial(store.record, call=call, intent=intent, result=result)
-    return _result_of(call, await run_with_retries(driver, record, if_interrupted=record))
+    return _result_of(call, await run_with_retries(driver, record, settle=record))
 
 
 def _result_of(call: Call, effect: Effect) -> Any:
@@ -128,27 +132,36 @@ async def run_with_retries(
     driver: Driver,
     operation: Callable[[Session], _Result],
     *,
-    if_interrupted: Callable[[Session], object] | None = None,
+    settle: Callable[[Session], object] | None = None,
 ) -> _Result:
     """Run an operation, and wait out an outage unless the caller is stopping.
 
-    After Ctrl-C or a cancellation, try `if_interrupted` once. It keeps an outcome that this process
-    knows from becoming unknown.
+    `settle` keeps an outcome that this process knows from becoming unknown. If the operation does
+    not finish, it is left in the backlog. After Ctrl-C or a cancellation, it is also tried once.
     """
     started = time.monotonic()
     try:
-        while True:
-            try:
-                return await driver.run(operation)
-            except Exception as error:
-                timeout = BUSY_TIMEOUT_SECONDS if driver.is_stopping() else MAX_OUTAGE_SECONDS
-                if not is_transient(error) or time.monotonic() - started >= timeout:
-                    raise
-            await driver.sleep(POLL_SECONDS)
-    except (Exception, GeneratorExit):  # a coroutine that is being closed cannot wait
+        with driver.waiting():
+            while True:
+                try:
+                    result = await driver.run(operation)
+                    driver.backlog.discard(operation)
+                    return result
+                except Exception as error:
+                    timeout = BUSY_TIMEOUT_SECONDS if driver.is_stopping() else MAX_OUTAGE_SECONDS
+                    if not is_transient(error) or time.monotonic() - started >= timeout:
+                        raise
+                if operation is settle:  # after `limit`, the worker does not wait for this thread
+                    driver.backlog.add(operation)
+                await driver.sleep(POLL_SECONDS)
+    except (Exception, GeneratorExit) as error:  # a coroutine that is being closed cannot wait
+        if settle and is_transient(error):
+            driver.backlog.add(settle)
         raise
     except BaseException:
-        if if_interrupted:
+        if settle:
+            driver.backlog.add(settle)
             with suppress(*DATABASE_ERRORS):
-                await driver.run(if_interrupted)
+                await driver.run(settle)
+                driver.backlog.discard(settle)
         raise

@@ -12,7 +12,6 @@ from typing import Final, cast
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import transitions
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
-from leasekit.errors import EffectResultUnavailable
 from leasekit.events.logger import log_event
 from leasekit.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
 from leasekit.events.recorder import recorder_for
@@ -69,12 +68,6 @@ def set_call_error(session: Session, call: Call, error: str) -> None:
         text = transaction.make_storable(storable_text(error, MAX_DETAIL_LENGTH))
         parameters = {"name": call.caller.name, "step": call.step, "call_id": call.id}
         transaction.execute(sql.SET_CALL_ERROR, {**parameters, "error": text})
-
-
-def find_missing_result(session: Session, name: str) -> EffectResultUnavailable | None:
-    """Return the exception for a step of `name` that took effect but has no result, if any."""
-    (rows,) = session.read((sql.GET_MISSING_RESULT, {"name": name})).results
-    return EffectResultUnavailable(*rows[0]) if rows else None
 
 
 def resolve_step(

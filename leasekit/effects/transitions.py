@@ -151,7 +151,7 @@ def record(stored: StepRecord, now: int, *, key: str, result: JobResult) -> Step
         return stored
     new = stored._replace(effect=effect.with_result(result))
     is_unknown = stored.job is not None and stored.job.state == "unknown"
-    if is_unknown or effect.was_reported:
+    if is_unknown or (effect.was_reported and effect.state == "open"):
         return _update_job(new, now, job_transitions.resume)
     return new
 

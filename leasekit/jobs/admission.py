@@ -8,6 +8,8 @@ these pairs of jobs at the same time:
 - A crashed job, and any job that is on its last attempt.
 
 After a single death, such as a power failure, the jobs therefore still run concurrently.
+
+A job that has to wait counts as running for those behind it, or they could keep it waiting forever.
 """
 
 from __future__ import annotations
@@ -29,6 +31,10 @@ class Admission(NamedTuple):
     max_attempts: int = LARGEST
     attempts_below: int = LARGEST
     crashed_attempts_below: int = LARGEST
+
+    def admits_all(self) -> bool:
+        """Return whether every job may start."""
+        return self.attempts_below == self.crashed_attempts_below == LARGEST
 
     def admits(self, claimed: JobRecord) -> bool:
         """Return whether a job may start, given as its claim would store it."""

@@ -20,7 +20,7 @@ from leasekit.events.model import (
 )
 from leasekit.events.sql import INSERT_EVENT, has_name
 from leasekit.jobs.schema import EFFECT_TABLE, VERSION
-from leasekit.jobs.transitions import WORKER_DIED_REASON
+from leasekit.jobs.transitions import UNCOUNTED, WORKER_DIED_REASON
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 # False once a later release has migrated the queue.
@@ -170,7 +170,7 @@ _IS_FREE: Final = """coalesce((
 ), TRUE)"""
 # The parameters are those of an `Admission`. A job without attempts left is claimed to give it up.
 _IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR attempts < CASE
-    WHEN owner IS NOT NULL OR reason = '{WORKER_DIED_REASON}' THEN {{crashed_attempts_below}}
+    WHEN owner <> '{UNCOUNTED}' OR reason = '{WORKER_DIED_REASON}' THEN {{crashed_attempts_below}}
     ELSE {{attempts_below}}
 END)"""
 HAS_CLAIMABLE_JOB: Final = f"""
@@ -197,6 +197,7 @@ FROM (
 LEFT JOIN lease ON lease.resource = name
 LEFT JOIN sink ON sink.resource = name
 """
+LIST_NEXT_JOBS: Final = LOCK_NEXT_JOBS.replace("{skip_locked}", "")
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
 HAS_OPEN_JOB: Final = f"""
 SELECT 1 {_FROM_OPEN} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
@@ -233,29 +234,39 @@ _IN_QUEUE: Final = "({queue} IS NULL OR queue = {queue})"  # NULL selects all qu
 LIST_GIVEN_UP: Final = f"""
 SELECT name FROM leases_queue WHERE state = 'given up' AND {_IN_QUEUE} ORDER BY number
 """
-LIST_COMPLETED_PAGE: Final = """
-SELECT resource FROM lease WHERE resource > {after} AND result IS NOT NULL
-AND deadline BETWEEN {earliest} AND {latest} ORDER BY resource LIMIT 10000
+_WAS_COMPLETED_IN_RANGE: Final = "result IS NOT NULL AND deadline BETWEEN {earliest} AND {latest}"
+LIST_COMPLETED_PAGE: Final = f"""
+SELECT resource FROM lease WHERE resource > {{after}} AND {_WAS_COMPLETED_IN_RANGE}
+ORDER BY resource LIMIT 10000
 """
-# The first statement alone decides which names are finished, and gives them the new `generation`.
-# On PostgreSQL each statement has its own snapshot, so the others could decide differently. The
+# One statement alone decides which names to forget, and gives them the new `generation`. On
+# PostgreSQL each statement has its own snapshot, so those of FORGET could decide differently. The
 # epoch and the fence remain, so that no epoch is granted twice.
-_FROM_FORGOTTEN: Final = (
-    "FROM leases_generation WHERE name {in_names} AND generation = {generation}"
-)
-_IS_FORGOTTEN: Final = f"IN (SELECT name {_FROM_FORGOTTEN})"
-FORGET: Final = (
-    f"""
+_NEW_GENERATION: Final = f"""
 INSERT INTO leases_generation SELECT {{each_name}}, {{generation}} {{from_names}}
-WHERE NOT EXISTS (SELECT 1 {_INTENTS_OF} {{each_name}}) AND (
+WHERE NOT EXISTS (SELECT 1 {_INTENTS_OF} {{each_name}})
+"""
+_OR_UPDATE_GENERATION: Final = "ON CONFLICT (name) DO UPDATE SET generation = excluded.generation"
+MARK_FINISHED: Final = f"""
+{_NEW_GENERATION} AND (
     EXISTS (SELECT 1 FROM lease WHERE resource = {{each_name}} AND result IS NOT NULL)
     OR EXISTS (
         SELECT 1 FROM leases_queue AS job
         WHERE job.name = {{each_name}} AND state IN ('done', 'given up', 'cancelled') {{for_update}}
     )
 )
-ON CONFLICT (name) DO UPDATE SET generation = excluded.generation
-""",
+{_OR_UPDATE_GENERATION}
+"""
+MARK_COMPLETED_IN_RANGE: Final = f"""
+{_NEW_GENERATION}
+AND EXISTS (SELECT 1 FROM lease WHERE resource = {{each_name}} AND {_WAS_COMPLETED_IN_RANGE})
+{_OR_UPDATE_GENERATION}
+"""
+_FROM_FORGOTTEN: Final = (
+    "FROM leases_generation WHERE name {in_names} AND generation = {generation}"
+)
+_IS_FORGOTTEN: Final = f"IN (SELECT name {_FROM_FORGOTTEN})"
+FORGET: Final = (
     f"""
 UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource {_IS_FORGOTTEN}
 AND EXISTS (SELECT 1 FROM lease WHERE lease.resource = sink.resource AND result IS NOT NULL)
@@ -364,8 +375,9 @@ SUMMARIZE_JOBS_NOT_DONE: Final = f"""
 SELECT queue, {_SHOWN_STATE}, count(*), min({_DUE_SINCE}) {_FROM_JOBS} {_NOT_DONE} GROUP BY 1, 2
 """
 _JOB_STATUS: Final = f"""
-SELECT name, {_SHOWN_STATE}, attempts, due, job.owner, reason, queue, priority,
-    lease.owner, deadline, {_DUE_SINCE}
+SELECT name, {_SHOWN_STATE}, attempts, due,
+    CASE WHEN job.owner = '{UNCOUNTED}' THEN lease.owner ELSE job.owner END,
+    reason, queue, priority, lease.owner, deadline, {_DUE_SINCE}
 {_FROM_JOBS}
 """
 _IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"

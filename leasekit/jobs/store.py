@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial, reduce
 from typing import Final, NamedTuple
 from weakref import WeakSet
 
 from leasekit.backends.base import (
-    MAX_BATCH_BYTES,
     BulkChange,
     Parameters,
     Query,
@@ -16,77 +15,32 @@ from leasekit.backends.base import (
     Session,
     Transaction,
     clock,
-    with_list,
     worker_id,
 )
-from leasekit.errors import TransactionConflict
+from leasekit.errors import EffectResultUnavailable, TransactionConflict
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
 from leasekit.events.recorder import recorder_for
 from leasekit.jobs import schema, sql, transitions
 from leasekit.jobs.admission import Admission
-from leasekit.jobs.events import Describe, Ending, cancel_event, claim_event, final_event
+from leasekit.jobs.claims import (
+    ADMIT_ALL,
+    Claim,
+    ClaimRequest,
+    claim_batch,
+    find_refused,
+    take_turns,
+    with_long_payloads,
+)
+from leasekit.jobs.endings import NO_EVIDENCE, Decision, Ending, Evidence, decide
+from leasekit.jobs.events import Describe, cancel_event
 from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
-from leasekit.jobs.outcomes import NO_RESULT, JobResult
-from leasekit.jobs.rows import Changes, job_queries, join_jobs, parse_job, transact
+from leasekit.jobs.outcomes import NO_RESULT, Verdict, VerdictKind
+from leasekit.jobs.rows import Changes, job_queries, join_jobs, transact
 from leasekit.jobs.transitions import JobRecord, Transition
-from leases import Lease, LeaseRow, SinkRow
+from leases import LARGEST, LeaseRow, SinkRow
 
-ADMIT_ALL: Final = Admission()
 _migrated_sessions: Final[WeakSet[Session]] = WeakSet()
-
-
-class Claim(NamedTuple):
-    """The right to make one attempt at a job."""
-
-    job: JobRecord  # as the claim stored it
-    lease: Lease  # with a deadline by this machine's clock
-    payload: str | None
-    event: NewEvent  # "started" or "taken_over"
-    queue: str
-
-
-class _Candidate(NamedTuple):
-    """A row of LOCK_NEXT_JOBS."""
-
-    job: JobRecord
-    payload_bytes: int
-    payload: str | None  # None also if it is too long for that query
-    queue: str
-
-
-class ClaimRequest(NamedTuple):
-    """Which jobs to claim, and how."""
-
-    transition: Transition
-    slots: int = 1  # the most jobs to claim
-    # In the order of their turns, each with the number of its jobs that the caller is running.
-    queues: Sequence[tuple[str, int]] = ((schema.DEFAULT_QUEUE, 0),)
-    grace_ms: int = 0  # leases that expired less than this long ago still count as held
-    # The caller's own attempts. After a pause or an outage, their leases look free.
-    excluded: Container[str] = ()
-    admission: Admission = ADMIT_ALL
-
-
-class Success(NamedTuple):
-    """An attempt whose completion is to be recorded."""
-
-    job: JobRecord  # as its claim stored it
-    lease: Lease  # its last lease, whose epoch may have risen since
-    result: JobResult
-    max_attempts: int  # applies if an obstacle turns the success into a failure
-    detail: str = ""  # of its event
-    published: str = ""  # the name of its output file, if it has one
-    full_count: int | None = None  # the job's attempts, if this one was uncounted in advance
-
-
-class Completion(NamedTuple):
-    """The result of trying to record a successful attempt."""
-
-    job: JobRecord | None  # as it is stored now
-    is_recorded: bool  # False if the attempt was superseded, or met an obstacle
-    was_given_up: bool  # while the attempt was stalled
-    events: Sequence[NewEvent]  # the end of the attempt, followed by any that ends the job
 
 
 class JobUpdate(NamedTuple):
@@ -99,11 +53,10 @@ class JobUpdate(NamedTuple):
 class QueueStep(NamedTuple):
     """The result of `JobStore.complete_and_claim`."""
 
-    completions: Sequence[Completion]  # one for each success
+    decisions: Sequence[Decision]  # one for each ending
     claims: Sequence[Claim] = ()
     given_up: Sequence[JobRecord] = ()  # had no attempts left; some may be in the state unknown
     has_more: bool = False  # whether the next call may find jobs that this one did not reach
-    is_recovered: bool = False  # whether the claims are those of an earlier call that failed
 
 
 class JobStore:
@@ -122,6 +75,7 @@ class JobStore:
         self.pending: QueueStep | None = None
         self._due_by: int | None = None  # set while delayed jobs are being promoted
         self._excluded_count = 0  # of the jobs that the previous step found
+        self._refused: set[str] = set()  # the jobs for which the caller last made room
         if session not in _migrated_sessions:
             schema.migrate(session)
             _migrated_sessions.add(session)
@@ -131,58 +85,70 @@ class JobStore:
         """Close the session."""
         self.session.close()
 
-    def complete_and_claim(self, successes: Sequence[Success], request: ClaimRequest) -> QueueStep:
-        """Record successful attempts with their results, and claim the next free jobs.
+    def complete_and_claim(self, endings: Sequence[Ending], request: ClaimRequest) -> QueueStep:
+        """Record how attempts ended, and claim the next free jobs.
 
-        Both happen in one transaction, so that a whole batch costs one commit. A success that was
-        superseded is left out, and does not affect the others. The call can be repeated after an
-        error.
+        Both happen in one transaction, so that a whole batch costs one commit. An attempt that was
+        superseded does not affect the others. The call can be repeated after an error.
         """
         if recovered := self._recover_pending():
-            completions = self.complete(successes)
-            return recovered._replace(completions=completions, has_more=True, is_recovered=True)
+            return recovered._replace(decisions=self.complete(endings), has_more=True)
 
-        parameters: Parameters = {
-            "grace_ms": request.grace_ms,
-            "due_by": self._due_by,
-            **request.admission._asdict(),
-        }
-        # With the limit as a parameter, a server could not reuse its plan.
-        template = sql.LOCK_NEXT_JOBS.replace("{count}", str(request.slots + self._excluded_count))
-        lock_next: list[Query] = [
-            (template, {**parameters, "queue": queue}) for queue, _ in request.queues
-        ]
+        if narrowed := self._make_room(request):
+            request = request._replace(admission=narrowed)
+        # Otherwise the query hides no job, so that `claim_batch` sees the first that has to wait.
+        lock_next = self._next_jobs(sql.LOCK_NEXT_JOBS, request, narrowed or ADMIT_ALL)
         started_ms = clock()
 
         # Usually the jobs' rows are as the claims left them, so try without reading them again.
-        if all(each.job.is_held_by(each.lease) and not each.job.open_intent for each in successes):
+        if all(map(_is_plain_success, endings)):
             try:
                 with self.session.transaction(*lock_next) as transaction:
-                    jobs = [success.job for success in successes]
-                    return self._step(transaction, successes, jobs, request, started_ms)
+                    jobs = [ending.claimed for ending in endings]
+                    return self._step(transaction, endings, jobs, request, started_ms)
             except TransactionConflict:
                 pass
 
         def apply(transaction: Transaction) -> QueueStep:
             jobs = join_jobs(transaction.results[len(lock_next) :])
-            return self._step(transaction, successes, jobs, request, started_ms)
+            return self._step(transaction, endings, jobs, request, started_ms)
 
-        return transact(self.session, [*lock_next, *_queries_for(successes)], apply)
+        return transact(self.session, [*lock_next, *_queries_for(endings)], apply)
+
+    def _next_jobs(self, template: str, request: ClaimRequest, admission: Admission) -> list[Query]:
+        """Return a query for each queue, which finds its next jobs that `admission` admits."""
+        parameters = {"grace_ms": request.grace_ms, "due_by": self._due_by, **admission._asdict()}
+        # With the limit as a parameter, a server could not reuse its plan.
+        template = template.replace("{count}", str(request.slots + self._excluded_count))
+        return [(template, {**parameters, "queue": queue}) for queue, _ in request.queues]
+
+    def _make_room(self, request: ClaimRequest) -> Admission | None:
+        """If the first job of a queue has to wait, return the admission for the jobs behind it."""
+        if request.admission.admits_all():
+            return None
+        queries = self._next_jobs(sql.LIST_NEXT_JOBS, request._replace(slots=1), ADMIT_ALL)
+        refused = [
+            job for each in queries if (job := find_refused(request, self.session.read(each)))
+        ]
+        if not refused:
+            return None
+        self._refused = {job.name for job in refused}
+        return reduce(Admission.beside, refused, request.admission)
 
     def _step(
         self,
         transaction: Transaction,
-        successes: Sequence[Success],
+        endings: Sequence[Ending],
         jobs: Sequence[JobRecord | None],
         request: ClaimRequest,
         started_ms: int,
     ) -> QueueStep:
-        """Complete `jobs`, and claim from those that the first queries have locked."""
+        """Apply the endings to `jobs`, and claim from those that the first queries have locked."""
         self.pending = None  # from a transaction that ended in a conflict
         found = transaction.results[: len(request.queues)]
-        candidates = _take_turns(request, found)
+        candidates = take_turns(request, found, self._refused)
         changes = Changes(transaction, self._recorder)
-        completions = _complete(changes, successes, jobs)
+        decisions = _decide_all(transaction, changes, endings, jobs)
 
         if any(candidate.job.due for candidate in candidates):
             # The next step ignores jobs that become due later, or a steady stream of delayed jobs
@@ -191,16 +157,16 @@ class JobStore:
             changes.save()
             for queue, _ in request.queues:
                 transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": self._due_by})
-            return QueueStep(completions, has_more=True)
+            return QueueStep(decisions, has_more=True)
         self._due_by = None
 
-        claims, given_up, excluded_count = _claim(changes, candidates, request, started_ms)
-        claims = _with_long_payloads(transaction, claims, candidates)
+        claims, given_up, excluded_count = claim_batch(changes, candidates, request, started_ms)
+        claims = with_long_payloads(transaction, claims, candidates)
         changes.save()
         has_more = max(map(len, found)) == request.slots + self._excluded_count
         has_more |= len(candidates) > len(claims) + len(given_up) + excluded_count
         self._excluded_count = excluded_count
-        self.pending = QueueStep(completions, claims, given_up, has_more)
+        self.pending = QueueStep(decisions, claims, given_up, has_more)
         return self.pending
 
     def _recover_pending(self) -> QueueStep | None:
@@ -220,55 +186,53 @@ class JobStore:
     def requeue_pending_claims(self) -> Sequence[JobRecord]:
         """Undo the pending step's claims if it was committed, and return the jobs it gave up."""
         step = self._recover_pending() or QueueStep(())
-        for claim in step.claims:
-            ending = Ending(claim.job, claim.lease, "requeued", NOT_STARTED_DETAIL)
-            requeue = transitions.end_attempt(claim.lease, transitions.requeue)
-            self.update(claim.job.name, requeue, ending.describe)
+        verdict = Verdict(VerdictKind.STOPPED, NOT_STARTED_DETAIL)
+        self.complete([Ending(claim.job, claim.lease, verdict, LARGEST) for claim in step.claims])
         self.pending = None
         return step.given_up
 
-    def complete(self, successes: Sequence[Success]) -> list[Completion]:
-        """Record successful attempts without claiming other jobs. The call is idempotent."""
+    def complete(self, endings: Sequence[Ending]) -> list[Decision]:
+        """Record how attempts ended, without claiming other jobs. The call is idempotent."""
 
-        def apply(transaction: Transaction) -> list[Completion]:
+        def apply(transaction: Transaction) -> list[Decision]:
             changes = Changes(transaction, self._recorder)
-            jobs = join_jobs(transaction.results)
-            completions = _complete(changes, successes, jobs)
+            decisions = _decide_all(transaction, changes, endings, join_jobs(transaction.results))
             changes.save()
-            return completions
+            return decisions
 
-        return transact(self.session, _queries_for(successes), apply) if successes else []
+        return transact(self.session, _queries_for(endings), apply) if endings else []
 
     def update(
         self,
         name: str,
         transition: Transition,
         describe: Describe | None = None,
-        session: Session | None = None,
         *,
+        only_if: Callable[[JobRecord], bool] | None = None,
         if_open: str = "",
     ) -> JobUpdate:
         """Apply a transition, and record the events that `describe` returns for it.
 
-        Another thread can call this method with a `session` of its own. The statement `if_open`
-        runs in the same transaction, if the job is open afterwards.
+        Do nothing if `only_if` rejects the stored job. The statement `if_open` runs in the same
+        transaction, if the job is open afterwards.
         """
-        recorder = recorder_for(session) if session else self._recorder
 
         def apply(transaction: Transaction) -> JobUpdate:
             (old,) = join_jobs(transaction.results)
+            if old and only_if and not only_if(old):
+                return JobUpdate(old, [])
             new = old and transition(old, transaction.now)
             events = describe(old, new) if describe else []
-            changes = Changes(transaction, recorder)
+            changes = Changes(transaction, self._recorder)
             if old and new:
                 changes.replace_job(old, new)
-            changes.add_events(events, may_repeat=True)
+            changes.add_events(events)
             changes.save()
             if if_open and new and new.is_open():
                 transaction.execute(if_open, {"name": name})
             return JobUpdate(new, events)
 
-        return transact(session or self.session, job_queries(name), apply)
+        return transact(self.session, job_queries(name), apply)
 
     def find(self, name: str) -> JobRecord | None:
         """Return a job, after waiting for any transaction that is changing it."""
@@ -279,7 +243,8 @@ class JobStore:
 
         def apply(transaction: Transaction) -> tuple[LeaseRow | None, NewEvent | None]:
             _, lease_rows, sink_rows, _ = transaction.results
-            if not lease_rows:
+            (job,) = join_jobs(transaction.results)  # it may have been added in the meantime
+            if not lease_rows or (job and job.worker is not None):
                 return None, None
             lease = LeaseRow(name, *lease_rows[0])
             # An expired lease is revoked too, because its holder may only be paused.
@@ -318,8 +283,11 @@ class JobStore:
             raise
         return count
 
-    def forget(self, names: Sequence[str]) -> bool:
-        """Remove the records of the finished names, and return whether there were any."""
+    def forget(self, names: Sequence[str], deadlines_ms: tuple[int, int] | None = None) -> int:
+        """Remove the records of the finished names, and return their number.
+
+        With `deadlines_ms`, select only completed names whose lease deadline is in that range.
+        """
         schema.read_version(self.session)  # these statements do not check it
         forgotten = list(names)
 
@@ -327,22 +295,33 @@ class JobStore:
             forgotten[:] = (name for (name,) in rows)
 
         worker = worker_id()
-        statements = (
-            [*sql.FORGET, sql.RECORD_FORGOTTEN] if self._recorder.is_enabled else sql.FORGET
-        )
-        parameters = {"generation": schema.random_id(), "worker": worker}
+        statements = [
+            sql.MARK_COMPLETED_IN_RANGE if deadlines_ms else sql.MARK_FINISHED,
+            *sql.FORGET,
+        ]
+        if self._recorder.is_enabled:
+            statements.append(sql.RECORD_FORGOTTEN)
+        earliest, latest = deadlines_ms or (None, None)
+        parameters: Parameters = {
+            "generation": schema.random_id(),
+            "worker": worker,
+            "earliest": earliest,
+            "latest": latest,
+        }
         check = sql.LIST_FORGOTTEN, select_forgotten
         self.session.execute_for_names(BulkChange(names, statements, parameters, check))
         for name in forgotten:
             log_event(NewEvent(name, NO_EPOCH, worker, "forgotten"))
-        return bool(forgotten)
+        return len(forgotten)
 
-    def has_claimable_job(
-        self, queue: str, *, grace_ms: int = 0, admission: Admission = ADMIT_ALL
-    ) -> bool:
+    def has_claimable_job(self, request: ClaimRequest) -> bool:
         """Return whether a job is due, admitted and not held. This takes no write lock."""
-        parameters = {"queue": queue, "grace_ms": grace_ms, **admission._asdict()}
-        return self.session.has_rows(sql.HAS_CLAIMABLE_JOB, parameters)
+        admission = self._make_room(request) or ADMIT_ALL
+        parameters = {"grace_ms": request.grace_ms, **admission._asdict()}
+        return any(
+            self.session.has_rows(sql.HAS_CLAIMABLE_JOB, {**parameters, "queue": queue})
+            for queue, _ in request.queues
+        )
 
     def has_open_job(self, queue: str) -> bool:
         """Return whether any job is waiting or running."""
@@ -374,102 +353,42 @@ class JobStore:
         return rows
 
 
-def _queries_for(successes: Sequence[Success]) -> list[Query]:
-    return [query for success in successes for query in job_queries(success.job.name)]
+def _is_plain_success(ending: Ending) -> bool:
+    """Return whether an ending completes its job, if that is still as the claim stored it."""
+    job = ending.claimed
+    is_success = ending.verdict.kind is VerdictKind.SUCCEEDED
+    return is_success and job.is_held_by(ending.lease) and not job.open_intent
 
 
-def _complete(
-    changes: Changes, successes: Sequence[Success], jobs: Sequence[JobRecord | None]
-) -> list[Completion]:
-    """Complete each job whose attempt is still current. A job is None if it was forgotten."""
-    return [
-        _complete_one(changes, success, job) for success, job in zip(successes, jobs, strict=True)
-    ]
+def _queries_for(endings: Sequence[Ending]) -> list[Query]:
+    return [query for ending in endings for query in job_queries(ending.claimed.name)]
 
 
-def _complete_one(changes: Changes, success: Success, old: JobRecord | None) -> Completion:
-    new = old
-    if old and old.can_be_completed_by(success.lease):
-        counted = transitions.recount(old, success.full_count)
-        new = transitions.succeed(counted, changes.now, max_attempts=success.max_attempts)
-        changes.replace_job(old, new, success.result if new.state == "done" else NO_RESULT)
-    elif old and old.has_orphaned_lease(success.lease):
-        new = transitions.requeue(transitions.recount(old, success.full_count), changes.now)
-        changes.replace_job(old, new)
-    was_given_up = old is not None and old.state == "given up"
-
-    # Judge by the stored job, because an earlier call may have committed and lost its reply.
-    claimed, owner = success.job, success.lease.owner
-    if new and new.state == "done" and new.epoch == claimed.epoch and new.lease.owner == owner:
-        events = [NewEvent(claimed.name, claimed.epoch, owner, "succeeded", success.detail)]
-        changes.add_events(events, may_repeat=new is old)
-        return Completion(new, is_recorded=True, was_given_up=was_given_up, events=events)
-
-    reason, published = (new and new.reason) or "", success.published
-    ending = Ending(claimed, success.lease, "failed", reason, bool(published), published)
-    events = ending.describe(old, new)
-    changes.add_events(events, may_repeat=True)
-    return Completion(new, is_recorded=False, was_given_up=was_given_up, events=events)
-
-
-def _take_turns(request: ClaimRequest, found: Sequence[list[Row]]) -> list[_Candidate]:
-    """Merge the rows of the queues, so that each slot goes to the queue that then has the fewest.
-
-    If the queues merely alternated, one with slow jobs would end up with all the slots.
-    """
-    ranked = [
-        (slot, turn, _Candidate(parse_job(row[5:]), row[3], row[4], queue))
-        for turn, (queue, running_count) in enumerate(request.queues)
-        for slot, row in enumerate(sorted(found[turn]), running_count)
-    ]
-    return [candidate for _, _, candidate in sorted(ranked)]
-
-
-def _claim(
+def _decide_all(
+    transaction: Transaction,
     changes: Changes,
-    candidates: list[_Candidate],
-    request: ClaimRequest,
-    started_ms: int,
-) -> tuple[list[Claim], list[JobRecord], int]:
-    """Claim a batch of jobs. Also return those given up, and the number excluded."""
-    now = changes.now
-    claims: list[Claim] = []
-    given_up = []
-    excluded_count = 0
-    admission = request.admission
-    batch_bytes = 0
-    for old, payload_bytes, payload, queue in candidates:
-        if len(claims) == request.slots or batch_bytes >= MAX_BATCH_BYTES:
-            break
-        new = request.transition(old, now)
-        if old.name in request.excluded or (new.is_open() and not admission.admits(new)):
-            excluded_count += 1
-            continue
-        changes.replace_job(old, new)
-        if new.is_open():
-            admission = admission.beside(new)
-            batch_bytes += payload_bytes
-            # Count from before the call, so that a slow one makes the lease seem to end sooner.
-            deadline = started_ms + new.lease.deadline - now
-            lease = Lease(new.name, new.lease.owner, new.epoch, deadline)
-            event = claim_event(old, new, now)
-            changes.add_events([event])
-            claims.append(Claim(new, lease, payload, event, queue))
-        elif new.state != "done":
-            changes.add_events([final_event(new)])
-            given_up.append(new)
-    return claims, given_up, excluded_count
+    endings: Sequence[Ending],
+    jobs: Sequence[JobRecord | None],
+) -> list[Decision]:
+    """Apply each ending to its job, which is None if it was forgotten."""
+    decisions = []
+    for ending, old in zip(endings, jobs, strict=True):
+        decision = decide(old, transaction.now, ending, _read_evidence(transaction, ending))
+        new, events, verdict, _ = decision
+        if old and new:
+            changes.replace_job(old, new, verdict.result if verdict else NO_RESULT)
+        changes.add_events(events, may_repeat=verdict is None or new is old)
+        decisions.append(decision)
+    return decisions
 
 
-def _with_long_payloads(
-    transaction: Transaction, claims: list[Claim], candidates: list[_Candidate]
-) -> list[Claim]:
-    """Add the payloads that LOCK_NEXT_JOBS left out."""
-    unread = {claim.job.name for claim in claims if claim.payload is None}
-    sizes = {job.name: size for job, size, *_ in candidates if size and job.name in unread}
-    if not sizes:
-        return claims
-    payloads: dict[str, str] = dict(
-        transaction.select(with_list(sql.LIST_PAYLOADS, sizes), sum(sizes.values()))
-    )
-    return [claim._replace(payload=payloads.get(claim.job.name, claim.payload)) for claim in claims]
+def _read_evidence(transaction: Transaction, ending: Ending) -> Evidence:
+    evidence, kind = NO_EVIDENCE, ending.verdict.kind
+    if kind is VerdictKind.LACKS_RESULT:
+        for row in transaction.select((sql.GET_MISSING_RESULT, {"name": ending.claimed.name}), 0):
+            evidence = evidence._replace(missing_result=str(EffectResultUnavailable(*row)))
+    if ending.output_lease and kind is not VerdictKind.SUCCEEDED:
+        resource = ending.output_lease.resource
+        for row in transaction.select((sql.GET_LEASE, {"name": resource}), 0):
+            evidence = evidence._replace(output_lease=LeaseRow(resource, *row))
+    return evidence

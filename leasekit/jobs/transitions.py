@@ -1,7 +1,8 @@
 """The state transitions of a job, as pure functions.
 
 This module does not access the database. `leasekit.jobs.store` reads a job, applies one of these
-functions, and saves the result in one transaction. All times are in milliseconds.
+functions, and saves the result in one transaction. `leasekit.jobs.endings` chooses among them when
+an attempt ends. All times are in milliseconds.
 """
 
 from __future__ import annotations
@@ -20,6 +21,10 @@ MAX_BACKOFF_EXPONENT: Final = 8  # already exceeds the maximum; avoids computing
 OPEN_INTENT_REASON: Final = "it returned while the outcome of an effect was unknown"
 FENCED_REASON: Final = "another client raised its fence in the sink"
 WORKER_DIED_REASON: Final = "its worker died"
+NO_ATTEMPTS_REASON: Final = "it has no attempts left"
+# In place of the worker of an attempt that was uncounted early. Version 0.20.0 takes any value but
+# NULL for a running attempt.
+UNCOUNTED: Final = ""
 
 
 class OpenIntent(IntEnum):
@@ -36,7 +41,7 @@ class JobRecord(NamedTuple):
     name: str
     state: str  # "open", "done", "given up", "cancelled" or "unknown"
     due: int  # earliest time of the next attempt, or 0 if the job is ready
-    attempts: int  # including a running one
+    attempts: int  # including a running one, unless its worker is UNCOUNTED
     epoch: int  # the initial epoch of the latest attempt, or 0
     worker: str | None  # runs the latest attempt; None once its outcome is recorded
     staging_dir: str | None  # where that attempt writes its output file
@@ -54,14 +59,13 @@ class JobRecord(NamedTuple):
         """Return whether the attempt that holds `lease` is current and has no recorded outcome."""
         return self.worker is not None and self.is_open() and self.is_held_by(lease)
 
-    def was_presumed_dead(self, lease: Lease) -> bool:
-        """Return whether a claim gave the job up because `lease` had expired."""
-        is_given_up = self.state == "given up" and not self.is_done()
-        return is_given_up and self.is_held_by(lease) and self.lease.deadline != 0
+    def was_presumed_dead(self) -> bool:
+        """Return whether a claim ended the latest attempt, whose lease has not been released.
 
-    def was_released_by(self, lease: Lease) -> bool:
-        """Return whether the attempt that holds `lease` has recorded a failure or a requeue."""
-        return self.is_held_by(lease) and self.lease.deadline == 0
+        The job is then given up, or is open again because `reopen` followed.
+        """
+        was_reopened = self.state == "open" and self.reason == WORKER_DIED_REASON
+        return self.state == "given up" or was_reopened
 
     def has_orphaned_lease(self, lease: Lease) -> bool:
         """Return whether the attempt claimed `lease` again, but the reply was lost.
@@ -70,21 +74,12 @@ class JobRecord(NamedTuple):
         complete it: a `hold` in the same process looks the same until it has sealed the sink.
         """
         return (
-            self.worker == self.lease.owner == lease.owner
+            self.worker in (lease.owner, UNCOUNTED)
+            and self.lease.owner == lease.owner
             and self.is_open()
             and self.lease.epoch == lease.epoch + 1
             and self.sink.fence <= lease.epoch
         )
-
-    def can_be_completed_by(self, lease: Lease) -> bool:
-        """Return whether to record the success of the attempt that holds `lease`.
-
-        This includes a stalled attempt whose job was given up in the meantime. It may have
-        published its file before it stalled, and only "done" agrees with that.
-        """
-        was_started = self.epoch > 0  # not so if the job was forgotten and added again
-        is_unreleased = self.is_held_by(lease) and self.lease.deadline != 0
-        return was_started and is_unreleased and not self.is_done()
 
     def obstacle(self) -> str:
         """Return why the latest attempt cannot succeed, or the empty string if it can."""
@@ -116,18 +111,20 @@ def claim(
     """Count an attempt, lease the job and seal the sink, unless it is done or out of attempts."""
     if job.is_done():
         return _set_state(job, "done")
-    reason = job.reason
     if _was_ended_by_reconcile(job):
-        job = _uncount_attempt(job)
-    elif job.worker is not None and job.attempts:
-        reason = WORKER_DIED_REASON
+        job = uncount(job)
+    has_crashed = job.worker not in (None, UNCOUNTED) and job.attempts > 0
+    reason = WORKER_DIED_REASON if has_crashed else job.reason
     if job.attempts >= max_attempts:
-        # The worker may only be stalled, so `cancel` still needs to find its staging directory.
-        return _give_up(job, now, WORKER_DIED_REASON)._replace(staging_dir=job.staging_dir)
+        # The worker may only be stalled. `cancel` then needs to find its staging directory, and
+        # its attempt must not be uncounted twice.
+        return give_up(job, now, reason or NO_ATTEMPTS_REASON)._replace(
+            staging_dir=job.staging_dir, worker=UNCOUNTED if job.worker == UNCOUNTED else None
+        )
     try:
         epoch = next_epoch(job.name, job.lease.epoch, job.sink.fence)
     except OverflowError as error:
-        return _give_up(job, now, str(error))
+        return give_up(job, now, str(error))
     attempts = job.attempts + 1
     # Store the backoff now, in case the job kills its worker. The lease itself covers a short one.
     delay_ms = backoff_ms(attempts)
@@ -146,28 +143,6 @@ def claim(
         ready_at=job.ready_at,
         open_intent=job.open_intent,
     )
-
-
-def end_attempt(lease: Lease, ending: Transition, full_count: int | None = None) -> Transition:
-    """Return a transition that applies `ending` unless the attempt with `lease` is superseded."""
-
-    def apply(job: JobRecord, now: int) -> JobRecord:
-        if job.has_orphaned_lease(lease):
-            return requeue(recount(job, full_count), now)
-        if job.is_running_under(lease) or job.was_presumed_dead(lease):
-            return ending(recount(revive(job), full_count), now)
-        return job
-
-    return apply
-
-
-def succeed(job: JobRecord, now: int, *, max_attempts: int) -> JobRecord:
-    """Record that the handler returned. With an obstacle, that is a failure."""
-    if not (reason := job.obstacle()):
-        return complete(job, now)
-    if job.worker is None:  # the outcome of this attempt is already recorded
-        return job
-    return fail(job, now, reason=reason, max_attempts=max_attempts)
 
 
 def complete(job: JobRecord, now: int) -> JobRecord:
@@ -191,31 +166,6 @@ def complete(job: JobRecord, now: int) -> JobRecord:
     )
 
 
-def fail(
-    job: JobRecord, now: int, *, reason: str, max_attempts: int, min_delay_ms: int = 0
-) -> JobRecord:
-    """Record a failed attempt. Schedule a retry, unless none is left or none could succeed."""
-    if job.attempts >= max_attempts or job.open_intent == OpenIntent.REPORTED:
-        return _give_up(_release(job), now, reason)
-    delay_ms = max(backoff_ms(job.attempts), min_delay_ms)
-    return _release(job)._replace(due=now + delay_ms, reason=reason)
-
-
-def reject(job: JobRecord, now: int, *, reason: str) -> JobRecord:
-    """Give up a claimed job that no worker could start, without counting the attempt."""
-    return _give_up(requeue(job, now), now, reason)
-
-
-def requeue(job: JobRecord, now: int, *, delay_ms: int = 0) -> JobRecord:
-    """Release a claimed job without counting the attempt. Without a delay, it keeps its turn."""
-    return _uncount_attempt(_release(job))._replace(due=now + delay_ms if delay_ms else 0)
-
-
-def skip(job: JobRecord, now: int, *, reason: str) -> JobRecord:
-    """Cancel a claimed job that cannot have an output file, without counting the attempt."""
-    return requeue(job, now)._replace(state="cancelled", reason=reason)
-
-
 def cancel(job: JobRecord, now: int) -> JobRecord:
     """Fence off the job's worker, and prevent further attempts until `retry`.
 
@@ -224,8 +174,9 @@ def cancel(job: JobRecord, now: int) -> JobRecord:
     if job.is_done():
         return _set_state(job, "done")
     if job.worker is not None:
-        job = _uncount_attempt(job)
-    if job.lease.epoch > 0:
+        job = uncount(job)
+    is_revoked = job.state == "cancelled" and job.lease.owner == CANCEL_OWNER
+    if job.lease.epoch > 0 and not is_revoked:
         lease, sink = revoke(job.lease, job.sink)
         job = job._replace(lease=lease, sink=sink)
     return job._replace(state="cancelled", worker=None)
@@ -238,7 +189,8 @@ def retry(job: JobRecord, now: int) -> JobRecord:
     if job.state == "unknown" and job.open_intent:
         return job
     if job.state == "open" and job.worker is not None and job.lease.deadline > now:
-        return job._replace(attempts=1, due=0)
+        attempts = 0 if job.worker == UNCOUNTED else min(job.attempts, 1)
+        return job._replace(attempts=attempts, due=0)
     is_ready = job.state == "open" and job.due == 0  # if so, it keeps its turn
     ready_at = job.ready_at if is_ready else now
     return _set_state(job, "open")._replace(attempts=0, due=0, ready_at=ready_at)
@@ -252,7 +204,7 @@ def resume(job: JobRecord, now: int) -> JobRecord:
     if job.state == "cancelled":
         return job
     if job.state == "open" and job.worker is not None:
-        return job._replace(attempts=0, due=0)
+        return count(job)._replace(attempts=0, due=0)  # so that its ending does not count it
     return retry(job, now)
 
 
@@ -264,15 +216,35 @@ def reopen(job: JobRecord, now: int) -> JobRecord:
 
 
 def revive(job: JobRecord) -> JobRecord:
-    """Reopen a job that was given up, because the worker that was presumed dead is alive."""
-    if job.state == "open":
+    """Undo the claim that presumed the latest attempt's worker dead, if there was one."""
+    if job.worker is None:
+        job = job._replace(worker=job.lease.owner, reason=None)
+    return job._replace(state="open")
+
+
+def uncount(job: JobRecord) -> JobRecord:
+    """Take the running attempt out of the count, unless that is done or `resume` has reset it."""
+    if job.worker == UNCOUNTED or job.attempts == 0:
         return job
-    return job._replace(state="open", due=0, worker=job.lease.owner, reason=None)
+    return job._replace(attempts=job.attempts - 1, worker=UNCOUNTED)
 
 
-def recount(job: JobRecord, full_count: int | None) -> JobRecord:
-    """Restore the count from before the running attempt was uncounted, unless it was reset."""
-    return job._replace(attempts=job.attempts + 1) if job.attempts + 1 == full_count else job
+def count(job: JobRecord) -> JobRecord:
+    """Undo `uncount`, if it was applied."""
+    if job.worker != UNCOUNTED:
+        return job
+    return job._replace(attempts=job.attempts + 1, worker=job.lease.owner)
+
+
+def release(job: JobRecord) -> JobRecord:
+    """End the running attempt and its lease."""
+    return job._replace(worker=None, staging_dir=None, lease=job.lease._replace(deadline=0))
+
+
+def give_up(job: JobRecord, now: int, reason: str) -> JobRecord:
+    """Prevent further attempts. With an open intent, the job becomes unknown."""
+    state = "unknown" if job.open_intent else "given up"
+    return _set_state(job, state)._replace(due=now, reason=reason)
 
 
 def revoke(lease: LeaseRow, sink: SinkRow) -> tuple[LeaseRow, SinkRow]:
@@ -301,19 +273,6 @@ def _next_or_last_epoch(lease: LeaseRow, sink: SinkRow) -> int:
         return LARGEST
 
 
-def _uncount_attempt(job: JobRecord) -> JobRecord:
-    return job._replace(attempts=max(0, job.attempts - 1))  # `resume` can have reset it
-
-
-def _give_up(job: JobRecord, now: int, reason: str) -> JobRecord:
-    state = "unknown" if job.open_intent else "given up"
-    return _set_state(job, state)._replace(due=now, reason=reason)
-
-
 def _set_state(job: JobRecord, state: str) -> JobRecord:
     """Set the state, and clear the details of the latest attempt."""
     return job._replace(state=state, worker=None, staging_dir=None, reason=None)
-
-
-def _release(job: JobRecord) -> JobRecord:
-    return job._replace(worker=None, staging_dir=None, lease=job.lease._replace(deadline=0))

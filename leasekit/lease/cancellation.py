@@ -18,14 +18,12 @@ class Cancellation:
         is_database_unavailable: Whether the latest try to finish the work, or to recover an expired
             lease, met a transient error. The leases are then left to expire, because releasing
             them would wait for the database once more.
-        has_met_outage: Whether a transient error may have let a lease expire, at any time.
     """
 
     def __init__(self) -> None:
         self.lost = threading.Event()
         self.reason: Exception | None = None
         self.is_database_unavailable = False
-        self.has_met_outage = False
 
     def cancel(self, reason: Exception) -> None:
         """Request that the work stops. Any thread can call this method."""

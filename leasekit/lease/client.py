@@ -31,6 +31,7 @@ class LeaseClient:
         lease: The current lease. Its epoch rises each time it is claimed again. Renewals extend
             only the deadline in the database, which can therefore be later than this one.
         initial_epoch: The epoch that the work sees as `held.epoch`.
+        renewed_at_ms: When the lease was last granted or renewed in that epoch, by `clock`.
         cancellation: Stops the work if the lease is lost.
         busy_timeout_seconds: How long one call waits for the database.
     """
@@ -40,6 +41,7 @@ class LeaseClient:
     ) -> None:
         self.lease = lease
         self.initial_epoch = lease.epoch
+        self.renewed_at_ms = lease.deadline - ttl_ms
         self.cancellation = cancellation
         self.busy_timeout_seconds = session.busy_timeout_seconds
         self._session = session

@@ -27,6 +27,7 @@ from leasekit.backends.suspension import prevent_suspension
 from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.lazy_session import LazySession
+from leasekit.lease.outage import OutageView
 from leases import LARGEST, Lease, LeaseLost
 
 # Durations, as fractions of the TTL.
@@ -42,8 +43,9 @@ RENEWAL_ERRORS: Final = *DATABASE_ERRORS, OSError, OverflowError  # anything els
 class _Renewal:
     """The schedule of one lease. `due` is the monotonic time of its next renewal."""
 
-    def __init__(self, client: LeaseClient, ttl_seconds: float) -> None:
+    def __init__(self, client: LeaseClient, ttl_seconds: float, outage: OutageView) -> None:
         self.client = client
+        self._outage = outage
         self._ttl_seconds = ttl_seconds
         self._schedule(client.lease)
 
@@ -60,6 +62,9 @@ class _Renewal:
 
     def record_success(self, lease: Lease) -> None:
         """Schedule the next renewal."""
+        self._outage.note_success()
+        if lease.epoch == self.client.initial_epoch:
+            self.client.renewed_at_ms = clock()
         self.client.cancellation.is_database_unavailable = False
         self._schedule(lease)
         # Do not spin if the call was slow, or only confirmed a lease that is about to expire.
@@ -67,7 +72,7 @@ class _Renewal:
 
     def record_failure(self, error: Exception) -> None:
         """Schedule a retry, or cancel the work."""
-        self.client.cancellation.has_met_outage |= is_transient(error)
+        self._outage.note_error(error)
         if isinstance(error, LeaseLost):
             self.give_up(error)
         elif not self.has_expired():
@@ -96,7 +101,8 @@ class _Renewal:
 class RenewalScheduler:
     """Owns the renewal thread, which runs only while there are leases to renew."""
 
-    def __init__(self, backend: Backend, ttl_ms: int) -> None:
+    def __init__(self, backend: Backend, ttl_ms: int, outage: OutageView | None = None) -> None:
+        self._outage = outage or OutageView(ttl_ms / 1000)
         self._ttl_ms = ttl_ms
         self._ttl_seconds = ttl_ms / 1000
         self._closed = threading.Event()
@@ -112,7 +118,7 @@ class RenewalScheduler:
         """Renew a lease for as long as `client.needs_renewal()` is true."""
         with self._lock:
             self._drop_finished()
-            self._renewals.append(_Renewal(client, self._ttl_seconds))
+            self._renewals.append(_Renewal(client, self._ttl_seconds, self._outage))
             if self._is_running:
                 return
             self._is_running = True

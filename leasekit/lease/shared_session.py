@@ -12,6 +12,7 @@ from leasekit.backends.base import Backend, Session
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.lease.lazy_session import LazySession
+from leasekit.lease.outage import OutageView
 
 if TYPE_CHECKING:  # slow to import
     from concurrent.futures import Future
@@ -30,10 +31,15 @@ class SharedSession:
     """
 
     def __init__(
-        self, backend: Backend, timeout_seconds: float, owner_session: Session | None = None
+        self,
+        backend: Backend,
+        timeout_seconds: float,
+        owner_session: Session | None = None,
+        outage: OutageView | None = None,
     ) -> None:
         self.backend = backend
         self.owner_session = owner_session
+        self._outage = outage
         self._timeout_seconds = timeout_seconds
         self._changed = threading.Condition()  # protects the next three attributes
         self._tasks: deque[Callable[[], None]] = deque()
@@ -45,7 +51,7 @@ class SharedSession:
         """Call `operation` with a session, and return its result. It must be safe to repeat."""
         session = self.owner_session
         if session and session.is_usable():
-            return retry_briefly(partial(operation, session), self._timeout_seconds)
+            return self._retry_briefly(partial(operation, session))
         return self.submit(operation).result()
 
     def submit(self, operation: Callable[[Session], _Result]) -> Future[_Result]:
@@ -89,11 +95,15 @@ class SharedSession:
         if not future.set_running_or_notify_cancel():
             return
         try:
-            result = retry_briefly(lambda: operation(self._open_session()), self._timeout_seconds)
+            result = self._retry_briefly(lambda: operation(self._open_session()))
         except BaseException as error:
             future.set_exception(error)
         else:
             future.set_result(result)
+
+    def _retry_briefly(self, operation: Callable[[], _Result]) -> _Result:
+        observed = partial(self._outage.observe, operation) if self._outage else operation
+        return retry_briefly(observed, self._timeout_seconds)
 
     def _open_session(self) -> Session:
         if not self._session.open().is_usable():  # the SQLite file was replaced

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
-from typing import Literal, TypeVar
+from typing import Final, Literal, TypeVar
 
 from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
+from leasekit.lease.backlog import Backlog
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.shared_session import SharedSession
 from leases import LeaseLost
+
+MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 
 WorkKind = Literal["job", "once", "recurring"]
 _Result = TypeVar("_Result")
@@ -32,6 +37,8 @@ class WriteGate:
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
         unfinished: The first of those exceptions.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
+        backlog: What the holder must store before it records how the work ended.
+        list_child_waits: Returns the seconds that each database call of a child process has taken.
     """
 
     def __init__(self, client: LeaseClient, session: SharedSession, kind: WorkKind) -> None:
@@ -44,6 +51,9 @@ class WriteGate:
         self.end_checks: list[Callable[[], Exception | None]] = []
         self.unfinished: Exception | None = None
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
+        self.backlog = Backlog()
+        self.list_child_waits: Callable[[], list[float]] = list
+        self._wait_starts: list[float] = []
 
     def end(self) -> None:
         """Record that the user's code has ended, so that its `Held` permits no more writes.
@@ -79,6 +89,21 @@ class WriteGate:
         if not self.has_ended:  # otherwise, the outcome is already being recorded
             self.client.abandon(error)
 
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Mark a block that only calls the lease database, or sleeps before it tries again."""
+        started = time.monotonic()
+        self._wait_starts.append(started)
+        try:
+            yield
+        finally:
+            self._wait_starts.remove(started)
+
+    def is_waiting(self) -> bool:
+        """Return whether the lease database is holding up the user's code."""
+        waits = [time.monotonic() - started for started in self._wait_starts.copy()]
+        return max([*waits, *self.list_child_waits()], default=0) >= MIN_WAIT_SECONDS
+
     async def report_rejection(self, kind: StepKind, detail: str, *, is_async: bool) -> None:
         """Log a write that was rejected because the lease is lost, and try to record it."""
         call_database = partial(self.call_database, is_async=is_async)
@@ -89,11 +114,12 @@ class WriteGate:
     ) -> _Result:
         """Call `operation` with a session of the lease database. Suspend only if `is_async`."""
         try:
-            if not is_async:
-                return self.session.call(operation)
-            import asyncio  # slow to import
+            with self.waiting():
+                if not is_async:
+                    return self.session.call(operation)
+                import asyncio  # slow to import
 
-            return await asyncio.wrap_future(self.session.submit(operation))
+                return await asyncio.wrap_future(self.session.submit(operation))
         except Exception as error:
             if is_transient(error):
                 self.outage = error  # so that a queue worker does not count the attempt

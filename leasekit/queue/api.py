@@ -19,13 +19,13 @@ from leasekit.errors import Done
 from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
 from leasekit.jobs import sql, transitions, values
-from leasekit.jobs.events import Describe, describe_cancel, describe_retry
+from leasekit.jobs.events import describe_cancel, describe_retry
 from leasekit.jobs.names import check_queue_name, quoted
 from leasekit.jobs.new_jobs import JobOptions, check_new_jobs
 from leasekit.jobs.outcomes import JobResult
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.jobs.store import JobStore
-from leasekit.jobs.transitions import JobRecord, Transition
+from leasekit.jobs.store import JobStore, JobUpdate
+from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.client import CANCEL_OWNER
 from leases import LARGEST, check_int, check_name, to_seconds
 
@@ -155,7 +155,7 @@ def cancel(name: str, *, db: DatabaseArgument = None) -> None:
 
 
 def _cancel(name: str, store: JobStore) -> JobRecord | None:
-    job = _update(store, name, transitions.cancel, describe_cancel)
+    job = _run_and_log(partial(store.update, name, transitions.cancel, describe_cancel)).job
     if job is None:
         retry_briefly(partial(_revoke_lease, store, name))
     return job
@@ -204,21 +204,47 @@ def retry(
         check_queue_name(queue)
         if names:
             raise ValueError("retry() accepts either names or queue=, but not both")
-    return _call_with_store(locate_existing(db), partial(_retry, names, queue))
+    operation = partial(_retry_named, names) if names else partial(_retry_given_up, queue)
+    return _call_with_store(locate_existing(db), operation)
 
 
-def _retry(names: Sequence[str], queue: str | None, store: JobStore) -> list[str]:
-    requeued = list(names) or retry_briefly(partial(store.list_given_up, queue))
-    for name in requeued:
+def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> None:
+    """Requeue a job that a report has listed, if it is still given up for that reason."""
+
+    def is_selected(job: JobRecord) -> bool:
+        return _is_given_up(job) and job.reason == reason
+
+    _call_with_store(locate_existing(db), lambda store: _retry_one(store, name, is_selected))
+
+
+def _retry_given_up(queue: str | None, store: JobStore) -> list[str]:
+    # A job can be cancelled, completed or retried after it is listed.
+    names = retry_briefly(partial(store.list_given_up, queue))
+    return [name for name in names if _retry_one(store, name, _is_given_up).events]
+
+
+def _is_given_up(job: JobRecord) -> bool:
+    return job.state == "given up"
+
+
+def _retry_one(
+    store: JobStore, name: str, only_if: Callable[[JobRecord], bool] | None = None
+) -> JobUpdate:
+    update = partial(store.update, name, transitions.retry, describe_retry)
+    return _run_and_log(partial(update, only_if=only_if, if_open=sql.CLEAR_REPEATABLE_STEPS))
+
+
+def _retry_named(names: Sequence[str], store: JobStore) -> list[str]:
+    for name in names:
         check_name("name", name)
-        job = _update(store, name, transitions.retry, describe_retry, sql.CLEAR_REPEATABLE_STEPS)
+        job = _retry_one(store, name).job
         if job is None:
             raise ValueError(f"{name!r} is not in the queue")
         if job.state == "done":
             raise Done(name, job.lease.result or "")
         if job.state == "unknown":
             raise _unresolved_error("retry", name)
-    return requeued
+    return list(names)
 
 
 def resolve(
@@ -338,19 +364,16 @@ def _forget_completed(store: JobStore, age_seconds: float) -> int:
     while page := retry_briefly(
         partial(store.list_completed, MIN_UNIX_TIME_MS, latest_ms, after=last_name)
     ):
-        retry_briefly(partial(store.forget, page))
-        count += len(page)
+        count += retry_briefly(partial(store.forget, page, (MIN_UNIX_TIME_MS, latest_ms)))
         last_name = page[-1]
     return count
 
 
-def _update(
-    store: JobStore, name: str, transition: Transition, describe: Describe, if_open: str = ""
-) -> JobRecord | None:
-    job, events = retry_briefly(partial(store.update, name, transition, describe, if_open=if_open))
-    for event in events:
+def _run_and_log(transaction: Callable[[], JobUpdate]) -> JobUpdate:
+    update = retry_briefly(transaction)
+    for event in update.events:
         log_event(event)
-    return job
+    return update
 
 
 def _call_with_store(backend: Backend, operation: Callable[[JobStore], _Result]) -> _Result:

@@ -12,7 +12,8 @@ from leasekit.worker.dispatch import Handler, Hook, by_queue, combine
 from leasekit.worker.executors import ThreadExecutor
 from leasekit.worker.handlers import check_handler
 from leasekit.worker.inline_executor import InlineExecutor
-from leasekit.worker.loop import LogReporter, Worker
+from leasekit.worker.loop import Worker
+from leasekit.worker.reporting import LogReporter
 from leasekit.worker.settings import check_settings
 from leasekit.worker.sigterm import handle_sigterm
 
@@ -72,8 +73,9 @@ def work(
     on the main thread with `forever` or `concurrency` above 1 behaves as with `grace=0`, unless the
     program handles SIGTERM. Otherwise, an unhandled SIGTERM counts as the worker's death.
 
-    Database outages do not count against `attempts`. The worker waits up to an hour for a database
-    that is locked, full or unavailable, and then raises the database's error.
+    A database outage does not count against `attempts`, unless another worker takes the job over,
+    or it holds up two attempts in a row until their `limit`. The worker waits up to an hour for a
+    database that is locked, full or unavailable, and then raises the database's error.
 
     Args:
         function: The handler, called with a `Held` for each attempt. It must finish its work before
@@ -93,8 +95,8 @@ def work(
         ttl: Lease duration in seconds, at least 0.1. The lease is renewed automatically.
         limit: Maximum run time of an attempt in seconds, or `None` for no limit. When it passes,
             `held.lost` is set and the attempt fails. A handler that keeps running loses its slot
-            to the next job or, with `concurrency=1` on the main thread, is interrupted with an
-            exception 3 seconds later.
+            to the next job or, with `concurrency=1` on the main thread, is interrupted with a
+            subclass of `SystemExit` 3 seconds later.
         around: A function that takes the `Held` and returns a context manager, in which the handler
             then runs. Use it to set up and release a framework's resources for each job. An
             exception in it fails the attempt, and it cannot suppress the handler's exception.

@@ -16,9 +16,10 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
 from leasekit.events.model import NewEvent
 from leasekit.jobs import sql
+from leasekit.jobs.claims import Claim
 from leasekit.jobs.events import claim_event
 from leasekit.jobs.schema import DEFAULT_QUEUE
-from leasekit.jobs.store import Claim, QueueStep
+from leasekit.jobs.store import QueueStep
 from leasekit.jobs.transitions import JobRecord
 from leasekit.worker.async_executor import AsyncExecutor
 from leasekit.worker.dispatch import AsyncHandler, Handler, combine, combine_async
@@ -135,7 +136,7 @@ class _SingleAttemptWorker(Worker):
 
     def __init__(self, name: str, settings: WorkerSettings, reporter: _ErrorCollector) -> None:
         super().__init__(settings, reporter)
-        self.retry = _NoWaiting(TTL_SECONDS, self.sleep, reporter.warning, BUSY_TIMEOUT_SECONDS)
+        self.retry = _NoWaiting(self.outage, self.sleep, reporter.warning, BUSY_TIMEOUT_SECONDS)
         self.has_claimed = False
         self._name = name
         self._has_tried = False

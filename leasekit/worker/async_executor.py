@@ -12,10 +12,10 @@ from functools import partial
 
 from leasekit.backends.threads import start_with_signals_blocked
 from leasekit.blocks.held import Held, gate_of
-from leasekit.jobs.outcomes import NO_RESULT, HandlerOutcome, Unfinished
-from leasekit.worker import handlers
+from leasekit.worker import exits, handlers
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.executors import wait_for_batch
+from leasekit.worker.exits import HandlerExit
 from leasekit.worker.loop import Worker
 from leasekit.worker.wakeup import Wakeup
 
@@ -28,7 +28,7 @@ class AsyncExecutor:
         self._function = function
         self._loop = asyncio.get_running_loop()
         self._context = copy_context()  # each task gets a copy
-        self._tasks: set[asyncio.Task[HandlerOutcome]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         self._running: set[Attempt] = set()
         self._timed_out: set[Attempt] = set()  # whose tasks were cancelled, and have not ended
         self._wakeup = Wakeup()
@@ -72,33 +72,42 @@ class AsyncExecutor:
                 task.cancel()
 
     def _start_task(self, attempt: Attempt) -> None:
-        if self._is_stopping or attempt.seconds_past_limit() >= 0:
-            self._end(attempt, Unfinished())
+        if attempt.seconds_past_limit() >= 0:
+            attempt.time_out()
+        if self._is_stopping or attempt.verdict:
+            self._end(attempt, exits.stopped())
             return
         attempt.is_pending = False
-        task = self._loop.create_task(self._run_handler(attempt.held))
+        task = self._loop.create_task(self._run_attempt(attempt))
         self._tasks.add(task)
         if math.isfinite(delay := -attempt.seconds_past_limit()):
             timer = self._loop.call_later(delay, self._time_out, attempt, task)
             task.add_done_callback(lambda _: timer.cancel())
         task.add_done_callback(partial(self._on_task_done, attempt))
 
-    def _time_out(self, attempt: Attempt, task: asyncio.Task[HandlerOutcome]) -> None:
+    def _time_out(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
         if not task.done():
-            attempt.expire()
+            attempt.time_out()
             task.cancel()
             self._timed_out.add(attempt)
 
-    async def _run_handler(self, held: Held) -> HandlerOutcome:
+    async def _run_attempt(self, attempt: Attempt) -> None:
+        """End the attempt at once, because other tasks can delay a callback past the limit."""
+        handler_exit = await self._run_handler(attempt.held)
+        # A task that has cancelled itself ends as cancelled. No public method predicts that.
+        if not getattr(asyncio.current_task(), "_must_cancel", False):
+            self._end(attempt, handler_exit)
+
+    async def _run_handler(self, held: Held) -> HandlerExit:
         """Await the handler; the counterpart of `handlers.run_handler`."""
         try:
             value = await self._function(held)
         except asyncio.CancelledError:
             raise
         except BaseException as error:
-            return handlers.outcome_of_exception(error)
+            return handlers.exit_of_exception(error)
         else:
-            return handlers.outcome_of_value(value)
+            return handlers.exit_of_value(value)
         finally:
             gate = gate_of(held)
             gate.end()  # also if the handler never started
@@ -106,24 +115,20 @@ class AsyncExecutor:
                 with suppress(Exception):
                     await gate.rollbacks.pop()()
 
-    def _on_task_done(self, attempt: Attempt, task: asyncio.Task[HandlerOutcome]) -> None:
+    def _on_task_done(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        self._end(attempt, self._outcome_of(attempt, task))
+        try:
+            task.result()
+        except asyncio.CancelledError as error:
+            # If all tasks were cancelled at once, `run` has noticed by now.
+            is_ours = self._is_stopping or attempt in self._timed_out
+            self._end(attempt, exits.stopped() if is_ours else handlers.exit_of_exception(error))
+        except BaseException as error:  # an interrupt just outside the handler
+            self._end(attempt, exits.stopped(error))
         self._timed_out.discard(attempt)
 
-    def _outcome_of(self, attempt: Attempt, task: asyncio.Task[HandlerOutcome]) -> HandlerOutcome:
-        try:
-            return task.result()
-        except asyncio.CancelledError as error:
-            if attempt in self._timed_out:
-                return NO_RESULT  # the attempt replaces it with the timeout
-            # If all tasks were cancelled at once, `run` has noticed by now.
-            return Unfinished() if self._is_stopping else handlers.outcome_of_exception(error)
-        except BaseException as error:  # an interrupt just outside the handler
-            return Unfinished(error)
-
-    def _end(self, attempt: Attempt, outcome: HandlerOutcome) -> None:
-        handlers.end_handler(attempt, outcome)
+    def _end(self, attempt: Attempt, handler_exit: HandlerExit) -> None:
+        handlers.end_handler(attempt, handler_exit)
         self._running.discard(attempt)
         self._wakeup.set()
 
@@ -139,8 +144,9 @@ class AsyncExecutor:
 
     def submit(self, attempt: Attempt) -> None:
         """Start a task for the attempt."""
-        self._running.add(attempt)
         attempt.is_pending = True
+        attempt.start_timer()
+        self._running.add(attempt)
         self._loop.call_soon_threadsafe(self._start_task, attempt, context=self._context)
 
     def wait(self, timeout_seconds: float) -> None:

@@ -41,6 +41,7 @@ class ThreadExecutor:
 
     def submit(self, attempt: Attempt) -> None:
         """Pass the attempt to an idle thread."""
+        attempt.start_timer()
         self._running[attempt] = None
         if len(self._running) > len(self._threads):
             thread = threading.Thread(target=self._serve, name="leasekit-handler", daemon=True)

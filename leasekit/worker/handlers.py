@@ -15,10 +15,12 @@ from leasekit.blocks.held import Held
 from leasekit.events.exceptions import describe_exception
 from leasekit.events.logger import get_logger
 from leasekit.jobs.names import quoted
-from leasekit.jobs.outcomes import NO_RESULT, Failure, HandlerOutcome, JobResult, Unfinished
+from leasekit.jobs.outcomes import NO_RESULT, VerdictKind
 from leasekit.jobs.values import to_result
 from leasekit.lease.callables import check_function
+from leasekit.worker import exits
 from leasekit.worker.attempt import Attempt
+from leasekit.worker.exits import HandlerExit
 
 # With these statuses, a handler is probably stopping its worker on purpose. If the worker
 # continued, every remaining job would fail in the same way.
@@ -28,6 +30,14 @@ COROUTINE_ADVICE: Final = (
 )
 
 
+class LimitExceeded(SystemExit):
+    """Ends a stuck handler on the main thread.
+
+    psycopg cancels its query, and an event loop stops, only for SystemExit and KeyboardInterrupt.
+    Many programs catch the second, and would take it for Ctrl-C.
+    """
+
+
 def check_handler(function: object) -> None:
     """Raise TypeError if calling `function` would not run its body."""
     check_function("function", function)
@@ -35,18 +45,19 @@ def check_handler(function: object) -> None:
         raise TypeError("function is a coroutine function; use leasekit.coroutines.work")
 
 
-def run_handler(function: Callable[[Held], object], held: Held) -> HandlerOutcome:
+def run_handler(function: Callable[[Held], object], held: Held) -> HandlerExit:
     """Call a handler, and return how it ended."""
     try:
         value = function(held)
     except BaseException as error:
-        return outcome_of_exception(error)
-    return outcome_of_value(value)
+        return exit_of_exception(error)
+    return exit_of_value(value)
 
 
-def end_handler(attempt: Attempt, outcome: HandlerOutcome) -> None:
-    """Pass a handler's outcome to its attempt, and warn if a shutdown discards its result."""
-    if isinstance(attempt.set_outcome(outcome), Unfinished) and isinstance(outcome, JobResult):
+def end_handler(attempt: Attempt, handler_exit: HandlerExit) -> None:
+    """Pass a handler's exit to its attempt, and warn if a shutdown discards its result."""
+    has_returned = handler_exit.verdict.kind is VerdictKind.SUCCEEDED
+    if attempt.end(handler_exit).kind is VerdictKind.STOPPED and has_returned:
         get_logger().warning(
             "%s will run again, because its handler returned after it was told to stop and may "
             "not have finished; set grace to the time that running jobs need after SIGTERM",
@@ -54,15 +65,15 @@ def end_handler(attempt: Attempt, outcome: HandlerOutcome) -> None:
         )
 
 
-def outcome_of_value(value: object) -> HandlerOutcome:
-    """Return the outcome of a handler that returned `value`."""
+def exit_of_value(value: object) -> HandlerExit:
+    """Return the exit of a handler that returned `value`."""
     if value is None:
-        return NO_RESULT
+        return exits.returned(NO_RESULT)
     try:
         _check_has_run(value)
-        return to_result(value)
+        return exits.returned(to_result(value))
     except BaseException as error:
-        return Unfinished(error)
+        return exits.stopped(error)
 
 
 def _check_has_run(result: object) -> None:
@@ -102,32 +113,36 @@ def _is_unstarted_generator(result: object) -> bool:
     )
 
 
-def outcome_of_exception(error: BaseException) -> HandlerOutcome:
-    """Return the outcome of a handler that raised `error`."""
+def exit_of_exception(error: BaseException) -> HandlerExit:
+    """Return the exit of a handler that raised `error`."""
     if isinstance(error, Exception):
-        return Failure.from_exception(error)
-    if _is_shutdown(error):
-        return Unfinished(error)
+        return exits.raised(error)
+    if is_shutdown(error):
+        return exits.stopped(error)
     reason = describe_exception(error, f"the handler raised {error!r}")
     if isinstance(error, getattr(sys.modules.get("asyncio"), "CancelledError", ())):
-        return Failure(reason, error)  # it awaited something that was cancelled
+        return exits.failed(reason, error)  # it awaited something that was cancelled
     if not isinstance(error, SystemExit):
-        return Failure(reason, error, stops_worker=True)
+        return exits.failed(reason, error, stops_worker=True)
     if error.code in STOP_STATUSES:
-        return Failure(f"{reason}; it must return to complete its job", error, stops_worker=True)
-    return Failure(reason, error)
+        return exits.failed(
+            f"{reason}; it must return to complete its job", error, stops_worker=True
+        )
+    return exits.failed(reason, error)
 
 
-def _is_shutdown(error: BaseException | None) -> bool:
-    """Return whether `error`, or an exception that it replaced, came from outside the job."""
+def is_shutdown(error: BaseException | None) -> bool:
+    """Return whether `error`, or one that it replaced or contains, came from outside the job."""
     while error is not None:
         if isinstance(error, (KeyboardInterrupt, GeneratorExit)):
             return True
         if type(error).__name__ == "GreenletExit":  # how gevent kills a worker
             return True
-        frames = (frame for frame, _ in walk_tb(error.__traceback__))
-        if not isinstance(error, Exception) and any(map(_is_signal_handler, frames)):
-            return True
+        if not isinstance(error, (Exception, LimitExceeded)):
+            frames = (frame for frame, _ in walk_tb(error.__traceback__))
+            members = getattr(error, "exceptions", ())  # of a BaseExceptionGroup
+            if any(map(_is_signal_handler, frames)) or any(map(is_shutdown, members)):
+                return True
         error = error.__context__
     return False
 

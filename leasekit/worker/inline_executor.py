@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import copy_context
@@ -19,17 +20,16 @@ from typing import Final
 from leasekit.backends.threads import are_threads_greenlets, start_with_signals_blocked
 from leasekit.blocks.held import Held
 from leasekit.worker.attempt import Attempt
-from leasekit.worker.handlers import end_handler, run_handler
+from leasekit.worker.handlers import LimitExceeded, end_handler, is_shutdown, run_handler
 from leasekit.worker.loop import Worker
 from leasekit.worker.settings import WorkerSettings
 from leasekit.worker.wakeup import Wakeup
 
 WATCH_SECONDS: Final = 0.1  # between the watchdog's checks
 INTERRUPT_SECONDS: Final = 3.0  # after the limit; enough for most handlers to notice `held.lost`
-
-
-class _LimitExceeded(BaseException):
-    """Ends a stuck handler. Like KeyboardInterrupt, it passes through `except Exception`."""
+CLEANUP_SECONDS: Final = (
+    10.0  # until the next interrupt, if the handler catches one or blocks again
+)
 
 
 class InlineExecutor:
@@ -40,11 +40,11 @@ class InlineExecutor:
         self._function = function
         self._attempt: Attempt | None = None  # set only while its handler runs
         self._is_interruptible = False  # whether the signal may raise an exception now
+        self._interrupted_at: float | None = None  # the latest time that it did, in this attempt
         self._thread_id: int | None = None  # to which the signal can be sent
         self._watchdog_lock = threading.Lock()  # held while the watchdog uses the worker
         self._stopped = Wakeup()
         self._watchdog = threading.Thread(target=self._watch, name="leasekit-watchdog", daemon=True)
-        self._sleep, worker.sleep = worker.sleep, self._interrupt_and_sleep
 
     @contextmanager
     def watching(self, settings: WorkerSettings) -> Iterator[None]:
@@ -62,6 +62,8 @@ class InlineExecutor:
 
     def submit(self, attempt: Attempt) -> None:
         """Run the handler to its end."""
+        attempt.start_timer()
+        self._interrupted_at = None
         self._attempt = attempt
         try:
             end_handler(attempt, copy_context().run(run_handler, self._call, attempt.held))
@@ -94,34 +96,33 @@ class InlineExecutor:
                 return self._function(held)
             finally:
                 self._is_interruptible = False
-        except _LimitExceeded:
-            return None  # after its limit, no outcome is a success
+        except BaseException as error:
+            # The handler can wrap the interrupt, or replace it with one that would stop the worker.
+            if self._interrupted_at is None or isinstance(error, Exception) or is_shutdown(error):
+                raise
+            return None  # the timeout has fixed the verdict
 
     def _on_signal(self, signum: int, frame: FrameType | None) -> None:
-        if self._is_interruptible and self._is_stuck():
-            self._is_interruptible = False  # once, so that the handler's cleanup can run
-            raise _LimitExceeded
+        if self._must_interrupt():
+            self._interrupted_at = time.monotonic()
+            raise LimitExceeded("the handler has exceeded its limit")
 
-    def _is_stuck(self) -> bool:
-        attempt = self._attempt
-        return attempt is not None and attempt.seconds_past_limit() >= INTERRUPT_SECONDS
-
-    def _interrupt_if_stuck(self) -> None:
-        if self._thread_id is not None and self._is_interruptible and self._is_stuck():
-            signal.pthread_kill(self._thread_id, signal.SIGURG)
-
-    def _interrupt_and_sleep(self, seconds: float) -> None:
-        """Wait for the database, which the stuck handler itself may have locked."""
-        self._interrupt_if_stuck()
-        self._sleep(seconds)
+    def _must_interrupt(self) -> bool:
+        attempt, interrupted_at = self._attempt, self._interrupted_at
+        if attempt is None or attempt.verdict is None or not self._is_interruptible:
+            return False
+        if interrupted_at is None:
+            return attempt.seconds_past_limit() >= INTERRUPT_SECONDS
+        return time.monotonic() - interrupted_at >= CLEANUP_SECONDS
 
     def _watch(self) -> None:
         while not self._stopped.wait(WATCH_SECONDS):
-            # A lasting error also stops the worker's next call. `stop` ends a wait in the same way.
-            with self._watchdog_lock, suppress(BaseException):
+            # A lasting error also stops the worker's next call.
+            with self._watchdog_lock, suppress(Exception):
                 if self._attempt:
-                    self._worker.check_running()
-            self._interrupt_if_stuck()
+                    self._worker.supervise()
+            if self._thread_id is not None and self._must_interrupt():
+                signal.pthread_kill(self._thread_id, signal.SIGURG)
 
 
 def _can_use_signal() -> bool:

@@ -8,27 +8,33 @@ executor.
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from operator import methodcaller
 from typing import Final, Protocol
 
 from leasekit.backends.base import MAX_BATCH_BYTES, worker_id
-from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep
-from leasekit.events.logger import get_logger, log_event
-from leasekit.events.model import NewEvent
+from leasekit.backends.retry import DATABASE_ERRORS, Sleep, retry_briefly
+from leasekit.events.model import ERROR_KINDS
 from leasekit.jobs import transitions
 from leasekit.jobs.admission import Admission
-from leasekit.jobs.events import final_event
+from leasekit.jobs.claims import Claim, ClaimRequest
+from leasekit.jobs.endings import Decision, Ending
+from leasekit.jobs.events import FINAL_KINDS, final_event
 from leasekit.jobs.names import quoted
-from leasekit.jobs.outcomes import AttemptOutcome, Failure, JobResult, OutcomeKind
-from leasekit.jobs.store import Claim, ClaimRequest, Completion, JobStore, QueueStep
+from leasekit.jobs.outcomes import VerdictKind
+from leasekit.jobs.store import JobStore, QueueStep
 from leasekit.jobs.transitions import JobRecord
+from leasekit.lease.outage import OutageView
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
-from leasekit.worker.attempt import Attempt, AttemptState, final_outcome
+from leasekit.worker.attempt import Attempt
+from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
+from leasekit.worker.reporting import Reporter, describe_decision, describe_final, describe_start
 from leasekit.worker.settings import WorkerSettings
 from leases import LARGEST
 
@@ -36,17 +42,17 @@ from leases import LARGEST
 FILE_POLL_SECONDS: Final = 0.05
 SERVER_POLL_SECONDS: Final = 0.04
 POLLS_PER_DRAIN_CHECK: Final = 4  # how often an idle worker checks whether it can exit
-MAX_BATCH_SIZE: Final = 16  # completions, and claims, per transaction
+MAX_BATCH_SIZE: Final = 16  # endings, and claims, per transaction
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
 MIN_STUCK_HANDLERS: Final = 8  # a worker tolerates this many, or as many as it has slots
 
 
 class Executor(Protocol):
-    """Runs the user's code. When it has ended, the executor calls `Attempt.set_outcome`."""
+    """Runs the user's code. When it has ended, the executor calls `Attempt.end`."""
 
     def submit(self, attempt: Attempt) -> None:
-        """Start the handler of an attempt."""
+        """Start the handler of an attempt, and arrange to call `Attempt.time_out` at its limit."""
 
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended, or after the timeout."""
@@ -59,28 +65,6 @@ class Executor(Protocol):
 
     def is_busy(self) -> bool:
         """Return whether a handler may still be running after `stop`."""
-
-
-class Reporter(Protocol):
-    """Receives a worker's events and messages."""
-
-    def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
-        """Report an event. It has a message unless it is routine."""
-
-    def warning(self, message: str) -> None:
-        """Report an outage."""
-
-
-class LogReporter:
-    """Logs every message as a warning, which Python prints even if logging is not configured."""
-
-    def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
-        """Log an event, with the traceback of `error`."""
-        log_event(event, message, error)
-
-    def warning(self, message: str) -> None:
-        """Log a message."""
-        get_logger().warning("%s", message)
 
 
 class _Stopped(BaseException):
@@ -96,6 +80,7 @@ class Worker:
         is_draining: Returns True once the worker must claim no more jobs. `run` then returns as
             soon as the running jobs are recorded.
         stop_seconds: How long after its limit a handler counts as stuck.
+        outage: What any of the worker's threads has seen of an outage.
         retry: Waits for the database during an outage, for up to an hour.
         done_count: The number of jobs that this worker completed.
         given_up: The names of the jobs that this worker gave up or made unknown.
@@ -106,8 +91,9 @@ class Worker:
         self.sleep: Sleep = lambda seconds: time.sleep(seconds)
         self.is_draining: Callable[[], bool] = lambda: False
         self.stop_seconds = STOP_SECONDS
+        self.outage = OutageView(settings.ttl_ms / 1000)
         self.retry = OutagePolicy(
-            settings.ttl_ms / 1000,
+            self.outage,
             self._sleep_during_outage,
             reporter.warning,
             settings.busy_timeout_seconds,
@@ -121,12 +107,15 @@ class Worker:
             SERVER_POLL_SECONDS if settings.backend.is_server else FILE_POLL_SECONDS
         )
         self._id = worker_id()
-        self._scheduler = RenewalScheduler(settings.backend, settings.ttl_ms)
-        self._shared_session = SharedSession(settings.backend, settings.busy_timeout_seconds)
+        self._scheduler = RenewalScheduler(settings.backend, settings.ttl_ms, self.outage)
+        self._shared_session = SharedSession(
+            settings.backend, settings.busy_timeout_seconds, outage=self.outage
+        )
+        self._thread_id: int | None = None  # of the main loop
         self._store: JobStore | None = None
-        self._running: list[Attempt] = []  # claimed, and not finished
-        self._succeeded: list[Attempt] = []  # finished, but not recorded as done
-        self._stuck: list[Attempt] = []  # recorded as timed out, and no longer in a slot
+        self._running: list[Attempt] = []  # in a slot
+        self._concluded: list[Attempt] = []  # waiting to be recorded
+        self._stuck: list[Attempt] = []  # outlasted their limit, and are no longer in a slot
         self._queues = list(settings.queues)  # the one that was served longest ago comes first
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
@@ -144,6 +133,7 @@ class Worker:
 
     def run(self, executor: Executor) -> list[str]:
         """Run jobs until the queues are drained or the worker is stopped. Return `given_up`."""
+        self._thread_id = threading.get_ident()
         with closing(self):
             try:
                 with suppress(_Stopped):
@@ -167,7 +157,7 @@ class Worker:
         while not self._is_stopping:
             self._finish_ended()
             if self._running or self._stuck:
-                self.check_running()
+                self._check_running()
                 self._detach_stuck(executor)
             has_more = self._start_jobs(executor)
             if self._running:
@@ -181,92 +171,93 @@ class Worker:
                 idle_polls += 1
                 self.sleep(self._poll_seconds)
 
-    def _list_ended(self) -> list[Attempt]:
-        return [attempt for attempt in self._running if attempt.outcome is not None]
-
     def _finish_ended(self) -> None:
-        for attempt in self._list_ended():
-            if error := self._finish(attempt):
+        for attempt in self._running.copy():
+            if attempt.exit and (error := self._finish(attempt, attempt.exit)):
                 raise error
 
-    def check_running(self) -> None:
-        """Record what cannot wait until a handler returns, because it may never do so.
+    def _finish(self, attempt: Attempt, handler_exit: HandlerExit) -> BaseException | None:
+        """Free the slot of a handler that has ended. Return an exception that stops the worker."""
+        self._conclude(attempt)
+        self._running.remove(attempt)
+        if attempt not in self._concluded:  # its timeout is recorded, but a backlog can remain
+            self._stuck.append(attempt)
+        verdict, error, stops_worker = handler_exit
+        is_setup_failure = verdict.kind is VerdictKind.SETUP_FAILED
+        self._setup_failures = self._setup_failures + 1 if is_setup_failure else 0
+        if error is not None and (stops_worker or self._setup_failures == MAX_SETUP_FAILURES):
+            return error
+        return None
 
-        While a handler occupies the worker's thread, another thread can call this method.
-        """
-        is_stopping = self._is_stopping or self.is_draining()
-        is_database_available = True
+    def _conclude(self, attempt: Attempt) -> None:
+        if attempt.conclusion is None:
+            if attempt not in self._concluded:
+                self._concluded.append(attempt)  # first, so that no interrupt loses the job
+            attempt.conclude()
+
+    def supervise(self) -> None:
+        """Do the main loop's work for a handler that occupies its thread, from another thread."""
+        self._check_running()
+        self._flush()
+
+    def _check_running(self) -> None:
+        """Do what cannot wait until a handler returns, because it may never do so."""
         for attempt in self._running:
-            if attempt.outcome is not None or attempt.state is not AttemptState.RUNNING:
-                continue
-            if attempt.seconds_past_limit() >= self.stop_seconds:
-                outcome = attempt.record_timeout()
-                self._handle_outcome(attempt.events, outcome)
-            elif is_database_available and (is_stopping or attempt.was_stopped_by_outage()):
-                try:
-                    attempt.uncount(self._retry_briefly())
-                except DATABASE_ERRORS:  # the next turn tries again
-                    is_database_available = False
+            if attempt.seconds_past_limit() >= self.stop_seconds and attempt.time_out():
+                attempt.failure_note = ", and its handler has not returned"
+                self._conclude(attempt)
+        is_stopping = self._is_stopping or self.is_draining()
+        with suppress(*DATABASE_ERRORS):  # the next turn tries again
+            for attempt in self._running:
+                is_at_risk = is_stopping or attempt.was_stopped_by_outage()
+                if is_at_risk and attempt.can_be_uncounted():
+                    self._call_briefly(methodcaller("complete", [attempt.provisional_ending()]))
+                    attempt.is_uncounted = True
 
     def _detach_stuck(self, executor: Executor) -> None:
         """Free the slots of handlers that have timed out. Raise RuntimeError if too many have."""
-        for attempt in [each for each in self._running if each.state is AttemptState.ENDED]:
-            if executor.detach(attempt):
+        for attempt in self._running.copy():
+            if attempt.conclusion and executor.detach(attempt):
                 self._running.remove(attempt)
                 self._stuck.append(attempt)
-        for attempt in [each for each in self._stuck if each.outcome is not None]:
-            self._stuck.remove(attempt)
-            attempt.drop_errors()
-        is_too_many = len(self._stuck) > max(MIN_STUCK_HANDLERS, self._settings.concurrency)
+        for attempt in self._stuck.copy():
+            if attempt.exit and not attempt.backlog and attempt not in self._concluded:
+                self._stuck.remove(attempt)
+                attempt.close()
+        stuck = [attempt for attempt in self._stuck if attempt.exit is None]
+        is_too_many = len(stuck) > max(MIN_STUCK_HANDLERS, self._settings.concurrency)
         if is_too_many and not self._is_stopping:
             raise RuntimeError(
-                f"{len(self._stuck)} handlers have not returned after their time limit, first that "
-                f"of {quoted(self._stuck[0].name)}; give their blocking calls a timeout"
+                f"{len(stuck)} handlers have not returned after their time limit, first that "
+                f"of {quoted(stuck[0].name)}; give their blocking calls a timeout"
             )
 
     def _start_jobs(self, executor: Executor) -> bool:
-        """Record the successes and start the next jobs. Return whether to do so again at once."""
+        """Record the endings and start the next jobs. Return whether to do so again at once."""
         store = self._open_store()
-        if not (self._succeeded or store.pending or self.retry.call(self._can_claim)):
+        if not (self._has_unrecorded() or store.pending or self._can_claim()):
             return False
         step = self.retry.call(self._complete_and_claim)
         attempts = [self._new_attempt(store, claim) for claim in step.claims]
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
-        self._handle_completions(step.completions)
+        self._report(step.decisions)
         for claim in step.claims:
-            self._report_start(claim.event)
+            self._reporter.event(claim.event, describe_start(claim.event))
         for job in step.given_up:
-            self._handle_outcome([final_event(job)], final_outcome(job, job.reason))
+            self._count_final(job)
+            self._reporter.event(final_event(job), describe_final(job))
         for attempt in attempts:
             if self._is_interrupted:
                 raise _Stopped
-            if step.is_recovered:  # its lease was not renewed in the meantime
-                attempt.note_outage()
-            if outcome := attempt.start():
-                self._running.remove(attempt)
-                self._handle_outcome(attempt.events, outcome)
-            else:
+            attempt.start()
+            if attempt.exit is None:
                 executor.submit(attempt)
-        return step.has_more or bool(self._succeeded)
+            elif error := self._finish(attempt, attempt.exit):
+                raise error
+        return step.has_more or self._has_unrecorded()
 
-    def _finish(self, attempt: Attempt) -> BaseException | None:
-        """End an attempt whose handler has returned. Return an exception that stops the worker."""
-        try:
-            outcome = attempt.finish()
-        except BaseException as error:
-            attempt.abort(error)
-            self._report(attempt.events)
-            raise
-        finally:
-            if attempt.state is AttemptState.SUCCEEDED:
-                self._succeeded.append(attempt)
-            self._running.remove(attempt)
-        self._handle_outcome(attempt.events, outcome)
-        ending = attempt.outcome
-        attempt.drop_errors()
-        if ending is None or isinstance(ending, JobResult):
-            return None
-        return None if isinstance(ending, Failure) and not ending.stops_worker else ending.error
+    def _has_unrecorded(self) -> bool:
+        return bool(self._concluded) or any(attempt.backlog for attempt in self._stuck)
 
     # ---- Stopping
 
@@ -279,21 +270,20 @@ class Worker:
             executor.stop()
             while True:
                 is_busy = executor.is_busy()
-                for attempt in self._list_ended():
-                    with suppress(Exception, _Stopped):  # the worker reports why it is stopping
-                        self._finish(attempt)
+                for attempt in self._running.copy():
+                    if attempt.exit:
+                        with suppress(Exception, _Stopped):  # the worker reports why it is stopping
+                            self._finish(attempt, attempt.exit)
                 if not is_busy:
                     return
-                self._flush()
-                executor.wait(self._poll_seconds)
-                with suppress(Exception, _Stopped):
-                    self.check_running()
+                with suppress(Exception):
+                    self.supervise()
                 self._detach_stuck(executor)
+                executor.wait(self._poll_seconds)
         except BaseException:
             # After a second Ctrl-C, handlers may still be running, so their jobs are not released.
-            if executor.is_busy():
-                for attempt in self._running:
-                    attempt.abandon()
+            while executor.is_busy() and self._running:
+                self._running.pop().close()
             raise
 
     def close(self) -> None:
@@ -304,29 +294,36 @@ class Worker:
             cleanup.callback(self._shared_session.close)
             if self._settings.output_pattern:
                 cleanup.callback(self._settings.output_pattern.close)
-            self._flush()
+            for attempt in {*self._running, *self._concluded}:
+                cleanup.callback(attempt.close)
             for attempt in self._running:
-                if attempt.state is AttemptState.RUNNING:
-                    attempt.abort()
-                    self._report(attempt.events)
+                with suppress(_Stopped):
+                    self._conclude(attempt)
+            self._flush()
             with suppress(*DATABASE_ERRORS):
-                self._retry_briefly().call(self._store.requeue_pending_claims)
+                timeout_seconds = self._settings.busy_timeout_seconds
+                retry_briefly(self._store.requeue_pending_claims, timeout_seconds)
 
     def _flush(self) -> None:
-        """Record the successes. In an outage their leases expire, as they would after a crash."""
-        while batch := self._next_successes(MAX_BATCH_SIZE):
-            complete = partial(self._open_store().complete, [each.success() for each in batch])
+        """Record the endings, without waiting out an outage."""
+        while self._has_unrecorded():
             try:
-                completions = self._retry_briefly().call(complete)
+                decisions = self._call_briefly(
+                    lambda store: store.complete(self._next_endings(store, MAX_BATCH_SIZE))
+                )
             except DATABASE_ERRORS:
                 return
-            self._handle_completions(completions)
+            self._report(decisions)
 
-    def _retry_briefly(self) -> RetryPolicy:
-        return RetryPolicy(0, busy_timeout_seconds=self._settings.busy_timeout_seconds)
+    def _call_briefly(self, record: Callable[[JobStore], list[Decision]]) -> list[Decision]:
+        """Call `record` with a store that this thread may use, and wait for one busy timeout."""
+        if threading.get_ident() != self._thread_id:
+            return self._shared_session.submit(lambda session: record(JobStore(session))).result()
+        observed = partial(self.outage.observe, partial(record, self._open_store()))
+        return retry_briefly(observed, self._settings.busy_timeout_seconds)
 
     def _sleep_during_outage(self, seconds: float) -> None:
-        has_jobs = self._running or self._succeeded
+        has_jobs = self._running or self._has_unrecorded()
         if self._is_stopping or (self.is_draining() and not has_jobs):
             raise _Stopped
         self.sleep(seconds)
@@ -360,60 +357,49 @@ class Worker:
         return any(map(self._open_store().has_open_job, self._queues))
 
     def _can_claim(self) -> bool:
-        if self._count_free_slots() <= 0:
-            return False
-        store, grace_ms, admission = (
-            self._open_store(),
-            self.retry.lease_grace_ms(),
-            self._admission(),
-        )
-        return any(
-            store.has_claimable_job(queue, grace_ms=grace_ms, admission=admission)
-            for queue in self._queues
-        )
+        store = self._open_store()
+        has_slot = self._count_free_slots() > 0
+        return has_slot and self.retry.call(lambda: store.has_claimable_job(self._request(1)))
 
-    def _admission(self) -> Admission:
+    def _request(self, slots: int) -> ClaimRequest:
+        own = {attempt.name for attempt in (*self._running, *self._concluded)}
+        running = [attempt.queue for attempt in self._running]
+        queues = [(queue, running.count(queue)) for queue in self._queues]
         admission = Admission(min(self._settings.max_attempts, LARGEST))
         for attempt in self._running:
             admission = admission.beside(attempt.claimed)
-        return admission
+        grace_ms = self.outage.lease_grace_ms()
+        return ClaimRequest(self._claim, slots, queues, grace_ms, own, admission)
 
-    def _next_successes(self, max_count: int) -> list[Attempt]:
-        """Return the successes that fit in one transaction."""
-        batch: list[Attempt] = []
+    def _next_endings(self, store: JobStore, max_count: int) -> list[Ending]:
+        """Store the backlogs, and return the endings that fit in one transaction."""
+        for attempt in (*self._concluded[:max_count], *self._stuck):
+            attempt.backlog.store(store.session)
+        batch: list[Ending] = []
         batch_bytes = 0
-        for attempt in self._succeeded[:max_count]:
-            batch.append(attempt)
-            if isinstance(attempt.outcome, JobResult):
-                batch_bytes += len(attempt.outcome.json or "")
+        for attempt in self._concluded[:max_count]:
+            batch.append(attempt.ending())
+            batch_bytes += len(batch[-1].verdict.result.json or "")
             if batch_bytes >= MAX_BATCH_BYTES:
                 break
         return batch
 
     def _complete_and_claim(self) -> QueueStep:
         store = self._open_store()
-        batch = self._next_successes(self._batch_size)
-        successes = [attempt.success() for attempt in batch]
         slots = min(self._count_free_slots(), self._batch_size)
         try:
-            # Claim only with the last batch, or the worker could take over its own successes.
-            if slots and len(batch) == len(self._succeeded):
-                own = {attempt.name for attempt in (*self._running, *batch)}
-                running = [attempt.queue for attempt in self._running]
-                queues = [(queue, running.count(queue)) for queue in self._queues]
-                grace_ms = self.retry.lease_grace_ms()
-                request = ClaimRequest(self._claim, slots, queues, grace_ms, own, self._admission())
-                step = store.complete_and_claim(successes, request)
+            endings = self._next_endings(store, self._batch_size)
+            # Claim only with the last batch, so that new jobs do not delay those that have ended.
+            if slots and len(endings) == len(self._concluded):
+                step = store.complete_and_claim(endings, self._request(slots))
             else:
-                completions = store.complete(successes)
+                decisions = store.complete(endings)
                 given_up = store.requeue_pending_claims()
-                step = QueueStep(completions, given_up=given_up, has_more=bool(slots))
+                step = QueueStep(decisions, given_up=given_up, has_more=bool(slots))
         except DATABASE_ERRORS:
-            for attempt in batch:  # their leases are no longer renewed
-                attempt.note_outage()
             # The cause may be one job's locked row, or the size of the batch. Try each job in turn.
             self._batch_size = 1
-            self._succeeded = self._succeeded[1:] + self._succeeded[:1]
+            self._concluded = self._concluded[1:] + self._concluded[:1]
             raise
         self._batch_size = MAX_BATCH_SIZE
         return step
@@ -442,49 +428,21 @@ class Worker:
         attempt.start_renewal()  # now, because setting up the batch's other jobs can take long
         return attempt
 
-    def _report_start(self, event: NewEvent) -> None:
-        is_takeover = event.kind == "taken_over"
-        message = f"{quoted(event.name)} was taken over {event.detail}" if is_takeover else ""
-        self._reporter.event(event, message)
+    def _report(self, decisions: Sequence[Decision]) -> None:
+        """Report what became of the first concluded attempts, and close them."""
+        for decision in decisions:
+            with closing(self._concluded.pop(0)) as attempt:
+                job, events, verdict, _ = decision
+                if job and verdict:
+                    self.done_count += verdict.kind is VerdictKind.SUCCEEDED
+                    self._count_final(job)
+                message = describe_decision(decision, attempt.claimed, self._settings.max_attempts)
+                has_failed = verdict is not None and events[0].kind in ERROR_KINDS
+                for event in events[:-1]:
+                    self._reporter.event(event)
+                self._reporter.event(events[-1], message, attempt.error if has_failed else None)
 
-    def _report(
-        self, events: Sequence[NewEvent], message: str = "", error: BaseException | None = None
-    ) -> None:
-        """Report the events of one outcome. Its message belongs to the last of them."""
-        for event in events[:-1]:
-            self._reporter.event(event)
-        if events:
-            self._reporter.event(events[-1], message, error)
-
-    def _handle_completions(self, completions: Sequence[Completion]) -> None:
-        """Report what became of the first successes."""
-        batch = self._succeeded[: len(completions)]
-        del self._succeeded[: len(batch)]
-        for attempt, completion in zip(batch, completions, strict=True):
-            if not completion.is_recorded:
-                outcome = attempt.finish_refused(completion.job, self._retry_briefly())
-                self._handle_outcome(completion.events, outcome)
-                continue
-            self.done_count += 1
-            name, messages = quoted(attempt.name), []
-            if completion.was_given_up:
-                messages.append(f"{name} completed after it was given up, and is now done")
-            if isinstance(attempt.outcome, JobResult) and attempt.outcome.error:
-                messages.append(f"the result of {name} is not stored: {attempt.outcome.error}")
-            self._reporter.event(completion.events[0], "; ".join(messages))
-
-    def _handle_outcome(self, events: Sequence[NewEvent], outcome: AttemptOutcome) -> None:
-        """Report an outcome, and stop the worker if it repeatedly cannot set up an output."""
-        if outcome.kind is OutcomeKind.SETUP_FAILED:
-            self._setup_failures += 1
-            if self._setup_failures == MAX_SETUP_FAILURES and outcome.error:
-                self._report(events)
-                raise outcome.error
-            self._report(events, outcome.message)
-            return
-        self._setup_failures = 0
-        self._report(events, outcome.message, outcome.error)
-        if outcome.kind in (OutcomeKind.GIVEN_UP, OutcomeKind.UNKNOWN):
-            self.given_up.append(events[0].name)
-        if outcome.kind is OutcomeKind.UNKNOWN:
-            self.unknown_count += 1
+    def _count_final(self, job: JobRecord) -> None:
+        if job.state in FINAL_KINDS:
+            self.given_up.append(job.name)
+            self.unknown_count += job.state == "unknown"

@@ -26,6 +26,7 @@ from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession, SQLiteTransac
 from leasekit.effects import intents
 from leasekit.lease import grants
 from leasekit.lease.client import LeaseClient
+from leasekit.lease.outage import OutageView
 from leasekit.worker.outage import OutagePolicy
 from leases import FencedSink, LeaseTable
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
@@ -68,7 +69,14 @@ class RetryTest(HoldTestCase):
     def setUp(self):
         super().setUp()
         self.time = FakeTime()
-        modules = "backends.retry", "blocks.hold", "worker.outage", "queue.results", "worker.loop"
+        modules = (
+            "backends.retry",
+            "blocks.hold",
+            "lease.outage",
+            "worker.outage",
+            "queue.results",
+            "worker.loop",
+        )
         for module in modules:
             patch = mock.patch(f"leasekit.{module}.time", self.time)
             patch.start()
@@ -218,12 +226,12 @@ class RetryTest(HoldTestCase):
             self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, manager), 3)
 
     def test_brief_error_during_recovery_keeps_the_grace_of_a_long_outage(self):
-        policy = OutagePolicy(30, self.time.sleep, warn=mock.Mock())
+        policy = OutagePolicy(OutageView(30), self.time.sleep, warn=mock.Mock())
         policy.call(mock.Mock(side_effect=[LOCKED] * 160 + [None]))
         policy.call(mock.Mock(side_effect=[LOCKED, None]))
-        self.assertEqual(policy.lease_grace_ms(), 40_000 + 30_000)  # the outage and one TTL
+        self.assertEqual(policy.view.lease_grace_ms(), 40_000 + 30_000)  # the outage and one TTL
         self.time.sleep(5)
-        self.assertEqual(policy.lease_grace_ms(), 0)
+        self.assertEqual(policy.view.lease_grace_ms(), 0)
 
     @slow
     def test_hold_waits_for_its_ttl_on_leaving(self):

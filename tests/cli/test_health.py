@@ -77,7 +77,8 @@ class CheckTest(HealthTestCase):
 
     @slow
     def test_repeated_requeues_fail_the_check(self):
-        add("job", "next")
+        add("job")
+        add("next", queue="idle")
         self.run_until_stopped(OUTAGE, OUTAGE)
         self.assertEqual(self.check(), 0)
         self.run_until_stopped(OUTAGE)

@@ -13,13 +13,17 @@ from tests.support.slow import slow
 
 # A job's --limit expires only once the file NAME.expire exists.
 LIMIT_ON_REQUEST: Final = """
-import os, time
-from leasekit.blocks.run import UserCodeRun
-def expire_on_request(block, expire=UserCodeRun.expire):
-    while not os.path.exists(f"{block._name}.expire"):
-        time.sleep(0.01)
-    expire(block)
-UserCodeRun.expire = expire_on_request"""
+import os
+from leasekit.worker.attempt import Attempt
+Attempt.seconds_past_limit = lambda self: 0 if os.path.exists(f"{self.name}.expire") else -1"""
+# While a command runs, a poll of the database takes two seconds.
+SLOW_POLL: Final = """
+import time
+from leasekit.jobs.store import JobStore
+def poll_slowly(store, request, poll=JobStore.has_claimable_job):
+    time.sleep(2 if request.excluded else 0)
+    return poll(store, request)
+JobStore.has_claimable_job = poll_slowly"""
 # The worker receives a signal just after it has claimed its jobs. It prints each command it starts.
 SIGNAL_AFTER_CLAIM: Final = """
 import os
@@ -111,6 +115,11 @@ class ConcurrencyTest(WorkerTestCase):
             self.states(), {"a": "given up", "b": "done", "c": "given up", "d": "done"}
         )
 
+    def test_command_that_exits_in_time_does_not_time_out_while_the_worker_is_blocked(self):
+        self.add("a")
+        argv = "work", "-j", "2", "--attempts", "1", "--limit", "1", "sleep", "0.3"
+        self.assertEqual(self.leases(*argv, program=patched_leases(SLOW_POLL)), (0, "", ""))
+
     def test_fatal_error_stops_the_other_commands_before_their_jobs_are_released(self) -> None:
         self.add("a", "b")
         script = self.folder / "script"
@@ -185,14 +194,6 @@ class GraceTest(WorkerTestCase):
             self.wait_until(lambda name=name: (name, "open", 0) in self.jobs(), "it is uncounted")
             worker.kill()
             self.assertEqual(self.states()[name], "running")
-
-    def test_failure_during_the_grace_period_counts(self) -> None:
-        self.start_draining("1h", prefix="""trap '[ "$LEASE_NAME" = b ] || exit 3' EXIT""")
-        uncounted = [(name, "open", 0) for name in "abc"]
-        self.wait_until(lambda: self.jobs() == uncounted, "the attempts are uncounted")
-        self.create("go")
-        self.assert_exits(self.worker, -signal.SIGTERM)
-        self.assertEqual(self.jobs(), [("a", "open", 1), ("b", "done", 1), ("c", "open", 0)])
 
     def test_expiry_stops_the_commands_and_requeues_their_jobs(self) -> None:
         # A command that is stopped has not finished its job, even if it exits with status 0.

@@ -26,6 +26,8 @@ completing a hold), backoff, publishing files, Ctrl-C and task cancellation insi
 effects, a name used both as a job and as a hold, lost replies to queue transactions, restores (rule
 6), results that cannot be stored and the shell form (rule 8), and reused steps (rule 9). That a
 worker claims only open jobs is assumed. Only safety is checked, and only within `EffectBounds`.
+
+`model_attempts` extends this model with every verdict, lost replies to them, and attempt counts.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ from itertools import permutations
 from typing import Final, NamedTuple
 
 from leasekit.effects.transitions import Call, Caller
-from leasekit.jobs.outcomes import JobResult
+from leasekit.jobs.outcomes import JobResult, VerdictKind
 from leasekit.lease.client import is_same_grant
 from leases import Lease
 from tests.effects import model_database as db
@@ -64,6 +66,11 @@ from tests.support.search import search_states
 WORKERS: Final = "ABCD"
 CHILD: Final = -1  # the index of the child process in `_EffectState.calls`
 OPERATOR_RESULT: Final = JobResult('"resolved"')  # differs from every receipt
+VERDICTS: Final = {  # `model_attempts` adds the others
+    "returns": VerdictKind.SUCCEEDED,
+    "fails": VerdictKind.FAILED,
+    "shuts down": VerdictKind.STOPPED,
+}
 
 
 class EffectViolation(Enum):
@@ -157,7 +164,7 @@ def explore(
 ) -> EffectExploration:
     """Search all states breadth first, or stop at the first example of `until`."""
     with db.modelled_storage(), mutant.applied() if mutant else nullcontext():
-        return _EffectSearch(bounds).run(until)
+        return EffectSearch(bounds).run(until)
 
 
 class _Request(NamedTuple):
@@ -192,7 +199,7 @@ _Event = tuple[object, ...]  # the words of one entry in a trace
 _Moves = Iterator[tuple[_Event, _EffectState]]
 
 
-class _EffectSearch:
+class EffectSearch:
     def __init__(self, bounds: EffectBounds) -> None:
         self._bounds = bounds
         self._replayer = CallReplayer(has_check=bounds.has_check)
@@ -202,13 +209,15 @@ class _EffectSearch:
         self._run = cache(self._run_and_check)
         self._first_positions = cache(self._list_first_positions)
 
-    def run(self, until: EffectViolation | None) -> EffectExploration:
+    def _initial_state(self) -> _EffectState:
         bounds = self._bounds
         database = Database(QueueRow() if bounds.is_job else None)
         calls = (None,) * (bounds.workers + 1)
-        initial = _EffectState(database, calls, bounds.reclaims, bounds.cancels)
-        states, found = search_states(initial, self._moves, self._observed, until)
-        traces = {key: _format_trace(events) for key, events in found.items()}
+        return _EffectState(database, calls, bounds.reclaims, bounds.cancels)
+
+    def run(self, until: EffectViolation | None) -> EffectExploration:
+        states, found = search_states(self._initial_state(), self._moves, self._observed, until)
+        traces = {key: format_trace(events) for key, events in found.items()}
         return EffectExploration(
             len(states),
             {key: trace for key, trace in traces.items() if isinstance(key, EffectViolation)},
@@ -285,9 +294,8 @@ class _EffectSearch:
         endings = [("returns", db.complete_hold, lease), ("fails", db.release_hold, lease)]
         if self._bounds.is_job:
             endings = [
-                ("returns", db.succeed_job, lease, max_attempts),
-                ("fails", db.fail_job, lease, max_attempts),
-                ("shuts down", db.requeue_job, lease),
+                (action, db.end_attempt, attempt.caller.epoch, lease, kind, max_attempts)
+                for action, kind in VERDICTS.items()
             ]
         # A hold can neither complete nor release a lease that has expired or been replaced.
         is_held = is_same_grant(old.lease, lease) and (old.job or old.lease.deadline > db.NOW)
@@ -611,7 +619,7 @@ def _with_call(calls: tuple, process: int, position: Position | None) -> tuple:
     return with_item(calls, process % len(calls), position)
 
 
-def _format_trace(events: list[_Event]) -> list[str]:
+def format_trace(events: list[_Event]) -> list[str]:
     return [" ".join(str(word) for word in event if word != "") for event in events]
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import types
 from collections.abc import Callable, Generator, Hashable
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -16,6 +16,7 @@ from leasekit.effects import protocol
 from leasekit.effects.transitions import Call, Effect
 from leasekit.errors import EffectUnknown, NotPerformed
 from leasekit.jobs.outcomes import JobResult
+from leasekit.lease.backlog import Backlog
 from leases import LeaseLost, OutcomeUnknown
 from tests.effects.model_database import Database, ModelSession
 from tests.sql.model_holder import Position
@@ -100,6 +101,7 @@ class _ModelDriver:
     """The protocol's `Driver`, and the user's function and `check`."""
 
     def __init__(self, call: Call) -> None:
+        self.backlog = Backlog()
         self._call = call
         self._row: Effect | None = None
 
@@ -111,6 +113,9 @@ class _ModelDriver:
 
     async def sleep(self, seconds: float) -> None:
         pass
+
+    def waiting(self) -> AbstractContextManager[object]:
+        return nullcontext()
 
     def is_stopping(self) -> bool:
         return False

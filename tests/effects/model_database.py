@@ -20,9 +20,9 @@ from leasekit.effects.store import StepTransition
 from leasekit.effects.transitions import Effect, StepRecord
 from leasekit.errors import EffectUnknown
 from leasekit.events.recorder import Recorder
-from leasekit.jobs import sql, transitions
-from leasekit.jobs.outcomes import NO_RESULT, JobResult
-from leasekit.jobs.store import JobStore, Success, _complete
+from leasekit.jobs import endings, sql, transitions
+from leasekit.jobs.endings import NO_EVIDENCE, Decision, Ending, Evidence
+from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
 from leasekit.jobs.transitions import JobRecord, OpenIntent, Transition
 from leasekit.lease.client import DEFAULT_RESULT, is_same_grant
 from leases import Lease, LeaseRow, SinkRow
@@ -37,12 +37,13 @@ UNEXPIRED: Final = NOW + TTL_MS
 
 
 class QueueRow(NamedTuple):
-    """The columns of a job that affect more than timing and messages."""
+    """The columns of a job that affect more than timing."""
 
     state: str = "open"
     attempts: int = 0
     epoch: int = 0
     worker: str | None = None
+    reason: str | None = None
 
 
 class Database(NamedTuple):
@@ -64,7 +65,7 @@ class Database(NamedTuple):
         return self._replace(lease=self.lease._replace(deadline=deadline))
 
     def with_job(self, job: JobRecord) -> Database:
-        row = QueueRow(job.state, job.attempts, job.epoch, job.worker)
+        row = QueueRow(job.state, job.attempts, job.epoch, job.worker, job.reason)
         return Database(row, job.lease, job.sink, self.effects, self.generation)
 
     def job_state(self) -> str | None:
@@ -81,10 +82,10 @@ class Database(NamedTuple):
             OpenIntent.REPORTED if intent.was_reported else OpenIntent.NEW
             for intent in self.blocking_intents()
         ]
-        state, attempts, epoch, worker = self.job
+        state, attempts, epoch, worker, reason = self.job
         kind = max(kinds, default=OpenIntent.NONE)
         return JobRecord(
-            NAME, state, 0, attempts, epoch, worker, None, None, self.lease, self.sink, 0, kind
+            NAME, state, 0, attempts, epoch, worker, None, reason, self.lease, self.sink, 0, kind
         )
 
     def read_step(self, step: str) -> StepRecord:
@@ -93,14 +94,12 @@ class Database(NamedTuple):
         return StepRecord(effect, self.lease, self.sink, self.read_job(), has_other_intent)
 
 
-class ModelSession(JobStore):
-    """Stands in for a `Session`, a `JobStore` and the `Changes` of a transaction.
+class ModelSession:
+    """Stands in for a `Session`.
 
     Attributes:
         database: The rows after the transactions so far.
     """
-
-    now = NOW
 
     def __init__(self, database: Database) -> None:
         self.database = database
@@ -118,21 +117,6 @@ class ModelSession(JobStore):
         if new.job:
             self.database = self.database.with_job(new.job)
         return new.effect
-
-    # ---- For `leasekit.jobs.store`
-
-    def update(
-        self, name: str, transition: Transition, describe: object = None
-    ) -> JobRecord | None:
-        if job := self.database.read_job():
-            self.replace_job(job, transition(job, NOW))
-        return self.database.read_job()
-
-    def replace_job(self, old: JobRecord, new: JobRecord, result: JobResult = NO_RESULT) -> None:
-        self.database = self.database.with_job(new)
-
-    def add_events(self, events: object, *, may_repeat: bool = False) -> None:
-        """Do nothing, because no decision depends on the history."""
 
     # ---- For `intents.complete_hold`
 
@@ -204,20 +188,27 @@ def claim_job(database: Database, owner: str, max_attempts: int) -> Database:
     return _update(expire(database), claim)
 
 
-def succeed_job(database: Database, lease: Lease, max_attempts: int) -> Database:
-    session, job = ModelSession(database), database.read_job()
-    if job:  # for a job that was forgotten, only an event would be recorded
-        _complete(session, [Success(job, lease, NO_RESULT, max_attempts)], [job])
-    return session.database
+def new_ending(
+    epoch: int,
+    lease: Lease,
+    kind: VerdictKind,
+    max_attempts: int,
+    reason_at_claim: str | None = None,
+) -> Ending:
+    """Return an ending of the attempt that started in `epoch`. Its reason names its kind."""
+    claimed = Database(QueueRow(epoch=epoch, reason=reason_at_claim)).read_job()
+    reason = endings.HELD_UP_REASON if kind is VerdictKind.TIMED_OUT_IN_OUTAGE else kind.name
+    return Ending(claimed, lease, Verdict(kind, reason), max_attempts)
 
 
-def fail_job(database: Database, lease: Lease, max_attempts: int) -> Database:
-    fail = partial(transitions.fail, reason="", max_attempts=max_attempts)
-    return _update(database, transitions.end_attempt(lease, fail))
+def decide(database: Database, ending: Ending, evidence: Evidence) -> tuple[Database, Decision]:
+    decision = endings.decide(database.read_job(), NOW, ending, evidence)
+    return database.with_job(decision.job) if decision.job else database, decision
 
 
-def requeue_job(database: Database, lease: Lease) -> Database:
-    return _update(database, transitions.end_attempt(lease, transitions.requeue))
+def end_attempt(database: Database, *arguments: object) -> Database:
+    """Apply the result of `new_ending` for these arguments."""
+    return decide(database, new_ending(*arguments), NO_EVIDENCE)[0]
 
 
 def acquire_hold(database: Database, owner: str) -> Database:
@@ -288,9 +279,8 @@ def add(database: Database) -> Database:
 
 
 def _update(database: Database, transition: Transition) -> Database:
-    session = ModelSession(database)
-    session.update(NAME, transition)
-    return session.database
+    job = database.read_job()
+    return database.with_job(transition(job, NOW)) if job else database
 
 
 def _is_held(database: Database, lease: Lease) -> bool:

@@ -11,8 +11,10 @@ from unittest import mock
 
 from leasekit.effects import protocol, store, transitions
 from leasekit.errors import NotPerformed
+from leasekit.jobs import endings
 from leasekit.jobs import transitions as job_transitions
-from leasekit.jobs.transitions import OpenIntent
+from leasekit.jobs.outcomes import VerdictKind
+from leasekit.jobs.transitions import UNCOUNTED, WORKER_DIED_REASON, OpenIntent
 from tests.effects.model_database import NOW
 
 
@@ -118,19 +120,19 @@ def resolves_any_attempt(resolve, stored, now, *, attempt, result):
 # ---- Rule 7: the state unknown
 
 
-def _ignore_intent(transition, job, now, **options):
-    return transition(job._replace(open_intent=OpenIntent.NONE), now, **options)
+def _ignore_intent(transition, job, *arguments, **options):
+    return transition(job._replace(open_intent=OpenIntent.NONE), *arguments, **options)
 
 
-success_ignores_intent = Mutant(job_transitions, "succeed", _ignore_intent)
+success_ignores_intent = Mutant(endings, "weigh", _ignore_intent)
 claim_ignores_intent = Mutant(job_transitions, "claim", _ignore_intent)
 retry_ignores_intent = Mutant(job_transitions, "retry", _ignore_intent)
 
 
-@_replaces(job_transitions, "fail")
-def unknown_at_first_failure(fail, job, now, **options):
+@_replaces(endings, "apply_rule")
+def unknown_at_first_failure(apply_rule, job, *arguments):
     kind = OpenIntent.REPORTED if job.open_intent else OpenIntent.NONE
-    return fail(job._replace(open_intent=kind), now, **options)
+    return apply_rule(job._replace(open_intent=kind), *arguments)
 
 
 @_replaces(job_transitions, "resume")
@@ -141,3 +143,65 @@ def resume_grants_no_attempt(resume, job, now):
 @_replaces(job_transitions, "reopen")
 def withdrawal_leaves_job_unknown(reopen, job, now):
     return job
+
+
+# ---- The rules of attempts. Version 0.20.0 has the faults of all but the last two.
+
+
+@_replaces(endings, "decide")
+def superseded_attempt_uncounts_itself(decide, job, now, ending, evidence):
+    decision = decide(job, now, ending, evidence)
+    has_successor = job and job.epoch > ending.claimed.epoch and job.attempts
+    if not (has_successor and ending.verdict.kind is VerdictKind.OUTAGE):
+        return decision
+    state = "open" if job.state == "given up" else job.state
+    return decision._replace(job=job._replace(state=state, attempts=job.attempts - 1))
+
+
+def _ignore_early_uncount(transition, job, now, **options):
+    if job.worker != UNCOUNTED:
+        return transition(job, now, **options)
+    return transition(job._replace(worker=job.lease.owner), now, **options)
+
+
+claim_ignores_early_uncount = Mutant(job_transitions, "claim", _ignore_early_uncount)
+cancel_ignores_early_uncount = Mutant(job_transitions, "cancel", _ignore_early_uncount)
+
+
+@_replaces(job_transitions, "retry")
+def retry_ignores_early_uncount(retry, job, now):
+    new = retry(job, now)
+    return new._replace(attempts=1) if new.worker == UNCOUNTED else new
+
+
+@_replaces(job_transitions, "resume")
+def resume_ignores_early_uncount(resume, job, now):
+    new = resume(job, now)
+    return new._replace(worker=job.worker) if new.worker else new
+
+
+@_replaces(job_transitions, "claim")
+def claim_blames_a_death_for_any_failure(claim, job, now, **options):
+    new = claim(job, now, **options)
+    return new._replace(reason=WORKER_DIED_REASON) if new.state == "given up" else new
+
+
+@_replaces(job_transitions, "cancel")
+def cancel_revokes_again(cancel, job, now):
+    return cancel(job._replace(state="open") if job.state == "cancelled" else job, now)
+
+
+@_replaces(endings, "apply_rule")
+def lost_output_is_requeued_at_once(apply_rule, job, now, verdict, max_attempts):
+    new = apply_rule(job, now, verdict, max_attempts)
+    return new._replace(due=0) if verdict.kind is VerdictKind.OUTPUT_LOST else new
+
+
+@_replaces(job_transitions, "uncount")
+def uncounts_twice(uncount, job):
+    return uncount(job._replace(worker=job.lease.owner))
+
+
+@_replaces(endings, "_was_held_up")
+def timeout_in_outage_never_counts(was_held_up, job):
+    return False

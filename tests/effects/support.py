@@ -5,7 +5,8 @@ from unittest import mock
 
 from leasekit import NotPerformed, hold, status
 from leasekit.jobs import transitions
-from leasekit.jobs.store import ClaimRequest, JobStore
+from leasekit.jobs.claims import ClaimRequest
+from leasekit.jobs.store import JobStore
 from tests.support.queues import QueueTestCase
 
 LONG_TTL_SECONDS = 600  # no renewal happens during a test

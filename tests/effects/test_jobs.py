@@ -2,9 +2,11 @@
 
 from contextlib import suppress
 from functools import partial
+from unittest import mock
 
 from leasekit import (
     Closed,
+    GiveUp,
     JobUnfinished,
     NotPerformed,
     add,
@@ -293,6 +295,16 @@ class LateReplyTest(JobTestCase):
     def test_receipt_does_not_requeue_a_cancelled_job(self):
         self.stall_during_call(lambda: cancel("job"), self.send)
         self.assertEqual((self.job().state, self.job().effects), ("cancelled", ()))
+
+    def test_receipt_for_a_cleared_intent_does_not_undo_giving_up(self):
+        def stall(key):
+            self.work_as_rival(lambda held: held.effect("mail", self.send))
+            resolve("job", "mail", attempt=1, again=True)
+            self.work_as_rival(mock.Mock(side_effect=GiveUp("stolen card")))
+
+        add("job")
+        self.work(lambda held: held.effect("mail", stall))
+        self.assert_job("given up", 1)
 
     def test_first_result_stands(self):
         def confirm():

@@ -13,6 +13,7 @@ from leasekit import (
     EffectResultUnavailable,
     EffectUnknown,
     NotPerformed,
+    OutcomeUnknown,
     add,
     coroutines,
     forget,
@@ -22,6 +23,7 @@ from leasekit import (
     status,
 )
 from leasekit.backends.urls import locate
+from leasekit.effects import store
 from leasekit.jobs.operations import read_scope
 from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.effects.support import EffectTestCase
@@ -191,6 +193,22 @@ class OpenIntentTest(EffectTestCase):
             for check, error in cases:
                 self.assertRaises(error, held.effect, "mail", self.send, check=check)
         self.assertEqual(len(self.calls), 1)
+
+    def test_hold_that_was_told_to_stop_stores_its_receipt_after_an_outage(self):
+        def record_after_outage(*arguments, record=store.record, **options):
+            if errors:
+                raise errors.pop()
+            return record(*arguments, **options)
+
+        errors = [OutcomeUnknown("the server is unreachable")]
+        with (
+            mock.patch.object(store, "record", record_after_outage),
+            mock.patch("leasekit.effects.protocol.BUSY_TIMEOUT_SECONDS", 0),
+        ):
+            with self.assertRaises(OutcomeUnknown), self.hold() as held:
+                held.effect("mail", lambda key: held.lost.set() or "receipt")
+        with self.hold() as held:
+            self.assertEqual(held.effect("mail", self.send), "receipt")
 
     def test_hold_with_an_open_intent_neither_publishes_nor_completes(self):
         for name, options in ("file", {"output": self.file}), ("plain", {}):

@@ -17,6 +17,7 @@ from leasekit import (
 )
 from leasekit.backends.base import worker_id
 from leasekit.jobs.store import JobStore
+from leasekit.worker.loop import Worker
 from tests.events.support import HistoryTestCase, fail, succeed
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 
@@ -74,7 +75,7 @@ class JobHistoryTest(HistoryTestCase):
         complete_and_claim = JobStore.complete_and_claim
 
         def cancel_first(store, successes, request):
-            if successes and successes[0].job.name == "late":
+            if successes and successes[0].claimed.name == "late":
                 cancel("late")
             return complete_and_claim(store, successes, request)
 
@@ -152,7 +153,8 @@ class JobHistoryTest(HistoryTestCase):
         for kind, handler in ("started", succeed), ("failed", fail), ("cancelled", None):
             add(kind, queue=kind)
             with self.after_recording(kind, before_commit=LeasesError("no commit")):
-                with self.assertRaises(LeasesError):
+                # The stopping worker would try once more.
+                with self.assertRaises(LeasesError), mock.patch.object(Worker, "_flush"):
                     self.work(handler, queue=kind, attempts=1) if handler else cancel(kind)
             self.assertNotIn(kind, self.kinds(kind))
         states = {job.name: job.state for job in status().jobs}

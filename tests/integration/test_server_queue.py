@@ -27,8 +27,9 @@ from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy, ServerError
 from leasekit.jobs import sql, transitions
 from leasekit.jobs.admission import Admission
+from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.rows import job_queries
-from leasekit.jobs.store import ClaimRequest, JobStore
+from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
@@ -36,7 +37,7 @@ from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
 from tests.integration.test_server_hold import PostgresMixin
 from tests.jobs import test_reference_rules
-from tests.queue import test_job_names, test_order, test_payloads
+from tests.queue import test_bulk_commands, test_job_names, test_order, test_payloads
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
 from tests.support.queues import QueueTestCase
@@ -94,6 +95,10 @@ class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
 
 
 class AddTest(PostgresQueueTestCase, test_worker.AddTest):
+    pass
+
+
+class BulkCommandTest(PostgresQueueTestCase, test_bulk_commands.BulkCommandTest):
     pass
 
 
@@ -294,9 +299,11 @@ class PostgresQueueTest(PostgresQueueTestCase):
     def test_poll_reconnects_and_reports_a_locked_table(self) -> None:
         add("a", queue="ключ'%")
         with closing(JobStore(locate().session(0.1))) as store:
-            poll = partial(store.has_claimable_job, "ключ'%")
+            poll = partial(store.has_claimable_job, ClaimRequest(None, queues=[("ключ'%", 0)]))
             with mock.patch.object(store.session, "read", side_effect=AssertionError("slow path")):
-                self.assertEqual((poll(), store.has_claimable_job("default")), (True, False))
+                self.assertEqual(
+                    (poll(), store.has_claimable_job(ClaimRequest(None))), (True, False)
+                )
             self.query(TERMINATE_CLIENTS)
             self.assertTrue(poll())
             with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:

@@ -133,7 +133,7 @@ class LostReplyTest(PostgresMixin, HoldTestCase):
         def step_and_lose_reply(*arguments):
             outcome = step(*arguments)
             effects = {("claim", claim.job.name) for claim in outcome.claims}
-            effects |= {("completion", each.job.name) for each in outcome.completions}
+            effects |= {("completion", each.job.name) for each in outcome.decisions}
             if not effects <= disrupted:  # a repeated step must be able to succeed
                 disrupted.update(effects)
                 self.lose_reply.set()

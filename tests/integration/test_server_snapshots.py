@@ -12,7 +12,8 @@ import psycopg
 from leasekit import add, cancel, retry, status
 from leasekit.backends.server.session import PostgresTransaction
 from leasekit.jobs import sql, transitions
-from leasekit.jobs.store import ClaimRequest, JobStore
+from leasekit.jobs.claims import ClaimRequest
+from leasekit.jobs.store import JobStore
 from tests.integration.test_server_queue import COUNT_LOCK_WAITERS, PostgresQueueTestCase
 
 HOUR_MS = 3_600_000

@@ -3,12 +3,15 @@
 import unittest
 
 from leasekit.jobs import transitions
+from leasekit.jobs.endings import apply_rule
+from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.client import CANCEL_OWNER, DEFAULT_RESULT
 from leases import Lease, LeaseRow, SinkRow
 
 NOW = 10**12
 TTL_MS = 30_000
+FAILED = Verdict(VerdictKind.FAILED, "failed")
 NEW_JOB = JobRecord(
     name="a",
     state="open",
@@ -89,24 +92,11 @@ class AttemptOutcomeTest(unittest.TestCase):
         job = NEW_JOB
         delays_ms = []
         for _ in range(4):
-            job = transitions.fail(claim(job), NOW, reason="failed", max_attempts=9)
+            job = apply_rule(claim(job), NOW, FAILED, max_attempts=9)
             delays_ms.append(job.due - NOW)
             self.assertEqual((job.state, job.worker, job.lease.deadline), ("open", None, 0))
         self.assertEqual(delays_ms, [1000, 4000, 16_000, 64_000])
         self.assertEqual(transitions.backoff_ms(99), transitions.MAX_BACKOFF_MS)
-
-    def test_failure_of_the_last_attempt_gives_up_the_job(self):
-        failed = transitions.fail(claim(NEW_JOB), NOW, reason="failed", max_attempts=1)
-        self.assertEqual((failed.state, failed.attempts, failed.reason), ("given up", 1, "failed"))
-
-    def test_reject_gives_up_the_job_without_counting_the_attempt(self):
-        failed = transitions.reject(claim(NEW_JOB), NOW, reason="invalid file name")
-        self.assertEqual((failed.state, failed.attempts), ("given up", 0))
-
-    def test_requeue_does_not_count_the_attempt(self):
-        requeued = transitions.requeue(claim(NEW_JOB), NOW)
-        self.assertEqual((requeued.attempts, requeued.due, requeued.worker), (0, 0, None))
-        self.assertEqual(transitions.requeue(claim(NEW_JOB), NOW, delay_ms=7).due, NOW + 7)
 
 
 class CancelAndRetryTest(unittest.TestCase):
@@ -137,7 +127,7 @@ class CancelAndRetryTest(unittest.TestCase):
         self.assertEqual(transitions.retry(without_lease, NOW).state, "done")
 
     def test_retry_resets_the_attempt_count(self):
-        failed = transitions.fail(claim(NEW_JOB), NOW, reason="failed", max_attempts=1)
+        failed = apply_rule(claim(NEW_JOB), NOW, FAILED, max_attempts=1)
         retried = transitions.retry(failed, NOW)
         self.assertEqual(
             (retried.state, retried.attempts, retried.due, retried.reason), ("open", 0, 0, None)

@@ -135,12 +135,12 @@ class AdmissionTest(SqlTestCase):
         self.assertEqual((self.items(), self.lease_row().epoch), ([], held.epoch))
 
     def test_handler_that_has_returned_is_rejected_before_its_job_is_recorded(self):
-        def write_and_finish(attempt, finish=Attempt.finish):
+        def write_and_finish(attempt, finish=Attempt.conclude):
             self.assertRaises(LeaseLost, self.app.write, attempt.held, "outside")
             return finish(attempt)
 
         add("job")
-        with mock.patch.object(Attempt, "finish", write_and_finish):
+        with mock.patch.object(Attempt, "conclude", write_and_finish):
             self.run_job(lambda held: None)
         self.assertEqual((self.items(), self.job_state()), ([], "done"))
 

@@ -212,9 +212,10 @@ class ServiceSupervisorTest(unittest.TestCase):
 class CountedAttemptsTest(unittest.TestCase):
     """Worker 1 starts an attempt at 100 ms. Worker 2 takes over at 200 ms, and succeeds."""
 
-    def violations(self, ending=None, *, pause="", facts=()):
+    def violations(self, ending=None, *, pause="", outage="", facts=()):
         directory = temporary_config(self).directory
         Path(directory, "pauses").write_text(pause)
+        Path(directory, "outages").write_text(outage)
         events = [(1, "host:1", "started", 100), (2, "host:2", "taken_over", 200)]
         events += [(2, "host:2", "succeeded", 300)] + [(1, "host:1", ending, 400)] * bool(ending)
         rows = {
@@ -229,6 +230,11 @@ class CountedAttemptsTest(unittest.TestCase):
         self.assertEqual(self.violations("failed", facts=[("unfinished", "job", 1)]), [])
         self.assertEqual(self.violations(facts=[("ended", 1)]), [])
         self.assertEqual(self.violations("rejected", pause="1 150 350"), [])
+
+    def test_outage_is_a_cause_only_for_an_attempt_that_was_taken_over_in_it(self):
+        self.assertEqual(self.violations("rejected", outage="1 150 160"), [])
+        for ending, outage in ("requeued", "1 150 160"), ("rejected", "1 0 99\n2 150 160"):
+            self.assertNotEqual(self.violations(ending, outage=outage), [])
 
     def test_attempt_without_a_cause(self):
         for violations in (

@@ -2,7 +2,8 @@
 
 An attempt may count if it succeeded or failed, if its worker was killed before it could record how
 the attempt ended, or if its worker was paused. Workers report their own pauses, so that a stall of
-a busy machine is a cause too, as is a database call that it delays. A call that fails is none.
+a busy machine is a cause too, as is a database call that it delays. A call that fails is a
+cause only if another worker then took the job over.
 
 The rules read the history directly, and do not use the library.
 """
@@ -31,11 +32,13 @@ def now_ms():
 
 def report_pauses(directory):
     """Start a thread that appends each pause of this process to a file in `directory`."""
-    file = os.open(Path(directory, "pauses"), os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
+    pauses, outages = (os.open(Path(directory, name), flags) for name in ("pauses", "outages"))
 
-    def report_since(start_ms):
+    def report_since(start_ms, has_failed=False):
         end_ms = now_ms()
-        if end_ms - start_ms >= MIN_PAUSE_MS:
+        if has_failed or end_ms - start_ms >= MIN_PAUSE_MS:
+            file = outages if has_failed else pauses
             os.write(file, f"{os.getpid()} {start_ms} {end_ms}\n".encode())
         return end_ms
 
@@ -52,7 +55,7 @@ def report_pauses(directory):
 
 
 def _report_slow_calls(report_since):
-    """Report renewals and completions that succeed, but slowly. The TTLs of the tests are short."""
+    """Report renewals and completions that fail or are slow. The TTLs of the tests are short."""
     from leasekit.backends.retry import is_transient  # only now, from the library under test
     from leasekit.lease.renewal import RenewalScheduler, _Renewal
 
@@ -66,9 +69,13 @@ def _report_slow_calls(report_since):
     def timed(method):
         def call(*arguments):
             start_ms, state.has_failed = now_ms(), False
-            value = method(*arguments)
-            if not state.has_failed:
-                report_since(start_ms)
+            try:
+                value = method(*arguments)
+            except Exception as error:
+                if is_transient(error):
+                    report_since(start_ms, has_failed=True)
+                raise
+            report_since(start_ms, state.has_failed)
             return value
 
         return call
@@ -83,10 +90,10 @@ def _report_slow_calls(report_since):
     JobStore.complete = timed(JobStore.complete)
 
 
-def read_pauses(directory):
-    """Return the start and the end of each pause, by PID."""
+def read_pauses(directory, file_name="pauses"):
+    """Return the start and the end of each pause, or of each failed call, by PID."""
     pauses = defaultdict(list)
-    for path in Path(directory).glob("pauses"):
+    for path in Path(directory).glob(file_name):
         for line in path.read_text().splitlines():
             pid, *times = map(int, line.split())
             pauses[pid].append(times)
@@ -105,7 +112,7 @@ def check_counted_attempts(query, directory, killed_pids, *, spared=()):
 
     `spared` has the name and epoch of attempts for which a kill is no cause.
     """
-    pauses = read_pauses(directory)
+    pauses, outages = read_pauses(directory), read_pauses(directory, "outages")
     attempts_by_job = defaultdict(dict)
     for name, epoch, worker, kind, time_ms in query(LIST_EVENTS):
         attempts = attempts_by_job[name]
@@ -117,9 +124,9 @@ def check_counted_attempts(query, directory, killed_pids, *, spared=()):
     def has_cause(name, attempt, ended_ms):
         if attempt.endings & {*COUNTED_KINDS, "requeued"}:
             return "requeued" not in attempt.endings
-        if any(
-            attempt.started_ms <= end and start <= ended_ms for start, end in pauses[attempt.pid]
-        ):
+        was_taken_over = "rejected" in attempt.endings and ended_ms < math.inf
+        delays = pauses[attempt.pid] + (outages[attempt.pid] if was_taken_over else [])
+        if any(attempt.started_ms <= end and start <= ended_ms for start, end in delays):
             return True
         was_killed = attempt.pid in killed_pids and not attempt.endings
         return was_killed and (name, attempt.epoch) not in spared

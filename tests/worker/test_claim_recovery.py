@@ -7,7 +7,8 @@ from unittest import mock
 from leasekit import OutcomeUnknown, add, result
 from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
-from leasekit.jobs.store import ClaimRequest, JobStore
+from leasekit.jobs.claims import ClaimRequest
+from leasekit.jobs.store import JobStore
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 

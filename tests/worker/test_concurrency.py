@@ -12,8 +12,10 @@ from unittest import mock
 
 from leasekit import JobFailed, OutcomeUnknown, ServerBusy, add, cancel, result, status
 from leasekit.jobs import transitions
-from leasekit.jobs.outcomes import JobResult
-from leasekit.jobs.store import ClaimRequest, JobStore, Success
+from leasekit.jobs.claims import ClaimRequest
+from leasekit.jobs.endings import Ending
+from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
+from leasekit.jobs.store import JobStore
 from leasekit.output import listing
 from leasekit.worker.loop import FILE_POLL_SECONDS, MAX_BATCH_SIZE
 from tests.support.holds import TIMEOUT_SECONDS, write_output
@@ -115,19 +117,6 @@ class ThreadTest(QueueTestCase):
         with self.assertNoLogs("leasekit", "WARNING"):
             self.assertEqual(self.work(handler, concurrency=2, ttl=600, attempts=1), [])
         self.assertEqual(self.jobs(), [("paused", "done", 1), ("next", "done", 1)])
-
-    @slow
-    def test_limit_that_passes_after_the_handler_has_returned_does_not_fail_it(self):
-        events = []
-
-        def wait_past_the_limit(executor, timeout_seconds):
-            self.wait_until(lambda: not executor._running)
-            self.assertTrue(events[0].wait(TIMEOUT_SECONDS))
-
-        add("a")
-        with mock.patch("leasekit.worker.executors.ThreadExecutor.wait", wait_past_the_limit):
-            self.work(lambda held: events.append(held.lost), concurrency=2, limit=1, attempts=1)
-        self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     def test_worker_does_not_take_over_a_success_that_awaits_the_next_batch(self):
         slots = MAX_BATCH_SIZE + 1
@@ -270,14 +259,15 @@ class BatchTest(QueueTestCase):
         claims = self.store.complete_and_claim([], self.request).claims
         self.store.pending = None
         self.successes = [
-            Success(each.job, each.lease, JobResult(f'"{each.job.name}"'), 5) for each in claims
+            Ending(job, lease, Verdict(VerdictKind.SUCCEEDED, "", JobResult(f'"{job.name}"')), 5)
+            for job, lease, *_ in claims
         ]
 
     def step(self):
         """Return which completions were recorded, and which jobs were claimed."""
         step = self.store.complete_and_claim(self.successes, self.request)
         claimed = "".join(claim.job.name for claim in step.claims)
-        return [completion.is_recorded for completion in step.completions], claimed
+        return [each.events[0].kind == "succeeded" for each in step.decisions], claimed
 
     def lose_reply(self, *, committed):
         @contextmanager
@@ -358,7 +348,7 @@ class BlockedJobTest(QueueTestCase):
     def test_job_whose_rows_are_locked_does_not_block_the_rest_of_its_batch(self):
         def refuse_locked(method):
             def call(store, successes, *arguments):
-                names = [each.job.name for each in successes]
+                names = [each.claimed.name for each in successes]
                 if "locked" in names and status("free").counts["done"] == 0:
                     refusals.append(len(names))
                     self.assertLess(len(refusals), 10)

@@ -10,7 +10,7 @@ import weakref
 from contextlib import suppress
 from contextvars import ContextVar
 
-from leasekit import LeaseLost, add, cancel, coroutines, result
+from leasekit import LeaseLost, add, cancel, coroutines, forget, result
 from leasekit.backends.urls import locate
 from leasekit.blocks.run import open_output
 from leasekit.jobs.transitions import WORKER_DIED_REASON
@@ -93,6 +93,40 @@ class CrashTest(QueueTestCase):
 
             self.assertEqual(self.work(handler, concurrency=3), [])
             self.assertEqual(result(first), [[first]])
+
+    def run_beside_a_conflict(self, urgent_state, other_state, other_queue):
+        """Add jobs while one runs that conflicts with "urgent". Return the order of the starts."""
+
+        def handler(held):
+            order.append(held.name)
+            if held.name == "long":
+                result("urgent", wait=TIMEOUT_SECONDS)
+            if held.name == "running":
+                self.execute("UPDATE leases_queue SET due = 0 WHERE owner IS NULL")
+                result("new", wait=TIMEOUT_SECONDS)
+
+        order = []
+        add("long")  # with it, the other queue has the next turn
+        add("running", queue=other_queue)
+        add("behind", "new", queue=other_queue, delay=3600)
+        add("urgent", priority=1, delay=3600)
+        self.execute(f"UPDATE leases_queue SET {urgent_state} WHERE name = 'urgent'")
+        self.execute(f"UPDATE leases_queue SET {other_state} WHERE name IN ('running', 'behind')")
+        self.work(dict.fromkeys(["default", other_queue], handler), concurrency=4, attempts=2)
+        return [name for name in order if name not in ("long", "running")]
+
+    @slow
+    def test_conflicting_jobs_do_not_pass_one_that_has_to_wait(self):
+        crashed, last = f"attempts = 1, reason = '{WORKER_DIED_REASON}'", "attempts = 1"
+        for case in (
+            (crashed, last, "default"),
+            (last, crashed, "default"),
+            (crashed, last, "other"),
+        ):
+            with self.subTest(case):
+                order = self.run_beside_a_conflict(*case)
+                forget(before=0)
+                self.assertEqual(order, ["new", "urgent", "behind"])
 
 
 class LastEpochTest(QueueTestCase):

@@ -1,12 +1,16 @@
 """A handler that exceeds its limit does not keep the worker from running other jobs."""
 
 import asyncio
+import builtins
 import os
 import signal
 import socket
+import sqlite3
+import sys
 import threading
 import time
 import unittest
+from contextlib import closing
 from unittest import mock
 
 from leasekit import add, coroutines, history, result
@@ -127,6 +131,69 @@ class LimitTest(QueueTestCase):
             self.assertEqual(self.work(handler, limit=LIMIT_SECONDS, attempts=1), ["hang"])
         self.assertEqual((caught, self.jobs("state")), ([], [("given up",), ("done",)]))
         self.assertEqual(signal.getsignal(signal.SIGURG), signal.SIG_DFL)
+
+    def work_with_interrupts(self, handler):
+        with mock.patch.multiple(
+            "leasekit.worker.inline_executor", INTERRUPT_SECONDS=0.1, CLEANUP_SECONDS=0.5
+        ):
+            return self.work(handler, limit=0.05, attempts=1)
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_interrupt_that_is_caught_or_wrapped_ends_only_its_attempt(self):
+        def handler(held):
+            try:
+                self.hang(held)
+            except BaseException as interrupt:
+                if held.name == "hang and exit":
+                    sys.exit(0)
+                if held.name == "hang and wrap":
+                    group = getattr(builtins, "BaseExceptionGroup", BaseException)  # Python 3.11
+                    raise group("tasks", [interrupt]) from None
+            self.hang(held)
+            survivors.append(held.name)
+
+        names, survivors = ["hang and exit", "hang and wrap", "hang again"], []
+        add(*names)
+        self.assertEqual((self.work_with_interrupts(handler), survivors), (names, []))
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_ctrl_c_after_the_interrupt_still_stops_the_worker(self):
+        def handler(held):
+            try:
+                self.hang(held)
+            finally:
+                raise KeyboardInterrupt
+
+        add("hang", "next")
+        self.assertRaises(KeyboardInterrupt, self.work_with_interrupts, handler)
+        self.assertEqual(self.jobs("state, attempts"), [("given up", 1), ("open", 0)])
+
+    def test_handler_that_itself_locks_the_database_runs_out_of_attempts(self):
+        def handler(held):
+            if held.epoch > 3:
+                return
+            with closing(sqlite3.connect(self.db, timeout=TIMEOUT_SECONDS)) as connection:
+                connection.execute("BEGIN IMMEDIATE")
+                held.effect("mail", str)
+
+        add("a")
+        with mock.patch("leasekit.effects.protocol.BUSY_TIMEOUT_SECONDS", 0):
+            self.assertEqual(self.work(handler, limit=0.9, attempts=2), ["a"])
+        self.assertEqual(self.events("a")[1::2], ["requeued", "timed_out", "timed_out"])
+        self.assertIn("locks that database", self.jobs("reason")[0][0])
+
+    def test_coroutine_that_ended_in_time_is_not_failed_by_one_that_blocks_the_loop(self):
+        async def handler(held):
+            if held.name == "sound":
+                await has_started.wait()
+                return
+            has_started.set()
+            await asyncio.sleep(0)
+            self.wait_until(lambda: "timed_out" in self.events("blocking"))
+
+        has_started = asyncio.Event()
+        add("sound", "blocking")
+        self.assertEqual(self.run_async(handler, concurrency=2), ["blocking"])
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_signal_that_the_program_handles_is_left_alone(self):

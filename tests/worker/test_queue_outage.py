@@ -9,18 +9,23 @@ from contextlib import closing, contextmanager
 from functools import partial
 from unittest import mock
 
-from leasekit import OutcomeUnknown, add, history, retry
+from leasekit import GiveUp, OutcomeUnknown, add, history, retry, work
+from leasekit.backends.base import clock
+from leasekit.backends.retry import is_transient
 from leasekit.backends.sqlite import SQLiteBackend, SQLiteSession
 from leasekit.backends.urls import locate
 from leasekit.jobs import transitions
-from leasekit.jobs.store import ClaimRequest, JobStore
+from leasekit.jobs.claims import ClaimRequest
+from leasekit.jobs.store import JobStore
 from leasekit.lease.client import LeaseClient
+from leasekit.lease.outage import RECOVERY_MARGIN_SECONDS, OutageView
+from leasekit.lease.renewal import RenewalScheduler
 from leasekit.output.publish import StagedFile
 from leasekit.queue.requeues import find_requeued
-from leasekit.worker.attempt import Attempt
+from leasekit.worker.loop import Worker
 from leasekit.worker.outage import OutagePolicy
 from tests.support.commands import CommandTest
-from tests.support.holds import TIMEOUT_SECONDS, write_output
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
 
@@ -36,7 +41,7 @@ class OutagePolicyTest(QueueTestCase):
     def test_error_is_raised_after_an_hour_with_one_warning_per_outage(self):
         warnings = []
         sleeps = []
-        call = OutagePolicy(30, sleeps.append, warnings.append).call
+        call = OutagePolicy(OutageView(30), sleeps.append, warnings.append).call
         with (
             mock.patch("time.monotonic", lambda: 60 * len(sleeps)),
             mock.patch(
@@ -55,75 +60,90 @@ class OutagePolicyTest(QueueTestCase):
             self.assertEqual(len(warnings), 2)
 
     def test_brief_outage_is_retried_without_a_warning(self):
-        call = OutagePolicy(30, lambda _: None, self.fail).call
+        call = OutagePolicy(OutageView(30), lambda _: None, self.fail).call
         self.assertEqual(call(mock.Mock(side_effect=[LOCKED, FULL, "result"])), "result")
 
     def test_permanent_error_is_raised_immediately(self):
         broken = sqlite3.DatabaseError("malformed")
-        call = OutagePolicy(30, self.fail, self.fail).call
+        call = OutagePolicy(OutageView(30), self.fail, self.fail).call
         self.assertRaises(sqlite3.DatabaseError, call, mock.Mock(side_effect=broken))
 
     def test_leases_of_other_workers_get_a_grace_period_after_an_outage(self):
-        policy = OutagePolicy(30, lambda _: None, self.fail)
+        policy = OutagePolicy(OutageView(30), lambda _: None, self.fail)
         now = mock.Mock(return_value=1)
         add("a")
         with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
             claim = partial(transitions.claim, max_attempts=2, ttl_ms=30_000)
             store.complete_and_claim([], ClaimRequest(partial(claim, worker="A")))
             store.pending = None  # worker A has started the job
+
+            def request():
+                grace_ms = policy.view.lease_grace_ms()
+                return ClaimRequest(partial(claim, worker="B"), grace_ms=grace_ms)
+
             with mock.patch("time.monotonic", now):
-                self.assertFalse(
-                    store.has_claimable_job("default", grace_ms=policy.lease_grace_ms())
-                )
+                self.assertFalse(store.has_claimable_job(request()))
                 self.clock.sleep(40)
-                self.assertTrue(
-                    store.has_claimable_job("default", grace_ms=policy.lease_grace_ms())
-                )
+                self.assertTrue(store.has_claimable_job(request()))
                 errors = [LOCKED]
 
                 def poll():
                     if errors:
                         raise errors.pop()
                     now.return_value = 41
-                    return store.has_claimable_job("default", grace_ms=policy.lease_grace_ms())
+                    return store.has_claimable_job(request())
 
                 self.assertFalse(policy.call(poll), "the 40 s outage must extend the lease")
                 # The grace period ends 5 s after the outage: a tenth of the TTL, plus 2 s.
                 for seconds, claimable in (45, False), (46, True):
                     now.return_value = seconds
                     self.assertEqual(
-                        store.has_claimable_job("default", grace_ms=policy.lease_grace_ms()),
+                        store.has_claimable_job(request()),
                         claimable,
                     )
-                    step = store.complete_and_claim(
-                        [],
-                        ClaimRequest(partial(claim, worker="B"), grace_ms=policy.lease_grace_ms()),
-                    )
+                    step = store.complete_and_claim([], request())
                     self.assertEqual(bool(step.claims), claimable)
 
 
-class LongOutageTest(QueueTestCase):
-    """The database is unavailable for longer than the TTL."""
+@slow
+class NeighbourTest(HoldTestCase):
+    """Another worker's lease expires during an outage that the main loop does not notice."""
 
-    @slow
-    def test_outage_cancels_the_handler_and_does_not_count_as_an_attempt(self):
-        add("a")
-        lost = []
+    def check_takeover_waits(self, during_outage):
+        def end_outage(blocker):
+            with closing(blocker):
+                self.wait_until(lambda: noticed.called)
+                blocker.execute("UPDATE lease SET deadline = ? WHERE owner = 'B'", [clock()])
+                times.append(time.monotonic())
+                blocker.commit()
 
         def handler(held):
-            if lost:
+            if held.name == "neighbour":
+                times.append(time.monotonic())
                 return
-            with closing(sqlite3.connect(self.db, isolation_level=None)) as blocker:
-                blocker.execute("BEGIN IMMEDIATE")
-                lost.append(held.lost.wait(TIMEOUT_SECONDS))
+            blocker = sqlite3.connect(self.db, check_same_thread=False)
+            blocker.execute("BEGIN IMMEDIATE")
+            thread = threading.Thread(target=end_outage, args=[blocker])
+            thread.start()
+            during_outage(held)
+            thread.join()
 
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            self.assertEqual(self.work(handler, attempts=1, ttl=0.2), [])
-        self.assertEqual((lost, self.jobs()), ([True], [("a", "done", 1)]))
-        self.assertIn(
-            "'a' was stopped by a database outage and will be retried: database is locked",
-            logs.output[0],
-        )
+        times = []
+        add("neighbour", "own")
+        claim = partial(transitions.claim, worker="B", max_attempts=5, ttl_ms=60_000)
+        with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
+            store.update("neighbour", claim)
+        with mock.patch("leasekit.lease.outage.is_transient", wraps=is_transient) as noticed:
+            work(handler, ttl=3)
+        returned_at, taken_over_at = times
+        self.assertGreaterEqual(taken_over_at - returned_at, RECOVERY_MARGIN_SECONDS)
+
+    def test_outage_that_only_an_effect_noticed(self):
+        with mock.patch.object(RenewalScheduler, "add"):
+            self.check_takeover_waits(lambda held: held.effect("mail", str))
+
+    def test_outage_that_only_a_renewal_noticed(self):
+        self.check_takeover_waits(succeed)
 
 
 class RivalAfterOutageTest(QueueTestCase):
@@ -170,7 +190,7 @@ class RivalAfterOutageTest(QueueTestCase):
             self.wait_until(lambda: self.jobs() == [("a", "open", 0)])
             time.sleep(0.2)  # several polls of the free slot
 
-        with mock.patch.object(OutagePolicy, "lease_grace_ms", return_value=0):
+        with mock.patch.object(OutageView, "lease_grace_ms", return_value=0):
             events = self.run_through_outage(wait_until_uncounted, attempts=1, concurrency=2)
         self.assertEqual(events, ["started", "requeued", "started", "succeeded"])
         self.assertEqual(self.jobs(), [("a", "done", 1)])
@@ -188,44 +208,28 @@ class RivalAfterOutageTest(QueueTestCase):
             self.wait_until(lambda: self.jobs() == [("a", "open", 0)])
             found.append(list(find_requeued(locate(), None)))
 
-        def uncount_after_the_rival(attempt, retry):
+        def uncount_after_the_rival(worker, check_running=Worker._check_running):
             if self.jobs()[0][1] == "given up":
-                uncount(attempt, retry)
+                check_running(worker)
 
-        found, uncount = [], Attempt.uncount
-        with mock.patch.object(Attempt, "uncount", uncount_after_the_rival):
+        found = []
+        with mock.patch.object(Worker, "_check_running", uncount_after_the_rival):
             events = self.run_through_outage(
                 give_up_and_wait_until_reopened, 4, attempts=1, concurrency=2
             )
         self.assertEqual((events.count("retried"), found), (4, [[], [], [], ["a"]]))
 
     @slow
-    def test_attempt_that_a_rival_took_over_is_uncounted_and_not_reported_as_requeued(self):
-        events = self.run_through_outage(partial(self.claim_as_rival, 2), attempts=2)
-        self.assertEqual(events, ["started", "taken_over", "rejected", "taken_over", "succeeded"])
-        self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
-
-    @slow
-    def test_attempt_is_uncounted_even_if_the_rival_has_ended_the_job(self):
-        def fail_as_rival():
+    def test_attempt_that_a_rival_took_over_does_not_undo_its_decision(self):
+        def give_up_as_rival():
             with mock.patch("leasekit.worker.loop.worker_id", return_value="rival"):
-                self.work(mock.Mock(side_effect=ValueError), attempts=2)
+                self.work(mock.Mock(side_effect=GiveUp("stolen card")))
 
-        events = self.run_through_outage(fail_as_rival, attempts=2)
-        self.assertEqual(events[3:], ["given_up", "rejected", "retried", "started", "succeeded"])
-        self.assertEqual(self.jobs(), [("a", "done", 2)])
+        events = self.run_through_outage(give_up_as_rival)
+        self.assertEqual(events, ["started", "taken_over", "failed", "given_up", "rejected"])
+        self.assertEqual(self.jobs("state, attempts, reason"), [("given up", 2, "stolen card")])
 
-    @slow
-    def test_attempt_is_uncounted_even_if_the_rival_has_requeued_the_job(self):
-        def stop_as_rival():
-            with mock.patch("leasekit.worker.loop.worker_id", return_value="rival"):
-                self.assertRaises(GeneratorExit, self.work, mock.Mock(side_effect=GeneratorExit))
-
-        events = self.run_through_outage(stop_as_rival)
-        self.assertEqual(events[:4], ["started", "taken_over", "requeued", "rejected"])
-        self.assertEqual(self.jobs(), [("a", "done", 1)])
-
-    def test_attempt_that_started_late_after_a_lost_reply_is_uncounted(self):
+    def test_attempt_that_started_late_after_a_lost_reply_reopens_its_job(self):
         def lose_first_reply(store, *arguments):
             step = complete_and_claim(store, *arguments)
             if replies_to_lose:
@@ -235,31 +239,14 @@ class RivalAfterOutageTest(QueueTestCase):
         def handler(held):
             if held.epoch == 1:
                 self.expire_leases()
-                self.claim_as_rival(3)
+                self.claim_as_rival(1)
+            held.effect("mail", str)  # which a job that was given up refuses
 
         complete_and_claim, replies_to_lose = JobStore.complete_and_claim, [OutcomeUnknown("lost")]
         add("a")
         with mock.patch.object(JobStore, "complete_and_claim", lose_first_reply):
-            self.assertEqual(self.work(handler), [])
-        self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
-
-    def test_success_that_was_taken_over_while_it_waited_to_be_recorded_is_uncounted(self):
-        outages = [LOCKED]
-
-        def complete(store, successes, request, original=JobStore.complete_and_claim):
-            if successes and outages:
-                self.expire_leases()
-                self.claim_as_rival(2)
-                raise outages.pop()
-            return original(store, successes, request)
-
-        add("a")
-        with (
-            mock.patch.object(JobStore, "complete_and_claim", complete),
-            mock.patch.object(OutagePolicy, "lease_grace_ms", return_value=0),
-        ):
-            self.assertEqual(self.work(succeed, attempts=2), [])
-        self.assertEqual(self.jobs(), [("a", "done", 2)])  # the rival's attempt, and the last one
+            self.assertEqual(self.work(handler, attempts=1), [])
+        self.assertEqual(self.jobs(), [("a", "done", 1)])
 
     def test_ending_that_changes_nothing_is_recorded_as_rejected(self):
         def handler(held):
@@ -301,7 +288,6 @@ class BriefOutageTest(QueueTestCase):
             (JobStore, "complete_and_claim"),
             (LeaseClient, "confirm"),
             (StagedFile, "publish"),
-            (JobStore, "update"),
             (JobStore, "has_open_job"),
         ):
             add(method, f"bad {method}")
@@ -319,21 +305,6 @@ class BriefOutageTest(QueueTestCase):
         ) as open_session:
             self.work(succeed)
         open_session.assert_called_once_with(mock.ANY, 1)  # a longer wait would delay signals
-
-
-class BusyTimeoutTest(QueueTestCase):
-    @slow
-    def test_completion_waits_for_a_lock_that_outlasts_the_busy_timeout(self):
-        add("a", "b")
-
-        def handler(held):
-            connection = sqlite3.connect(self.db, isolation_level=None, check_same_thread=False)
-            connection.execute("BEGIN IMMEDIATE")
-            threading.Timer(0.5, connection.close).start()
-
-        with mock.patch("leasekit.lease.client.BUSY_TIMEOUT_SECONDS", 0.1):
-            self.assertEqual(self.work(handler, attempts=1, ttl=0.4), [])
-        self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
 
 
 class SignalTest(CommandTest):

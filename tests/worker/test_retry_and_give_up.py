@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import threading
 from contextlib import suppress
 from datetime import timedelta
 
@@ -10,8 +9,7 @@ from leasekit import GiveUp, JobFailed, Retry, add, cancel, coroutines, history,
 from leasekit.backends.urls import locate
 from leasekit.queue.requeues import find_requeued
 from tests.effects.support import EffectTestCase
-from tests.support.holds import TIMEOUT_SECONDS, write_output
-from tests.support.slow import slow
+from tests.support.holds import write_output
 
 
 class DecisionTestCase(EffectTestCase):
@@ -91,17 +89,6 @@ class RetryTest(DecisionTestCase):
         functions = [self.send, self.refuse]
         self.work(handler, attempts=1)
         self.assertEqual(result("job"), "receipt 1")
-
-    @slow
-    def test_attempt_that_exceeded_its_limit_counts(self):
-        def handler(held):
-            self.assertFalse(ran.is_set())
-            ran.set()
-            held.lost.wait(TIMEOUT_SECONDS)
-            raise Retry
-
-        ran = threading.Event()
-        self.assertEqual(self.work(handler, attempts=1, limit=0.05), ["job"])
 
 
 class GiveUpTest(DecisionTestCase):

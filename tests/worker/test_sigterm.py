@@ -166,7 +166,6 @@ work(handler, grace=600, ttl=0.1)
         add("a")
         for call in (
             "work(stubborn, grace=0.05)",
-            "work(stubborn, grace=600)",
             "work(stubborn, concurrency=2)",
             "asyncio.run(coroutines.work(blocking, grace=0.05))",
         ):

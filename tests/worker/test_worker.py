@@ -392,7 +392,7 @@ class AttemptsTest(QueueTestCase):
     def test_stale_worker_removes_its_staging_directory_before_writing_to_the_database(self):
         add("a")
         output = self.folder / "{name}.md"
-        mkdir, update = os.mkdir, JobStore.update
+        mkdir, record = os.mkdir, JobStore.complete_and_claim
         stalled, leftovers = [], []
 
         def stall_then_mkdir(path, mode=0o777):
@@ -402,13 +402,14 @@ class AttemptsTest(QueueTestCase):
                 self.work(lambda held: write_output(held, "theirs"), output=output)
             mkdir(path, mode)
 
-        def list_then_update(*arguments):
-            leftovers.append(list(self.folder.glob(".a.md.*")))
-            return update(*arguments)
+        def list_then_record(store, endings, request):
+            if endings and endings[0].claimed.epoch == 1:
+                leftovers.append(list(self.folder.glob(".a.md.*")))
+            return record(store, endings, request)
 
         with (
             mock.patch("os.mkdir", stall_then_mkdir),
-            mock.patch.object(JobStore, "update", list_then_update),
+            mock.patch.object(JobStore, "complete_and_claim", list_then_record),
         ):
             self.assertEqual(self.work(fail, output=output), [])
         # The write can wait for a lock, or for the end of an outage, and the worker can be killed.
@@ -455,14 +456,6 @@ class AttemptsTest(QueueTestCase):
         retry("a")
         self.assertEqual(self.work(mock.Mock(side_effect=ValueError("\udcff")), attempts=1), ["a"])
         self.assertEqual(self.jobs("reason"), [("ValueError: \\udcff",)])
-
-    @slow
-    def test_exceeding_the_limit_fails_the_attempt(self):
-        add("a")
-        self.assertEqual(
-            self.work(lambda held: held.lost.wait(TIMEOUT_SECONDS), limit=0.1, attempts=1), ["a"]
-        )
-        self.assertEqual(self.jobs("reason"), [("'a' has taken longer than 0.1 s",)])
 
     def run_crashing_worker(self):
         """Run a worker process that claims the next job and exits without cleaning up."""

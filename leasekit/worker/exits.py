@@ -1,0 +1,56 @@
+"""What an executor reports when a handler or command has ended."""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from leasekit.errors import EffectResultUnavailable, GiveUp, Retry
+from leasekit.events.exceptions import describe_exception
+from leasekit.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
+from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
+
+
+class HandlerExit(NamedTuple):
+    """How a handler ended."""
+
+    verdict: Verdict  # the attempt's, unless the handler had timed out or was told to stop
+    error: BaseException | None = None  # after a failure, its traceback is logged and stored
+    stops_worker: bool = False  # whether the worker raises `error`
+
+
+def returned(result: JobResult) -> HandlerExit:
+    """Describe a success."""
+    return HandlerExit(Verdict(VerdictKind.SUCCEEDED, "", result))
+
+
+def failed(
+    reason: str, error: BaseException | None = None, *, stops_worker: bool = False
+) -> HandlerExit:
+    """Describe a failure."""
+    return HandlerExit(Verdict(VerdictKind.FAILED, reason), error, stops_worker)
+
+
+def stopped(error: BaseException | None = None) -> HandlerExit:
+    """Describe a handler that ended because its worker is stopping, or must stop with `error`."""
+    reason = f"{STOPPED_DETAIL}: {error}" if isinstance(error, Exception) else STOPPED_DETAIL
+    return HandlerExit(Verdict(VerdictKind.STOPPED, reason), error, stops_worker=error is not None)
+
+
+def raised(error: Exception) -> HandlerExit:
+    """Describe a handler that raised an ordinary exception, `Retry` or `GiveUp`."""
+    kind, summary, delay_ms = VerdictKind.FAILED, "", 0
+    if isinstance(error, Retry):
+        kind, delay_ms = VerdictKind.POSTPONED, math.ceil(error.after * 1000)
+        summary = f"{POSTPONED_DETAIL} {format_seconds(error.after)}"
+        summary += f": {error.reason}" if error.reason else ""
+    elif isinstance(error, GiveUp):
+        kind, summary = VerdictKind.GAVE_UP, str(error) or "the handler gave up"
+    elif isinstance(error, EffectResultUnavailable):
+        kind = VerdictKind.LACKS_RESULT
+    elif isinstance(error, TimeoutError):  # its message says so
+        summary = str(error)
+    verdict = Verdict(kind, describe_exception(error, summary), delay_ms=delay_ms)
+    # A traceback says nothing about a decision that no exception led to.
+    is_plain = isinstance(error, GiveUp) and not (error.__cause__ or error.__context__)
+    return HandlerExit(verdict, None if is_plain else error)
