@@ -14,7 +14,7 @@ from tests.integration.postgres_support import server
 from tests.integration.test_server_hold import PostgresMixin
 from tests.jobs import test_migration
 from tests.jobs.test_migration import SchemaTestCase
-from tests.project import test_released_database
+from tests.project import test_mixed_fleet, test_released_database
 from tests.support.commands import TIMEOUT_SECONDS
 
 # Pauses this schema's migration after it has renamed and altered the old table.
@@ -61,6 +61,16 @@ class ThirdVersionTest(PostgresSchemaTestCase, test_migration.ThirdVersionTest):
 
 
 class SecondVersionTest(PostgresSchemaTestCase, test_migration.SecondVersionTest):
+    pass
+
+
+class MixedFleetTest(PostgresSchemaTestCase, test_mixed_fleet.MixedFleetTest):
+    pass
+
+
+class PreviousReleaseDatabaseTest(
+    PostgresSchemaTestCase, test_released_database.PreviousReleaseDatabaseTest
+):
     pass
 
 

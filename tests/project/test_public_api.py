@@ -16,10 +16,10 @@ from tests.project.exports import describe
 from tests.support.commands import CommandTest
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
-from tests.support.releases import LATEST_RELEASE, extract_release
+from tests.support.releases import LATEST_RELEASE, PREVIOUS_RELEASE, extract_release
 from tests.support.slow import slow
 
-RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d", LATEST_RELEASE
+RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d", PREVIOUS_RELEASE, LATEST_RELEASE
 POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
 KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
 

@@ -9,13 +9,14 @@ import sys
 import types
 import unittest
 from contextlib import ExitStack, closing
+from itertools import product
 from pathlib import Path
 from typing import Any
 
 from leases import FencedSink, Lease, LeaseTable, reconcile
 from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
 from tests.support.core import PROJECT_ROOT, DatabaseTest
-from tests.support.releases import LATEST_RELEASE, extract_release
+from tests.support.releases import LATEST_RELEASE, PREVIOUS_RELEASE, extract_release
 from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
@@ -148,7 +149,10 @@ class MixedReleasesTest(DatabaseTest):
 
     def test_workers_of_all_releases_do_each_job_once(self) -> None:
         libraries = [
-            *(extract_release(revision) for revision in (*RELEASES, LATEST_RELEASE)),
+            *(
+                extract_release(revision)
+                for revision in (*RELEASES, PREVIOUS_RELEASE, LATEST_RELEASE)
+            ),
             PROJECT_ROOT,
             PROJECT_ROOT,
         ]
@@ -157,7 +161,7 @@ class MixedReleasesTest(DatabaseTest):
         with ExitStack() as stack:
             workers = [
                 self.start(library, owner)
-                for library, owner in zip(libraries, "ABCDE", strict=True)
+                for library, owner in zip(libraries, "ABCDEF", strict=True)
             ]
             for worker in workers:
                 stack.enter_context(worker)
@@ -247,9 +251,15 @@ class ReleasedManualTest(ExampleTest):
                 self.assertTrue((self.folder / name).read_text().startswith("All is well"), name)
 
     @requires_leasekit_sql
-    def test_python_examples_of_the_latest_release(self):
-        root = extract_release(LATEST_RELEASE)
-        for page in "README.md", "docs/guides/python.md", "docs/guides/queue.md":
+    def test_python_examples_of_the_latest_releases(self):
+        guides = "docs/guides/python.md", "docs/guides/queue.md"
+        # An example in the README of 0.20.0 kills its own process.
+        pages = (
+            (PREVIOUS_RELEASE, "README.md"),
+            *product((PREVIOUS_RELEASE, LATEST_RELEASE), guides),
+        )
+        for revision, page in pages:
+            root = extract_release(revision)
             self.setUp()
             self.check_program("".join(code_blocks(page, "python", root)))
             if page == "README.md":  # its last example uses leasekit.sql

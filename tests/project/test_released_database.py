@@ -1,4 +1,4 @@
-"""A database that version 0.15.0 wrote opens whole, and its unfinished work resumes."""
+"""A database that version 0.15.0 or 0.20.0 wrote opens whole, and its unfinished work resumes."""
 
 import json
 import sqlite3
@@ -9,7 +9,7 @@ import leasekit
 from leasekit.sql import fence, record_once
 from tests.jobs.test_migration import SchemaTestCase
 from tests.project.documentation import requires_leasekit_sql
-from tests.support.releases import LATEST_RELEASE
+from tests.support.releases import LATEST_RELEASE, PREVIOUS_RELEASE
 from tests.support.slow import slow
 
 # Leaves one job done, one unknown, one given up after its recorded steps, and one waiting.
@@ -118,3 +118,7 @@ class ReleasedDatabaseTest(SchemaTestCase):
         # Nothing was migrated, so the release can still use the database.
         read_result = "import leasekit; leasekit.add('more'); print(leasekit.result('waiting'))"
         self.assertEqual(self.run_old(read_result), "[[1, None], True, 'new']\n")
+
+
+class PreviousReleaseDatabaseTest(ReleasedDatabaseTest):
+    release = PREVIOUS_RELEASE

@@ -11,7 +11,8 @@ from tests.support.core import PROJECT_ROOT
 from tests.support.lifetime import shared_directory
 from tests.support.spawned import TIMEOUT_SECONDS
 
-LATEST_RELEASE = "0576934"  # version 0.15.0
+PREVIOUS_RELEASE = "0576934"  # version 0.15.0
+LATEST_RELEASE = "65c3b32"  # version 0.20.0
 
 
 def extract_release(revision):

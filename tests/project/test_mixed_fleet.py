@@ -1,0 +1,86 @@
+"""Queue workers of the latest release run beside those of this checkout."""
+
+import os
+import sys
+import unittest
+from collections import Counter
+
+from leasekit import add, result, status
+from tests.jobs.test_migration import SchemaTestCase
+from tests.support.commands import TIMEOUT_SECONDS
+from tests.support.releases import LATEST_RELEASE
+from tests.support.slow import slow
+
+# The releases take turns with each job. Its first attempt fails, and its second ends as it is told.
+ALTERNATING_WORKER = """
+import logging, os, sys
+from leasekit import GiveUp, Retry, work
+logging.disable()
+side = int(sys.argv[1])
+def handle(held):
+    def send(key):
+        os.write(1, f"{held.name}\\n".encode())
+        return side
+    if (int(held.name) + held.attempt) % 2 != side:
+        raise Retry(after=0.05)
+    sender = held.effect("mail", send)
+    if held.attempt == 1:
+        raise ValueError
+    if held.payload:
+        raise GiveUp(held.payload)
+    return [sender, side]
+work(handle, concurrency=int(sys.argv[2]))"""
+# It is told to stop, and is killed once it has uncounted its attempt.
+KILLED_WORKER = """
+import os, signal, time
+from leasekit import status, work
+def handle(held):
+    signal.raise_signal(signal.SIGTERM)
+    while status(held.name).jobs[0].attempts:
+        time.sleep(0.01)
+    os._exit(0)
+work(handle, grace=600, attempts=1)"""
+SOUND_WORKER = "import leasekit; leasekit.work(lambda held: held.attempt, attempts=1)"
+
+
+@slow
+class MixedFleetTest(SchemaTestCase):
+    release = LATEST_RELEASE
+
+    def start_new(self, program, *argv):
+        return self.start(*argv, program=(sys.executable, "-c", program))
+
+    def output_of(self, process):
+        stdout, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
+        self.assertEqual(process.returncode, 0, stderr)
+        return stdout
+
+    def test_each_release_continues_the_jobs_of_the_other(self):
+        names = [str(number) for number in range(16)]
+        add(*names[:8], db=self.address)
+        add(*names[8:], payload="bad address", db=self.address)
+        workers = [
+            start(ALTERNATING_WORKER, str(side), slots)
+            for side, start in enumerate((self.start_old, self.start_new))
+            for slots in "14"
+        ]
+        self.assertCountEqual("".join(map(self.output_of, workers)).split(), names)
+        jobs = Counter(self.query("SELECT state, attempts, reason FROM leases_queue"))
+        self.assertEqual(jobs, {("done", 2, None): 8, ("given up", 2, "bad address"): 8})
+        self.assertEqual(
+            [result(name, db=self.address) for name in names[:8]], [[1, 0], [0, 1]] * 4
+        )
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_kill_during_a_shutdown_does_not_count_for_the_other_release(self):
+        for name, first, second in (
+            ("upgrade", self.start_old, self.start_new),
+            ("downgrade", self.start_new, self.start_old),
+        ):
+            add(name, db=self.address)
+            killed = first(KILLED_WORKER)
+            self.output_of(killed)
+            self.execute("UPDATE lease SET deadline = 1 WHERE result IS NULL")
+            self.assertRegex(status(name, db=self.address).jobs[0].owner, f":{killed.pid}$")
+            self.output_of(second(SOUND_WORKER))
+            self.assertEqual(result(name, db=self.address), 1)
