@@ -3,6 +3,7 @@
 import os
 import sqlite3
 import time
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from leasekit import (
@@ -224,6 +225,17 @@ class RetryTest(HoldTestCase):
         ):
             manager = hold("job", output=self.file, ttl=6)
             self.assertEqual(self.seconds_until(UNAVAILABLE, run_empty_block, manager), 3)
+
+    def test_outage_that_another_thread_saw_ends_with_any_success(self):
+        view = OutageView(30)
+        with ThreadPoolExecutor(1) as thread:
+            for _ in range(2):  # the second outage does not continue the first
+                thread.submit(view.note_error, LOCKED).result()
+                self.time.sleep(40)
+                view.note_success()
+                self.assertEqual(view.lease_grace_ms(), 40_000 + 30_000)
+                self.time.sleep(5)
+                self.assertEqual(view.lease_grace_ms(), 0)
 
     def test_brief_error_during_recovery_keeps_the_grace_of_a_long_outage(self):
         policy = OutagePolicy(OutageView(30), self.time.sleep, warn=mock.Mock())

@@ -167,6 +167,7 @@ class LimitTest(QueueTestCase):
         add("hang", "next")
         self.assertRaises(KeyboardInterrupt, self.work_with_interrupts, handler)
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1), ("open", 0)])
+        self.assertEqual(self.events("next"), [])
 
     def test_handler_that_itself_locks_the_database_runs_out_of_attempts(self):
         def handler(held):
