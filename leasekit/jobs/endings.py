@@ -43,6 +43,7 @@ class Rule(NamedTuple):
 
 
 _REQUEUE_LATER: Final = Rule("open", "requeued", delay_ms=FAULT_DELAY_MS)
+_REQUEUE_FOR_OUTAGE: Final = _REQUEUE_LATER._replace(prefix="stopped by a database outage: ")
 RULES: Final = {
     VerdictKind.SUCCEEDED: Rule("done", "succeeded", is_counted=True),
     VerdictKind.FAILED: Rule("open", "failed", is_counted=True),
@@ -50,8 +51,8 @@ RULES: Final = {
     VerdictKind.LACKS_RESULT: Rule("given up", "failed", is_counted=True),
     VerdictKind.POSTPONED: Rule("open", "requeued", delay_ms=1),
     VerdictKind.TIMED_OUT: Rule("open", "timed_out", is_counted=True),
-    VerdictKind.TIMED_OUT_IN_OUTAGE: _REQUEUE_LATER,
-    VerdictKind.OUTAGE: _REQUEUE_LATER._replace(prefix="stopped by a database outage: "),
+    VerdictKind.TIMED_OUT_IN_OUTAGE: _REQUEUE_FOR_OUTAGE,
+    VerdictKind.OUTAGE: _REQUEUE_FOR_OUTAGE,
     VerdictKind.OUTPUT_LOST: _REQUEUE_LATER,
     VerdictKind.STOPPED: Rule("open", "requeued"),
     VerdictKind.LOOP_BLOCKED: _REQUEUE_LATER,
