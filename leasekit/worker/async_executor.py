@@ -97,6 +97,7 @@ class AsyncExecutor:
         # A task that has cancelled itself ends as cancelled. No public method predicts that.
         if not getattr(asyncio.current_task(), "_must_cancel", False):
             self._end(attempt, handler_exit)
+        del handler_exit  # since Python 3.12, its traceback refers to this frame
 
     async def _run_handler(self, held: Held) -> HandlerExit:
         """Await the handler; the counterpart of `handlers.run_handler`."""
