@@ -113,7 +113,8 @@ def decide(job: JobRecord | None, now: int, ending: Ending, evidence: Evidence) 
     standing = find_standing(job, ending.claimed.epoch, ending.lease)
     verdict = weigh(job, ending, evidence, standing)
     match standing, verdict.kind:
-        case Standing.RECORDED, _:
+        # Only a success can have completed the job. A hold in this process has the same owner.
+        case Standing.RECORDED, kind if kind is VerdictKind.SUCCEEDED or not job.is_done():
             new = job
         case (
             (Standing.CURRENT, _)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from leasekit.backends.base import Session
+from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 
 
 class Backlog(set[Callable[[Session], object]]):
@@ -14,7 +15,14 @@ class Backlog(set[Callable[[Session], object]]):
     """
 
     def store(self, session: Session) -> None:
-        """Run the transactions. After an error, the remaining ones stay in the backlog."""
+        """Run the transactions. After a transient error, the remaining ones stay in the backlog.
+
+        One that the database refuses for good is dropped, which leaves its intent open.
+        """
         for transaction in self.copy():
-            transaction(session)
+            try:
+                transaction(session)
+            except DATABASE_ERRORS as error:
+                if is_transient(error):
+                    raise
             self.discard(transaction)

@@ -94,6 +94,14 @@ class CrashTest(QueueTestCase):
             self.assertEqual(self.work(handler, concurrency=3), [])
             self.assertEqual(result(first), [[first]])
 
+    def test_job_that_has_to_wait_is_not_passed_within_one_batch(self):
+        add("last", "crashed", "behind")
+        self.execute("UPDATE leases_queue SET attempts = 4")
+        self.execute("UPDATE leases_queue SET attempts = 1, owner = 'dead' WHERE name = 'crashed'")
+        order = []
+        self.work(lambda held: order.append(held.name), concurrency=3)
+        self.assertEqual(order, ["last", "crashed", "behind"])
+
     def run_beside_a_conflict(self, urgent_state, other_state, other_queue):
         """Add jobs while one runs that conflicts with "urgent". Return the order of the starts."""
 

@@ -169,6 +169,19 @@ class LimitTest(QueueTestCase):
         self.assertEqual(self.jobs("state, attempts"), [("given up", 1), ("open", 0)])
         self.assertEqual(self.events("next"), [])
 
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    @unittest.skipUnless(sys.version_info >= (3, 11), "it requires Python 3.11")
+    def test_ctrl_c_in_an_exception_group_still_stops_the_worker(self):
+        def handler(held):
+            try:
+                self.hang(held)
+            except SystemExit as interrupt:
+                raise group("tasks", [interrupt, KeyboardInterrupt()]) from None
+
+        group = builtins.BaseExceptionGroup
+        add("hang")
+        self.assertRaises(group, self.work_with_interrupts, handler)
+
     def test_handler_that_itself_locks_the_database_runs_out_of_attempts(self):
         def handler(held):
             if held.epoch > 3:

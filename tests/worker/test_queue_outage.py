@@ -298,6 +298,33 @@ class BriefOutageTest(QueueTestCase):
                     self.jobs()[-2:], [(method, "done", 1), (*given_up, "given up", 1)]
                 )
 
+    def test_delayed_receipt_that_can_never_be_stored_affects_only_its_job(self):
+        add("mail", "sound")
+        errors = itertools.chain([LOCKED], itertools.repeat(sqlite3.IntegrityError("trigger")))
+        with (
+            mock.patch("leasekit.effects.store.record", side_effect=errors),
+            mock.patch("leasekit.effects.protocol.POLL_SECONDS", 0),
+        ):
+            self.work(lambda held: held.name == "mail" and held.effect("send", str))
+        self.assertEqual(self.jobs("state"), [("unknown",), ("done",)])
+
+    @slow
+    def test_outage_before_the_latest_renewal_does_not_excuse_a_later_loss(self):
+        def handler(held):
+            if held.epoch > 1:
+                return
+            with self.failing_every_other_call(SQLiteSession, "transaction"):
+                held.effect("first", str)
+            for _ in range(2):
+                before = self.rows("SELECT deadline FROM lease")
+                self.wait_until(lambda old=before: self.rows("SELECT deadline FROM lease") != old)
+            self.execute("UPDATE sink SET fence = fence + 1")
+            held.effect("second", str)
+
+        add("a")
+        self.work(handler, ttl=4)
+        self.assertEqual(self.jobs(), [("a", "done", 2)])
+
     def test_worker_waits_at_most_a_second_per_call(self):
         add("a")
         with mock.patch.object(

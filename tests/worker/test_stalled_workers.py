@@ -6,7 +6,7 @@ import unittest
 from collections import namedtuple
 from unittest import mock
 
-from leasekit import add, cancel, forget, hold, retry
+from leasekit import add, cancel, forget, history, hold, retry
 from leasekit.jobs.store import JobStore
 from leasekit.output.publish import StagedFile
 from leases import OutcomeUnknown
@@ -162,6 +162,17 @@ class StalledWorkerTest(QueueTestCase):
             self.work(handler, ttl=600)
         _takeover, loss = logs.output
         self.assertIn("lost the lease on 'a'", loss)
+
+    def test_failure_after_a_hold_has_completed_the_job_is_rejected(self):
+        def handler(held):
+            self.clock.sleep(3600)
+            run_empty_block(hold("a", once=True))
+            self.work(self.fail)  # which only marks the job as done
+            raise ValueError("late")
+
+        add("a")
+        self.work(handler, ttl=600)
+        self.assertEqual((self.jobs("state"), history("a")[-1].event), ([("done",)], "rejected"))
 
     def test_stall_without_a_rival_logs_nothing(self):
         add("a", "b")
