@@ -4,7 +4,8 @@
 queue, which `add`, `result`, `status`, `cancel`, `retry` and `forget` manage. `leasekit.coroutines`
 has asyncio versions of `hold`, `edit`, `add`, `work` and `result`. `leasekit.sql` fences the
 application's own database transactions. `Held.effect` keeps retries from repeating an external
-call, and `resolve` settles one whose outcome is unknown. `history` returns what happened to each
+call, and `resolve` settles one whose outcome is unknown. `Held.tool` does the same for an agent's
+tools, and `leasekit.langgraph` fences its checkpoints. `history` returns what happened to each
 name, within the limits that `retention` sets.
 
 Durations are numbers of seconds or `datetime.timedelta` objects. The database stores deadlines as
@@ -56,6 +57,7 @@ from leasekit.errors import (
     ServerError,
     Superseded,
     Taken,
+    ToolConflict,
     TransactionConflict,
     Unfit,
 )
@@ -68,7 +70,7 @@ if TYPE_CHECKING:
     from leasekit.files.edit import edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
-    from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry
+    from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry, wake
     from leasekit.queue.results import result
     from leasekit.queue.status import status
     from leasekit.queue.work import work
@@ -100,6 +102,7 @@ __all__ = [
     "ServerError",
     "Superseded",
     "Taken",
+    "ToolConflict",
     "TransactionConflict",
     "Unfit",
     "add",
@@ -115,6 +118,7 @@ __all__ = [
     "retention",
     "retry",
     "status",
+    "wake",
     "work",
 ]
 
@@ -122,7 +126,9 @@ __all__ = [
 _LAZY_EXPORTS: Final = {
     "connect": "backends.pool",
     "edit": "files.edit",
-    **dict.fromkeys(("add", "add_many", "cancel", "forget", "resolve", "retry"), "queue.api"),
+    **dict.fromkeys(
+        ("add", "add_many", "cancel", "forget", "resolve", "retry", "wake"), "queue.api"
+    ),
     "history": "events.reader",
     "retention": "events.retention",
     "result": "queue.results",

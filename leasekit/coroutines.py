@@ -150,9 +150,14 @@ class _AsyncHold(Generic[_Held]):
         entered, self._entered = self._entered, None
         try:
             if entered:
-                if self._gate:
-                    self._gate.end()  # on the loop, whose connections and tasks it examines
-                await _run_in(self._thread, partial(entered.__exit__, kind, error, traceback))
+                try:
+                    if self._gate:  # on the loop, whose connections and tasks it examines
+                        await self._gate.finish(error, is_async=True)
+                except BaseException as interrupt:
+                    kind, error = type(interrupt), interrupt
+                    raise
+                finally:
+                    await _run_in(self._thread, partial(entered.__exit__, kind, error, traceback))
         finally:
             self._in_use = False
 
@@ -293,7 +298,8 @@ async def work(
     at-least-once, and completion is recorded once.
 
     Cancelling this coroutine cancels the running handlers. Their jobs are requeued, without
-    counting the attempts, before the cancellation propagates. SIGTERM is handled as in
+    counting the attempts, before the cancellation propagates. That includes the wait for tools
+    and effects in flight, which a second cancellation ends. SIGTERM is handled as in
     `leasekit.work`, and the handlers are also cancelled when the grace period ends. Without
     `grace`, that applies only if `forever` or `concurrency` is given.
 

@@ -15,6 +15,7 @@ if TYPE_CHECKING:  # slow to import
     from pathlib import Path
 
 MAX_DELAY_SECONDS: Final = 100 * 366 * 86400  # of a job
+CONFLICT_PREFIX: Final = "conflicting argument"  # lets `leases status` recognize a ToolConflict
 
 
 class Taken(LeasesError):
@@ -280,14 +281,53 @@ class GiveUp(LeasesError):
     """
 
 
+class ToolConflict(GiveUp):
+    """A tool was not called, because its step has already been called with other arguments.
+
+    The job is given up even if this exception is caught. To continue with the recorded result, call
+    `resolve` with `accept`.
+
+    Attributes:
+        name: Name of the job or hold.
+        step: Name of the step.
+        key: The key of the earlier call.
+        attempt: The number of that call, which `resolve` requires.
+        parameters: The names of the parameters whose values differ.
+        is_done: Whether the earlier call is known to have taken effect.
+    """
+
+    def __init__(
+        self, name: str, step: str, key: str, attempt: int, parameters: list[str], is_done: bool
+    ) -> None:
+        super().__init__(name, step, key, attempt, parameters, is_done)
+        self.name, self.step, self.key, self.attempt = name, step, key, attempt
+        self.parameters, self.is_done = parameters, is_done
+
+    def __str__(self) -> str:
+        remedy = "continue with its result by `leases resolve --accept`"
+        if not self.is_done:
+            remedy = "first settle its unknown outcome by `leases resolve`"
+        return (
+            f"{CONFLICT_PREFIX} {', '.join(map(repr, self.parameters))}: step {self.step!r} was "
+            f"already called with another value (key {self.key}); {remedy}, as "
+            "`leases status NAME` shows; to prevent this, record the model's calls, or add the "
+            "argument to once_per if each value needs its own call"
+        )
+
+
 class NotPerformed(LeasesError):
-    """Raise this from the function of `Held.effect` if its call had no effect, and never can.
+    """Raise this from a tool or the function of an effect if its call had no effect, and never can.
 
     The step can then run again. A refused connection or a rejected request qualifies, but a timeout
-    does not. The exception propagates from `Held.effect`.
+    does not. The exception propagates to the caller.
     """
 
     _key: str | None = None  # of the step that first received it
+
+    def _claim(self, key: str) -> bool:
+        """Return whether the step with this key is the first to receive the exception."""
+        self._key = self._key or key
+        return self._key == key
 
 
 class EffectResultUnavailable(ResultUnavailable):

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import threading
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, NamedTuple, overload
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from leasekit.lease.write_gate import WriteGate
 
 if TYPE_CHECKING:  # slow to import
     from pathlib import Path
+
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+_Result = TypeVar("_Result")
 
 
 class _HeldFields(NamedTuple):
@@ -96,6 +100,9 @@ class Held(_HeldFields):
         at least 5 seconds. A result that is not stored by then is kept: a worker stores it when the
         database returns, and a hold waits up to `ttl` for that on leaving.
 
+        Once the outcome of the work is fixed, no call starts. The work waits for those in flight
+        until `limit` passes or a grace period ends or, without those, for one `ttl`.
+
         Args:
             step: Identifies the call within the job, in the same way in every attempt. At most
                 1,024 bytes in UTF-8. Each call in a loop needs its own step.
@@ -119,8 +126,8 @@ class Held(_HeldFields):
                 false.
             EffectResultUnavailable: The step took effect, but its result is not JSON or is too
                 large.
-            LeaseLost: The attempt was superseded, cancelled or has ended. The function was not
-                called.
+            LeaseLost: The attempt was superseded, cancelled or stopped, or has ended. The function
+                was not called.
             TimeoutError: `limit` has passed. The function was not called.
             ValueError: The hold does not have `once=True`, or this attempt has already used the
                 step, in a call that returned or is still running.
@@ -131,6 +138,92 @@ class Held(_HeldFields):
 
         return perform_function(gate_of(self), step, function, check, repeat=repeat)
 
+    @overload
+    def tool(
+        self,
+        *,
+        once_per: Iterable[str],
+        ignore: Iterable[str] = (),
+        key: None = None,
+        refusals: Iterable[type[Exception]] = (),
+        check: Callable[[str], object] | None = None,
+        repeat: bool = False,
+    ) -> Callable[[_Function], _Function]: ...
+
+    @overload
+    def tool(
+        self,
+        *,
+        once_per: Iterable[str],
+        ignore: Iterable[str] = (),
+        key: str,
+        refusals: Iterable[type[Exception]] = (),
+        check: Callable[[str], object] | None = None,
+        repeat: bool = False,
+    ) -> Callable[[Callable[..., _Result]], Callable[..., _Result]]: ...
+
+    def tool(
+        self,
+        *,
+        once_per: Iterable[str],
+        ignore: Iterable[str] = (),
+        key: str | None = None,
+        refusals: Iterable[type[Exception]] = (),
+        check: Callable[[str], object] | None = None,
+        repeat: bool = False,
+    ) -> Callable[[Any], Any]:
+        """Return a decorator that makes each call of an agent's tool an `effect`.
+
+            @held.tool(once_per=["to"])
+            async def send_email(to: str, body: str) -> str: ...
+
+        It takes a function or a coroutine function that returns JSON, and keeps its name,
+        docstring, signature and types. The step consists of that name and the arguments in
+        `once_per`. A further call with the same arguments gets the recorded result, also in
+        parallel. One with other arguments raises `ToolConflict`. An argument that is not JSON, a
+        dataclass of JSON or a pydantic model raises `TypeError` before the call.
+
+        `Retry`, `GiveUp`, a conflict, an unknown outcome, a missing result, a lost lease and an
+        error of the lease database *decide* the work: it ends with that exception even if a
+        framework catches it, and every later tool, effect and checkpoint raises it too.
+
+        A coroutine function runs in a task of its own. Once it has started, cancelling its caller
+        does not cancel it, and the work waits for it as for any effect.
+
+        Args:
+            once_per: The parameters whose values tell one intended call from another. With an empty
+                list, the tool takes effect once per job.
+            ignore: Parameters that are neither compared nor stored, such as a framework's context.
+            key: The parameter that receives the step's operation ID. It is removed from the
+                signature, so the model does not see it.
+            refusals: The exception types, besides `NotPerformed`, that mean that the function did
+                nothing. The step can then be called again, with any arguments. Any other exception
+                leaves the outcome unknown, even `Retry`.
+            check: As for `effect`. It receives only the key.
+            repeat: As for `effect`. An ordinary exception then decides nothing.
+
+        Returns:
+            The decorator.
+
+        Raises:
+            TypeError: An option has the wrong type, or the function has no name.
+            ValueError: The hold does not have `once=True`, an option names a parameter that the
+                function lacks, or a different function is already a tool of the same name.
+        """
+        from leasekit.effects import tools  # slow to import
+
+        gate = gate_of(self)
+        gate.check_can_have_steps("tool")
+        options = tools.ToolOptions(
+            once_per=tools.check_names("once_per", once_per),
+            ignore=tools.check_names("ignore", ignore),
+            key=key,
+            refusals=tools.check_refusals(refusals),
+            check=check,
+            repeat=repeat,
+        )
+        return partial(tools.make_tool, gate, options)
+
 
 def gate_of(held: Held) -> WriteGate:
     """Return the gate behind a `Held`, or raise an exception if the caller cannot use it."""
@@ -139,8 +232,5 @@ def gate_of(held: Held) -> WriteGate:
     gate = held._gate
     if gate is None:
         raise ValueError("held must be the object that `hold` or `work` provided")
-    if gate.pid != os.getpid():
-        raise RuntimeError(
-            f"{held.name!r} is held by the parent process; a forked child cannot use the lease"
-        )
+    gate.check_process()
     return gate

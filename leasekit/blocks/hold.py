@@ -29,6 +29,7 @@ from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
 from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
+from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 from leases import check_name
 
@@ -64,8 +65,9 @@ def hold(
     again.
 
     If the block raises an exception, including `SystemExit`, nothing is published or recorded and
-    the exception propagates. The one special case is `FileNotFoundError`, which becomes `LeaseLost`
-    if a newer holder has removed the directory of `held.output`.
+    the exception propagates. `FileNotFoundError` becomes `LeaseLost` if a newer holder has removed
+    the directory of `held.output`. If a tool has decided the work, leaving the block raises that
+    exception instead; see `Held.tool`.
 
     If the database is locked or unavailable, `hold` retries for `wait` to acquire its leases, and
     for `ttl` at each step of leaving unless `limit` passes first. It then raises the database's
@@ -283,9 +285,13 @@ class HoldContextManager:
             return
         self._error = error
         with self._cleanup:
+            if self._gate:
+                run_synchronously(self._gate.finish(error, is_async=False))
             unfinished = self._user_code.end()
             if error is None or isinstance(error, Exception):  # an interrupt must not wait
                 self._store_backlog()
+            if self._gate:
+                self._gate.raise_decision(error)
             if error is None:
                 if unfinished and self._client:
                     _check_intents(self._client)  # EffectUnknown says more about a call in flight

@@ -53,6 +53,8 @@ class UserCodeRun:
         """Start the time limit, and return what the user's code receives."""
         if self._limit_seconds is not None:
             self._limit_at = time.monotonic() + self._limit_seconds
+            if self._gate:
+                self._gate.calls.limit_at = self._limit_at
         epoch = self._gate.client.initial_epoch if self._gate else 0
         path = self.output.path if self.output else None
         held = Held(self._name, epoch, self._cancellation.lost, path)

@@ -11,6 +11,7 @@ from leasekit.cli.columns import ELLIPSIS, format_duration, screen_size, truncat
 from leasekit.cli.log import format_time
 from leasekit.cli.shell import format_command
 from leasekit.cli.verbose import format_event
+from leasekit.errors import CONFLICT_PREFIX
 from leasekit.events.reader import Event
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.status import Job
@@ -44,7 +45,7 @@ def format_job(job: Job, db: str | None, *, abbreviate: bool) -> Iterator[str]:
         for event in details.history:
             line = escape_unprintable(f"  {_describe_event(event)}")
             yield _shorten(line, screen_size()[0]) if abbreviate else line
-    for heading, suggestions in _list_repairs(job, details.steps, db):
+    for heading, suggestions in _list_repairs(job, details, db):
         yield from ("", escape_unprintable(heading), *format_suggestions(suggestions))
 
 
@@ -119,14 +120,18 @@ def _format_errors(first: Event | None, last: Event | None) -> Iterator[str]:
 
 
 def _list_repairs(
-    job: Job, steps: tuple[StepStatus, ...], db: str | None
+    job: Job, details: Details, db: str | None
 ) -> Iterator[tuple[str, list[tuple[str, str]]]]:
     """Yield a heading and its suggestions for each thing that an operator can do now."""
     if job.state in ("done", "running", "held"):
         return
     can_retry = job.state in ("given up", "cancelled") and not job.effects
-    for step in steps:
-        is_open = step.state == "open" and not step.repeat
+    reason = job.reason or ""
+    if job.queue is None and details.outcome:
+        reason = details.outcome.detail
+    for step in details.steps:
+        has_conflict = CONFLICT_PREFIX in reason and step.key in reason
+        is_open = step.state == "open" and (has_conflict or not step.repeat)
         lacks_result = step.state == "done" and step.error is not None
         if lacks_result and job.state == "given up" and not step.repeat:
             can_retry &= not has_failed_without_result(job, step.step, step.error or "")
@@ -134,6 +139,11 @@ def _list_repairs(
             problem = "has an unknown outcome" if is_open else "took effect, but has no result"
             suggestions = suggest_resolve([job.name], step.step, step.attempt, db, is_open=is_open)
             yield f"step {step.step!r} {problem}", suggestions
+        elif has_conflict and step.state == "done":
+            accept = "--attempt", str(step.attempt), "--accept"
+            command = format_command("resolve", [job.name, step.step], *accept, db=db)
+            advice = "to continue with its recorded result, without another call"
+            yield f"step {step.step!r} was called with other arguments", [(advice, command)]
         elif step.supplied:
             options = "--attempt", str(step.attempt), "--done", json.dumps(step.result)
             command = format_command("resolve", [job.name, step.step], *options, db=db)

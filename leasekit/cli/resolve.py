@@ -12,8 +12,8 @@ from leasekit.jobs import values
 from leasekit.queue import api
 
 USAGE: Final = """\
-NAME [NAME ...] STEP --attempt N (--done [JSON] | --again)
-                      [--db PATH] [-v]"""
+NAME [NAME ...] STEP --attempt N
+                      (--done [JSON] | --again | --accept) [--db PATH] [-v]"""
 DESCRIPTION: Final = """\
 Record what became of an effect whose outcome is unknown. `leases status` shows
 the step, its key and its attempt. Look for the key at the receiver first.
@@ -40,6 +40,8 @@ class ResolveOptions(NameOptions):
     step: str | list[str]
     attempt: int
     done: str | None
+    again: bool
+    accept: bool
 
 
 def resolve(argv: Sequence[str]) -> int:
@@ -72,11 +74,18 @@ def resolve(argv: Sequence[str]) -> int:
         help="the step did not take effect, so it may run again; safe only if the earlier worker "
         "and its children are dead and no request is in flight",
     )
+    decision.add_argument(
+        "--accept",
+        action="store_true",
+        help="after a tool's conflict, replay the step's recorded result whatever the arguments "
+        "are; no call is repeated, so the new arguments never take effect",
+    )
     options = parser.parse_args(argv, ResolveOptions())
     step = "--" if isinstance(options.step, list) else options.step  # which argparse may drop
     resolve_name = partial(api.resolve, step=step, attempt=options.attempt, db=options.db)
     if options.done is None:
-        return for_each_name(options.names, partial(resolve_name, again=True))
+        decide = partial(resolve_name, again=options.again, accept=options.accept)
+        return for_each_name(options.names, decide)
     with usage_errors():
         value = values.decode("the value of --done", options.done)
     return for_each_name(options.names, partial(resolve_name, done=value))

@@ -15,8 +15,9 @@ from typing import Any, Protocol, TypeVar
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, POLL_SECONDS, is_transient
 from leasekit.effects import store
+from leasekit.effects.binding import UNKNOWN_BINDING, Refusal
 from leasekit.effects.transitions import Call, Caller, Effect
-from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
+from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed, ToolConflict
 from leasekit.events.recorder import report_rejection
 from leasekit.jobs import schema, values
 from leasekit.jobs.operations import OperationScope
@@ -27,6 +28,20 @@ from leases import LeaseLost
 _Result = TypeVar("_Result")
 Function = Callable[[str], Awaitable[JobResult]]  # takes the key
 Check = Callable[[str], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
+
+
+class Withdrawn(NotPerformed):
+    """A `Function` did nothing. Its driver raises `error` once the intent is cleared."""
+
+    def __init__(self, error: Exception, refusal: Refusal | None = None) -> None:
+        self.error, self.refusal = error, refusal
+
+
+class RefusedBefore(Exception):
+    """A tool has refused these arguments, and others have since bound the step."""
+
+    def __init__(self, refusal: Refusal, key: str) -> None:
+        self.refusal, self.key = refusal, key
 
 
 class Driver(Protocol):
@@ -74,6 +89,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
     if effect.state == "done":
         return _result_of(call, effect)
     if not effect.is_open_intent_of(call):
+        _check_arguments(call, effect)
         name = call.caller.name
         raise EffectUnknown(name, call.step, effect.key, effect.attempt, effect.result_error)
 
@@ -81,8 +97,9 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
         result = await function(effect.key)
     except NotPerformed as error:
         # If it comes from a nested effect, it says nothing about the rest of this function.
-        error._key = error._key or effect.key
-        if error._key == effect.key:
+        if error._claim(effect.key):
+            if isinstance(error, Withdrawn):
+                withdraw = partial(withdraw, refusal=error.refusal)
             await run_with_retries(driver, withdraw, settle=withdraw)
         raise
     return await _record(driver, call, effect, result)
@@ -121,7 +138,19 @@ async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult)
     return _result_of(call, await run_with_retries(driver, record, settle=record))
 
 
+def _check_arguments(call: Call, effect: Effect) -> None:
+    """Raise an exception if other arguments than those of a tool's call have bound the step."""
+    if differences := effect.list_differences(call):
+        binding = effect.binding or UNKNOWN_BINDING
+        if refusal := binding.find_refusal(call.arguments or {}):
+            raise RefusedBefore(refusal, effect.key)
+        if not binding.accepts_any:
+            name, is_done = call.caller.name, effect.state == "done"
+            raise ToolConflict(name, call.step, effect.key, effect.attempt, differences, is_done)
+
+
 def _result_of(call: Call, effect: Effect) -> Any:
+    _check_arguments(call, effect)
     if effect.result_error is not None:
         name = call.caller.name
         raise EffectResultUnavailable(name, call.step, effect.attempt, effect.result_error)

@@ -5,12 +5,13 @@ Every function here can be repeated after an error.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
-from leasekit.effects import transitions
+from leasekit.effects import binding, transitions
+from leasekit.effects.binding import Refusal
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
 from leasekit.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
@@ -49,16 +50,16 @@ def begin(session: Session, call: Call) -> Effect:
 
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Try to record the result of an intent, and return a row with the result that stands."""
-    transition = partial(transitions.record, key=intent.key, result=result)
+    transition = partial(transitions.record, key=intent.key, result=result, binding=intent.binding)
     effect = update_step(session, call.caller.name, call.step, transition, call.caller)
     if effect and (effect.key, effect.state) == (intent.key, "done"):
         return effect
     return intent.with_result(result)  # the job was forgotten during the call
 
 
-def withdraw(session: Session, call: Call) -> None:
+def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> None:
     """Try to clear the intent of a call that had no effect."""
-    transition = partial(transitions.withdraw, call=call)
+    transition = partial(transitions.withdraw, call=call, refusal=refusal)
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
@@ -74,10 +75,20 @@ def resolve_step(
     session: Session, name: str, step: str, attempt: int, result: JobResult | None
 ) -> None:
     """Record a result for an attempt at a step, or allow another call if `result` is None."""
+    _apply_decision(
+        session, name, step, partial(transitions.resolve, attempt=attempt, result=result)
+    )
 
+
+def accept_step(session: Session, name: str, step: str, attempt: int) -> None:
+    """Let a tool's step replay its result for any arguments."""
+    _apply_decision(session, name, step, partial(transitions.accept, attempt=attempt))
+
+
+def _apply_decision(session: Session, name: str, step: str, transition: StepTransition) -> None:
     def resolve(stored: StepRecord, now: int) -> StepRecord:
         try:
-            return transitions.resolve(stored, now, attempt=attempt, result=result)
+            return transition(stored, now)
         except ValueError as error:
             raise ValueError(f"cannot resolve step {step!r} of {name!r}: {error}") from None
 
@@ -127,7 +138,9 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
     detail = f"step {step!r}, attempt {new.attempt}"
     if caller is None:
         decision = "it took effect" if new.state == "done" else "it may be called again"
-        if old.effect and old.effect.is_supplied():
+        if old.effect and old.effect.binding != new.binding:
+            decision = "its result is accepted for any arguments"
+        elif old.effect and old.effect.is_supplied():
             decision = "its result is corrected"
         name, epoch = old.lease.resource, old.lease.epoch
         return NewEvent(name, epoch, worker_id(), "resolved", f"{detail}: {decision}")
@@ -142,10 +155,18 @@ def _parse_step(name: str, row: Row) -> StepRecord:
     job_row, (has_other_intent, *effect_row) = row[:_JOB_COLUMN_COUNT], row[_JOB_COLUMN_COUNT:]
     lease, sink = parse_lease_and_sink(name, job_row)
     job = None if job_row[0] is None else parse_job(job_row)
-    effect = None if effect_row[0] is None else Effect(*effect_row)
+    effect = None if effect_row[0] is None else parse_effect(effect_row)
     return StepRecord(effect, lease, sink, job, bool(has_other_intent))
 
 
+def parse_effect(columns: Sequence[Any]) -> Effect:
+    """Parse the columns of a step, in the order of the fields of `Effect`."""
+    effect = Effect(*columns)
+    call_id, bound = binding.decode(effect.call_id)
+    return effect._replace(call_id=call_id, binding=bound)
+
+
 def _to_parameters(effect: Effect) -> Parameters:
-    fields = effect._asdict().items()
-    return {name: int(value) if isinstance(value, bool) else value for name, value in fields}
+    fields = effect._asdict()
+    fields["call_id"] = binding.encode(effect.call_id, fields.pop("binding"))
+    return {name: int(each) if isinstance(each, bool) else each for name, each in fields.items()}

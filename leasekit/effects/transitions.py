@@ -4,8 +4,12 @@
     record, or resolve with a result   open or cleared -> done
     withdraw, or resolve without one   open -> cleared
 
-A step that is done changes again in two cases. An operator can supply a missing result, and correct
-it. If the step lacks its result and may be repeated, `resolve` or `retry` can instead clear it.
+The result of a step changes again in two cases. An operator can supply a missing result, and
+correct it. If the result is missing and the step may be repeated, `resolve` or `retry` can instead
+clear it.
+
+A tool's step also has a `Binding`. `begin` sets it, `withdraw` adds a refusal, and `accept` ends a
+conflict.
 
 Only `begin` is fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
@@ -15,6 +19,7 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
+from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Refusal
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs import values
@@ -40,13 +45,14 @@ class Caller(NamedTuple):
 
 
 class Call(NamedTuple):
-    """One use of `Held.effect` or `leases effect`."""
+    """One use of `Held.effect`, a tool or `leases effect`."""
 
     caller: Caller
     step: str
     key: str
     id: str  # random; identifies the intent that this call commits
     may_repeat: bool
+    arguments: Arguments | None = None  # of a tool
 
 
 class Effect(NamedTuple):
@@ -63,6 +69,13 @@ class Effect(NamedTuple):
     call_id: str  # of that call, or OPERATOR_CALL_ID
     result_error: str | None = None  # why there is no result, even if the step is not done
     result: str | None = None
+    binding: Binding | None = None  # of a tool
+
+    def list_differences(self, call: Call) -> list[str]:
+        """Return the parameters in which a tool's call differs from that of the latest intent."""
+        if call.arguments is None:
+            return []
+        return (self.binding or UNKNOWN_BINDING).list_differences(call.arguments)
 
     def is_open_intent_of(self, call: Call) -> bool:
         """Return whether `call` committed the latest intent, and that intent is still open."""
@@ -75,7 +88,7 @@ class Effect(NamedTuple):
         # Releases before 0.20.0 left no mark. A step that was resolved and then called again is
         # past its first attempt.
         is_unmarked_null = self.was_resolved and self.attempt == 1 and self.result is None
-        return self.call_id == OPERATOR_CALL_ID or bool(is_unmarked_null)
+        return self.call_id == OPERATOR_CALL_ID or bool(is_unmarked_null and not self.binding)
 
     def with_result(self, result: JobResult) -> Effect:
         """Return the row of the step once it is done."""
@@ -124,6 +137,8 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
         return stored
     attempt = first_open_attempt = effect.attempt + 1 if effect else 1
     if effect and effect.state == "open":
+        if effect.list_differences(call):
+            return stored
         if not call.may_repeat:
             # The holder that made the call does not count, so that its job gets another attempt.
             was_reported = effect.epoch != call.caller.epoch
@@ -140,15 +155,27 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
         was_resolved=effect.was_resolved if effect else False,
         epoch=call.caller.epoch,
         call_id=call.id,
+        binding=_bind(effect, call),
     )
     return stored._replace(effect=intent)
 
 
-def record(stored: StepRecord, now: int, *, key: str, result: JobResult) -> StepRecord:
+def _bind(effect: Effect | None, call: Call) -> Binding | None:
+    if call.arguments is None:
+        return None
+    earlier = effect.binding if effect and effect.state != "forgotten" else None
+    return Binding(call.arguments, earlier.refusals if earlier else ())
+
+
+def record(
+    stored: StepRecord, now: int, *, key: str, result: JobResult, binding: Binding | None = None
+) -> StepRecord:
     """Record a result, unless the step has one or `key` belongs to a job that was forgotten."""
     effect = stored.effect
     if effect is None or effect.key != key or effect.state in ("done", "forgotten"):
         return stored
+    if binding and effect.binding:  # after `resolve`, a later intent can have other arguments
+        effect = effect._replace(binding=effect.binding._replace(arguments=binding.arguments))
     new = stored._replace(effect=effect.with_result(result))
     is_unknown = stored.job is not None and stored.job.state == "unknown"
     if is_unknown or (effect.was_reported and effect.state == "open"):
@@ -156,13 +183,17 @@ def record(stored: StepRecord, now: int, *, key: str, result: JobResult) -> Step
     return new
 
 
-def withdraw(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
+def withdraw(
+    stored: StepRecord, now: int, *, call: Call, refusal: Refusal | None = None
+) -> StepRecord:
     """Clear the intent of a call that had no effect, unless another call may have had one."""
     effect = stored.effect
     if effect is None or not effect.is_open_intent_of(call):
         return stored
     if effect.first_open_attempt != effect.attempt:
         return stored
+    if refusal and effect.binding:
+        effect = effect._replace(binding=effect.binding.with_refusal(refusal))
     # This grants no attempts, or a job whose calls always end in this way might run forever.
     new = stored._replace(effect=effect._replace(state="cleared"))
     return _update_job(new, now, job_transitions.reopen)
@@ -173,11 +204,7 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
 
     Raise ValueError, with a reason that does not name the step, if it no longer applies.
     """
-    effect = stored.effect
-    if effect is None or effect.state == "forgotten":
-        raise ValueError("it was never started")
-    if effect.attempt != attempt:
-        raise ValueError(f"it is at attempt {effect.attempt}, not {attempt}")
+    effect = _find_attempt(stored, attempt)
     is_done = stored.lease.result is not None or (stored.job is not None and stored.job.is_done())
     lacks_result = effect.state != "done" or effect.result_error is not None
     if result is None:
@@ -194,6 +221,29 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
         return stored
     resolved = stored._replace(effect=new._replace(was_resolved=True))
     return _update_job(resolved, now, job_transitions.resume)
+
+
+def accept(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
+    """Let a tool's step replay its result for any arguments. Raise ValueError as `resolve` does."""
+    effect = _find_attempt(stored, attempt)
+    if effect.state != "done":
+        raise ValueError("it has no result to accept; first record whether it took effect")
+    if effect.binding is None and not effect.is_supplied():
+        raise ValueError("it is not the step of a tool")
+    binding = effect.binding or UNKNOWN_BINDING
+    if binding.accepts_any:
+        return stored
+    new = effect._replace(binding=binding._replace(accepts_any=True), was_resolved=True)
+    return _update_job(stored._replace(effect=new), now, job_transitions.resume)
+
+
+def _find_attempt(stored: StepRecord, attempt: int) -> Effect:
+    effect = stored.effect
+    if effect is None or effect.state == "forgotten":
+        raise ValueError("it was never started")
+    if effect.attempt != attempt:
+        raise ValueError(f"it is at attempt {effect.attempt}, not {attempt}")
+    return effect
 
 
 def _check_correction(effect: Effect, result: JobResult, *, is_done: bool) -> None:

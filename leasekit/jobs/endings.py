@@ -75,13 +75,15 @@ class Ending(NamedTuple):
     published: str = ""  # the name of that file, if it was replaced
     note: str = ""  # follows the reason of a failure
     traceback: str = ""  # of a failure
+    has_returned: bool = False  # whether its handler did, even if publishing then failed
 
 
 class Evidence(NamedTuple):
-    """What the transaction has read besides the job. A success needs none of it."""
+    """What the transaction has read besides the job. A completion needs none of it."""
 
     missing_result: str = ""  # describes a step that took effect, but has no result
     output_lease: LeaseRow | None = None
+    has_earlier_intent: bool = False  # whether an earlier attempt left one that is still open
 
 
 NO_EVIDENCE: Final = Evidence()
@@ -121,7 +123,9 @@ def decide(job: JobRecord | None, now: int, ending: Ending, evidence: Evidence) 
             | (Standing.DISMISSED, VerdictKind.SUCCEEDED)
             | (Standing.ORPHANED, VerdictKind.PROVISIONAL)
         ):
-            new = apply_rule(job, now, verdict, ending.max_attempts)
+            # A handler that has run to its end without confirming an intent would do so again.
+            is_last = ending.has_returned and evidence.has_earlier_intent
+            new = apply_rule(job, now, verdict, 0 if is_last else ending.max_attempts)
         case Standing.ORPHANED, _:
             requeued = apply_rule(job, now, Verdict(VerdictKind.OUTAGE), ending.max_attempts)
             return _reject(requeued, ending)
@@ -184,7 +188,7 @@ def apply_rule(job: JobRecord, now: int, verdict: Verdict, max_attempts: int) ->
         return job._replace(due=0)  # its claim may have stored the backoff for a crash
 
     job = transitions.release(job)
-    can_try_again = job.attempts < max_attempts and job.open_intent != OpenIntent.REPORTED
+    can_try_again = job.attempts < max_attempts and job.open_intent < OpenIntent.REPORTED
     if rule.state == "given up" or (rule.is_counted and not can_try_again):
         return transitions.give_up(job, now, verdict.reason)
     backoff_ms = transitions.backoff_ms(job.attempts) if rule.is_counted else 0

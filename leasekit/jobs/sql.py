@@ -20,7 +20,7 @@ from leasekit.events.model import (
 )
 from leasekit.events.sql import INSERT_EVENT, has_name
 from leasekit.jobs.schema import EFFECT_TABLE, VERSION
-from leasekit.jobs.transitions import UNCOUNTED, WORKER_DIED_REASON
+from leasekit.jobs.transitions import UNCOUNTED, WORKER_DIED_REASON, OpenIntent
 
 HAS_LEASES: Final = "SELECT 1 FROM {tables} WHERE name = 'lease'"
 # False once a later release has migrated the queue.
@@ -36,7 +36,13 @@ FROM leases_effect AS intent INDEXED BY leases_effect_open
 WHERE intent.state = 'open' AND may_repeat = 0
 """
 _INTENTS_OF: Final = f"{_FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
-_OPEN_INTENT_OF: Final = f"SELECT coalesce(max(1 + was_reported), 0) {_INTENTS_OF}"  # an OpenIntent
+# An OpenIntent.
+_OPEN_INTENT_OF: Final = f"""
+SELECT coalesce(max(CASE WHEN EXISTS (
+    SELECT 1 FROM leases_effect AS later WHERE later.name = intent.name
+    AND later.epoch > intent.epoch AND later.may_repeat = 0 AND later.state <> 'cleared'
+) THEN {OpenIntent.BYPASSED.value} ELSE 1 + was_reported END), 0) {_INTENTS_OF}"""
+HAS_EARLIER_INTENT: Final = f"SELECT 1 {_INTENTS_OF} {{name}} AND intent.epoch < {{epoch}} LIMIT 1"
 GET_OPEN_INTENT: Final = f"{_OPEN_INTENT_OF} {{name}}"
 _LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt, intent.result_error"
 LIST_OPEN_INTENTS: Final = f"{_LIST_INTENTS} {_FROM_OPEN_INTENTS} ORDER BY intent.name, step"
@@ -279,7 +285,7 @@ WHERE resource {_IS_FORGOTTEN} AND result IS NOT NULL
     # A resolved step keeps its attempt number, or the same `resolve` would apply to the next job.
     f"DELETE FROM leases_effect WHERE name {_IS_FORGOTTEN} AND was_resolved = 0",
     f"""
-UPDATE leases_effect SET state = 'forgotten', result_error = NULL, result = NULL
+UPDATE leases_effect SET state = 'forgotten', call_id = '', result_error = NULL, result = NULL
 WHERE name {_IS_FORGOTTEN}
 """,
 )
@@ -335,10 +341,12 @@ first_open_attempt = excluded.first_open_attempt, may_repeat = excluded.may_repe
 was_reported = excluded.was_reported, epoch = excluded.epoch, call_id = excluded.call_id,
 result_error = excluded.result_error, result = excluded.result
 """
-# Until a step is done, `result_error` says how its latest call failed.
+# Until a step is done, `result_error` says how its latest call failed. A tool's `call_id` is
+# followed by its binding.
 SET_CALL_ERROR: Final = """
 UPDATE leases_effect SET result_error = {error}
-WHERE name = {name} AND step = {step} AND state = 'open' AND call_id = {call_id}
+WHERE name = {name} AND step = {step} AND state = 'open'
+AND substr(call_id, 1, length({call_id})) = {call_id}
 """
 _LACKS_RESULT: Final = "effect.state = 'done' AND effect.result_error IS NOT NULL"
 GET_MISSING_RESULT: Final = f"""

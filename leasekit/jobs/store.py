@@ -373,7 +373,7 @@ def _decide_all(
     """Apply each ending to its job, which is None if it was forgotten."""
     decisions = []
     for ending, old in zip(endings, jobs, strict=True):
-        decision = decide(old, transaction.now, ending, _read_evidence(transaction, ending))
+        decision = decide(old, transaction.now, ending, _read_evidence(transaction, ending, old))
         new, events, verdict, _ = decision
         if old and new:
             changes.replace_job(old, new, verdict.result if verdict else NO_RESULT)
@@ -382,7 +382,7 @@ def _decide_all(
     return decisions
 
 
-def _read_evidence(transaction: Transaction, ending: Ending) -> Evidence:
+def _read_evidence(transaction: Transaction, ending: Ending, job: JobRecord | None) -> Evidence:
     evidence, kind = NO_EVIDENCE, ending.verdict.kind
     if kind is VerdictKind.LACKS_RESULT:
         for row in transaction.select((sql.GET_MISSING_RESULT, {"name": ending.claimed.name}), 0):
@@ -391,4 +391,8 @@ def _read_evidence(transaction: Transaction, ending: Ending) -> Evidence:
         resource = ending.output_lease.resource
         for row in transaction.select((sql.GET_LEASE, {"name": resource}), 0):
             evidence = evidence._replace(output_lease=LeaseRow(resource, *row))
+    if job and job.open_intent and ending.has_returned:
+        attempt: Parameters = {"name": job.name, "epoch": ending.claimed.epoch}
+        earlier = transaction.select((sql.HAS_EARLIER_INTENT, attempt), 0)
+        evidence = evidence._replace(has_earlier_intent=bool(earlier))
     return evidence

@@ -33,6 +33,7 @@ class OpenIntent(IntEnum):
     NONE = 0
     NEW = 1  # another attempt may be able to confirm it
     REPORTED = 2  # a later attempt reached the step, and raised EffectUnknown
+    BYPASSED = 3  # a later attempt made another unrepeatable call, which may be a duplicate
 
 
 class JobRecord(NamedTuple):
@@ -108,14 +109,14 @@ def claim(
     ttl_ms: int,
     staging_dir: str | None = None,
 ) -> JobRecord:
-    """Count an attempt, lease the job and seal the sink, unless it is done or out of attempts."""
+    """Count an attempt, lease the job and seal the sink, unless the job must not run again."""
     if job.is_done():
         return _set_state(job, "done")
     if _was_ended_by_reconcile(job):
         job = uncount(job)
     has_crashed = job.worker not in (None, UNCOUNTED) and job.attempts > 0
     reason = WORKER_DIED_REASON if has_crashed else job.reason
-    if job.attempts >= max_attempts:
+    if job.attempts >= max_attempts or (has_crashed and job.open_intent == OpenIntent.BYPASSED):
         # The worker may only be stalled. `cancel` then needs to find its staging directory, and
         # its attempt must not be uncounted twice.
         return give_up(job, now, reason or NO_ATTEMPTS_REASON)._replace(
@@ -194,6 +195,12 @@ def retry(job: JobRecord, now: int) -> JobRecord:
     is_ready = job.state == "open" and job.due == 0  # if so, it keeps its turn
     ready_at = job.ready_at if is_ready else now
     return _set_state(job, "open")._replace(attempts=0, due=0, ready_at=ready_at)
+
+
+def wake(job: JobRecord, now: int) -> JobRecord:
+    """End the delay of a waiting job. Its state and its attempt count never change."""
+    is_waiting = job.is_open() and job.due > now and job.lease.deadline <= now
+    return job._replace(due=0, ready_at=now) if is_waiting else job
 
 
 def resume(job: JobRecord, now: int) -> JobRecord:

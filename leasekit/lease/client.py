@@ -32,6 +32,7 @@ class LeaseClient:
             only the deadline in the database, which can therefore be later than this one.
         initial_epoch: The epoch that the work sees as `held.epoch`.
         renewed_at_ms: When the lease was last granted or renewed in that epoch, by `clock`.
+        ttl_ms: The duration of the lease.
         cancellation: Stops the work if the lease is lost.
         busy_timeout_seconds: How long one call waits for the database.
     """
@@ -45,7 +46,7 @@ class LeaseClient:
         self.cancellation = cancellation
         self.busy_timeout_seconds = session.busy_timeout_seconds
         self._session = session
-        self._ttl_ms = ttl_ms
+        self.ttl_ms = ttl_ms
         self._is_stopped = False
         self._is_released = False
         self._reclaim_lock = threading.Lock()  # held by a thread that may change the epoch
@@ -101,7 +102,7 @@ class LeaseClient:
         with self.try_lock() as is_locked:
             if not is_locked:
                 return None
-            if renewed := table.renew(self.lease, now=clock(), ttl=self._ttl_ms):
+            if renewed := table.renew(self.lease, now=clock(), ttl=self.ttl_ms):
                 return renewed
             row = table.get(self.lease.resource)
             if row and is_same_grant(row, self.lease) and row.result is not None:
@@ -122,7 +123,7 @@ class LeaseClient:
                 self.lease = lease._replace(deadline=row.deadline)
                 return
             # Do not seal the sink, because the work still writes with its initial epoch.
-            claimed = table.claim(lease.resource, lease.owner, now=now, ttl=self._ttl_ms)
+            claimed = table.claim(lease.resource, lease.owner, now=now, ttl=self.ttl_ms)
             if claimed and claimed.epoch == lease.epoch + 1:
                 self.lease = claimed
                 return

@@ -14,13 +14,17 @@ from leasekit.backends.retry import is_transient
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
 from leasekit.lease.backlog import Backlog
+from leasekit.lease.calls import Calls
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.shared_session import SharedSession
 from leases import LeaseLost
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
+OUTAGE_MARK: Final = "_leases_gate"  # on each error, because parallel calls can raise several
+NO_WAIT_ERRORS: Final = KeyboardInterrupt, GeneratorExit
 
 WorkKind = Literal["job", "once", "recurring"]
+EndCheck = Callable[[], Exception | None]
 _Result = TypeVar("_Result")
 
 
@@ -32,9 +36,10 @@ class WriteGate:
         session: Reaches the lease database.
         kind: What runs under the lease: a queue job, or a hold with or without `once`.
         pid: The process that holds the lease.
-        has_ended: Whether the block or the handler has ended. The lease can be held for longer.
-        outage: The latest transient error of the lease database that the user's code received.
+        calls: The effects, tools and checkpoints that are in flight, and what they have decided.
+        has_ended: Whether the work and its wait for calls have ended. The lease can last longer.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
+        call_checks: Like `end_checks`, but they run before the wait for calls.
         unfinished: The first of those exceptions.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the holder must store before it records how the work ended.
@@ -46,25 +51,90 @@ class WriteGate:
         self.session = session
         self.kind = kind
         self.pid = os.getpid()
+        self.calls = Calls(client.ttl_ms / 1000)
         self.has_ended = False
-        self.outage: Exception | None = None
-        self.end_checks: list[Callable[[], Exception | None]] = []
+        self.end_checks: list[EndCheck] = []
+        self.call_checks: list[EndCheck] = []
         self.unfinished: Exception | None = None
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = Backlog()
         self.list_child_waits: Callable[[], list[float]] = list
         self._wait_starts: list[float] = []
 
+    async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
+        """Wait for the calls in flight, and then `end`. Suspend only if `is_async`.
+
+        `error` is what the user's code raised, if anything.
+        """
+        calls = self.calls
+        try:
+            self._close()
+            must_wait = not (self.has_ended or isinstance(error, NO_WAIT_ERRORS))
+            if must_wait and calls.are_running():
+                if isinstance(failure := error or self.unfinished, Exception):
+                    calls.note_failure(failure)
+                if is_async:
+                    await calls.wait_async()
+                else:
+                    calls.wait()
+        finally:
+            self.end()
+
     def end(self) -> None:
         """Record that the user's code has ended, so that its `Held` permits no more writes.
 
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
+        self._close()
         self.has_ended = True
         checks, self.end_checks = self.end_checks, []
+        self._run_checks(checks)
+
+    def _close(self) -> None:
+        self.calls.is_closed = True
+        checks, self.call_checks = self.call_checks, []
+        self._run_checks(checks)
+
+    def _run_checks(self, checks: list[EndCheck]) -> None:
         for check in checks:
             error = check()
             self.unfinished = self.unfinished or error
+
+    def raise_decision(self, error: BaseException | None) -> None:
+        """Raise what a tool decided, if the user's code has returned or raised another error."""
+        decision = self.calls.decision
+        if decision and decision is not error and isinstance(error, Exception | None):
+            raise decision
+
+    def check_process(self) -> None:
+        """Raise RuntimeError in a forked child of the holder."""
+        if self.pid != os.getpid():
+            raise RuntimeError(
+                f"{self.client.lease.resource!r} is held by the parent process; "
+                "a forked child cannot use the lease"
+            )
+
+    def check_may_call(self, *, is_nested: bool = False) -> None:
+        """Raise an exception if no effect, tool or checkpoint may start.
+
+        `fence` does not ask this, because a call that is in flight may need it to finish.
+        """
+        calls = self.calls
+        if calls.decision and not self.has_ended:
+            raise calls.decision
+        self.check_is_running()
+        if calls.is_closed or (calls.is_interrupted and not is_nested):
+            raise self.client.describe_end()
+
+    def has_raised(self, error: Exception) -> bool:
+        """Return whether `error` is one with which this gate has refused a call or a write."""
+        own = self.calls.decision, self.client.cancellation.reason
+        is_own = any(error is each for each in own)
+        return is_own or isinstance(error, LeaseLost) or self.is_outage(error)
+
+    def is_outage(self, error: BaseException | None) -> bool:
+        """Return whether `error` is a transient error that `call_database` has raised."""
+        return getattr(error, OUTAGE_MARK, None) == id(self)
 
     def check_is_running(self) -> None:
         """Raise an exception if this process already knows that the work must not write."""
@@ -122,5 +192,5 @@ class WriteGate:
                 return await asyncio.wrap_future(self.session.submit(operation))
         except Exception as error:
             if is_transient(error):
-                self.outage = error  # so that a queue worker does not count the attempt
+                setattr(error, OUTAGE_MARK, id(self))
             raise

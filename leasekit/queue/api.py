@@ -14,8 +14,8 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.urls import locate_existing, locate_pooled
 from leasekit.effects.intents import list_open_intents
-from leasekit.effects.store import check_step_name, resolve_step
-from leasekit.errors import Done
+from leasekit.effects.store import accept_step, check_step_name, resolve_step
+from leasekit.errors import Done, JobNotFound
 from leasekit.events.logger import log_event
 from leasekit.events.recorder import prune_expired
 from leasekit.jobs import sql, transitions, values
@@ -247,6 +247,34 @@ def _retry_named(names: Sequence[str], store: JobStore) -> list[str]:
     return list(names)
 
 
+def wake(name: str, *, db: DatabaseArgument = None) -> bool:
+    """End the delay of a waiting job, for example because its approval has arrived.
+
+    Unlike `retry`, this never requeues a job that was cancelled or given up, and it keeps the
+    attempt count. It does nothing to a job that is running, even if that is about to raise `Retry`.
+
+    Args:
+        name: Name of the job.
+        db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
+
+    Returns:
+        Whether the job is waiting or running. False if it is done, cancelled, given up or unknown.
+
+    Raises:
+        JobNotFound: No job has this name.
+        FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
+    """
+    check_name("name", name)
+
+    def update(store: JobStore) -> JobRecord | None:
+        return retry_briefly(partial(store.update, name, transitions.wake)).job
+
+    job = _call_with_store(locate_existing(db), update)
+    if job is None:
+        raise JobNotFound(name)
+    return job.is_open()
+
+
 def resolve(
     name: str,
     step: str,
@@ -254,9 +282,10 @@ def resolve(
     attempt: int,
     done: object = _OMITTED,
     again: bool = False,
+    accept: bool = False,
     db: DatabaseArgument = None,
 ) -> None:
-    """Record what became of a step of `Held.effect` whose outcome is unknown.
+    """Record what became of a step whose outcome is unknown, or end a tool's conflict.
 
         resolve("invoice/42", "mail", attempt=1, done={"id": "m-17"})
         resolve("invoice/42", "mail", attempt=1, again=True)
@@ -276,26 +305,30 @@ def resolve(
             This is safe only if the earlier worker and its children are dead, and no request is in
             flight. A step that took effect accepts this only if it has `repeat=True` and its result
             could not be stored.
+        accept: After a `ToolConflict`, replay the step's recorded result whatever the arguments
+            are. No call is repeated, so the new arguments never take effect.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:
-        TypeError: Neither or both of `done` and `again` were given, or JSON cannot represent a type
-            in `done`.
+        TypeError: Not exactly one of `done`, `again` and `accept` was given, or JSON cannot
+            represent a type in `done`.
         ValueError: The step was never started, is at another attempt, or has a result that cannot
-            be replaced.
+            be replaced. With `accept`, it is not the step of a tool or is not done.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)
     check_step_name(step)
     check_int("attempt", attempt, 1)
-    if not isinstance(again, bool):
-        raise TypeError(f"again must be a bool, not {type(again).__name__}")
-    if again == (done is not _OMITTED):
-        raise TypeError("resolve() requires either done=RESULT or again=True")
-    result = None if again else JobResult(values.encode("done", done))
+    for argument, value in ("again", again), ("accept", accept):
+        if not isinstance(value, bool):
+            raise TypeError(f"{argument} must be a bool, not {type(value).__name__}")
+    if again + accept + (done is not _OMITTED) != 1:
+        raise TypeError("resolve() requires either done=RESULT, again=True or accept=True")
+    result = None if done is _OMITTED else JobResult(values.encode("done", done))
+    apply = accept_step if accept else partial(resolve_step, result=result)
 
     def record(store: JobStore) -> None:
-        retry_briefly(partial(resolve_step, store.session, name, step, attempt, result))
+        retry_briefly(partial(apply, store.session, name, step, attempt))
 
     _call_with_store(locate_existing(db), record)
 

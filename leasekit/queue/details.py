@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from leasekit.backends.base import Backend, Query, Row
 from leasekit.backends.retry import is_transient
-from leasekit.effects.transitions import Effect
+from leasekit.effects.store import parse_effect
 from leasekit.errors import JobFailed, JobNotFound, JobUnfinished, ResultUnavailable, ServerError
 from leasekit.events import sql as event_sql
 from leasekit.events.reader import Event, has_history, parse_event, real_path
@@ -129,7 +129,7 @@ def _parse_first(rows: Iterable[Row]) -> Event | None:
 
 
 def _parse_step(row: Row) -> StepStatus:
-    step, effect = row[0], Effect(*row[1:])
+    step, effect = row[0], parse_effect(row[1:])
     return StepStatus(
         step=step,
         key=effect.key,

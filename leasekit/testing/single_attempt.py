@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import copy_context
 from inspect import iscoroutinefunction
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
 from leasekit.backends.handle import DatabaseArgument
@@ -22,7 +22,7 @@ from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.jobs.store import QueueStep
 from leasekit.jobs.transitions import JobRecord
 from leasekit.worker.async_executor import AsyncExecutor
-from leasekit.worker.dispatch import AsyncHandler, Handler, combine, combine_async
+from leasekit.worker.dispatch import Handler, combine, combine_async
 from leasekit.worker.inline_executor import InlineExecutor
 from leasekit.worker.loop import Worker
 from leasekit.worker.outage import OutagePolicy
@@ -62,17 +62,17 @@ def run_attempt(handler: Handler, name: str, settings: WorkerSettings) -> Attemp
 
     def call(held: Held) -> object:
         with errors.watching():
-            return handler(held)
+            return combine(_ForAnyQueue(handler), None)(held)
 
     async def call_async(held: Held) -> object:
         with errors.watching():
-            return await cast(AsyncHandler, handler)(held)
+            return await combine_async(_ForAnyQueue(handler), None)(held)
 
     async def run_async() -> None:
-        await AsyncExecutor(worker, combine_async(_ForAnyQueue(call_async), None)).run()
+        await AsyncExecutor(worker, call_async).run()
 
     if not iscoroutinefunction(handler):
-        worker.run(InlineExecutor(worker, combine(_ForAnyQueue(call), None)))
+        worker.run(InlineExecutor(worker, call))
     elif _has_running_loop():
         with ThreadPoolExecutor(1) as thread:
             thread.submit(copy_context().run, asyncio.run, run_async()).result()

@@ -18,12 +18,12 @@ from typing import Any, Final, Literal, NamedTuple, cast
 
 import leases
 from leasekit.blocks.held import Held
-from leasekit.effects import functions as effect_functions
 from leasekit.worker.dispatch import AsyncHandler, Handler
 
 MAX_VISITS: Final = 3  # to each line; enough to get from one pass of a loop into the next
 INSTALL_DIRECTORIES: Final = frozenset(("site-packages", "dist-packages"))
 LEASEKIT_DIRECTORY: Final = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
+CALLING_MODULES: Final = "leasekit.effects.functions", "leasekit.effects.tools"
 
 # Before a line, after the function of an effect, or after the handler.
 PointKind = Literal["line", "effect", "return"]
@@ -212,7 +212,7 @@ def _location_of(frame: FrameType) -> Location:
 
 def _is_return_from_effect(frame: FrameType) -> bool:
     """Return whether `Held.effect` is about to receive a result. No line stands for that moment."""
-    if frame.f_back is None or frame.f_back.f_globals is not vars(effect_functions):
+    if frame.f_back is None or frame.f_back.f_globals.get("__name__") not in CALLING_MODULES:
         return False
     # A frame also "returns" at an `await` and with an exception.
     return opname[frame.f_code.co_code[frame.f_lasti]] in ("RETURN_VALUE", "RETURN_CONST")

@@ -53,6 +53,7 @@ class AsyncExecutor:
                 try:
                     await has_ended.wait()
                 except asyncio.CancelledError:
+                    self._worker.stop_at = -math.inf
                     for task in self._tasks:
                         task.cancel()
             raise
@@ -66,6 +67,8 @@ class AsyncExecutor:
     def _cancel(self) -> None:
         if not self._is_stopping:
             self._is_stopping = True
+            for attempt in self._running.copy():
+                attempt.keep_failure()
             self._worker.stop()
             self._wakeup.set()
             for task in self._tasks:

@@ -44,8 +44,8 @@ PROVISIONAL: Final = Verdict(VerdictKind.PROVISIONAL)
 class Attempt:
     """The worker calls `start`, `conclude`, `ending` and `close`, in that order.
 
-    In between, the first call of `end` or `time_out` fixes the verdict. Any thread can call those
-    two methods and `interrupt`.
+    In between, the first call of `end` or `time_out` fixes the verdict, and `keep_failure` can do
+    so. Any thread can call those methods and `interrupt`.
 
     Attributes:
         claimed: The job, as the claim stored it.
@@ -57,6 +57,7 @@ class Attempt:
         is_pending: Whether the executor has accepted the handler, but could not start it yet.
         is_uncounted: Whether the worker has recorded the `provisional_ending`.
         backlog: The results of effects that the worker must store first.
+        calls: The effects, tools and checkpoints of the handler.
         conclusion: What the worker records: the verdict, or why the output was not published.
     """
 
@@ -82,7 +83,6 @@ class Attempt:
         self.is_uncounted = False
         self.conclusion: Verdict | None = None
         self._verdict_lock = threading.Lock()
-        self._is_interrupted = False
         self._payload = claim.payload
         self._settings = settings
         self._store = store
@@ -92,6 +92,7 @@ class Attempt:
         self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
         self._gate = WriteGate(self._client, session, "job")
         self.backlog = self._gate.backlog
+        self.calls = self._gate.calls
         self._user_code = UserCodeRun(
             self.name, self._gate, self._cancellation, settings.limit_seconds
         )
@@ -175,15 +176,26 @@ class Attempt:
         """Return the time since `limit` passed. It is negative until then."""
         return self._user_code.seconds_past_limit()
 
+    def keep_failure(self) -> None:
+        """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""
+        with self._verdict_lock:
+            if self.verdict is None and (failure := self.calls.failure):
+                self.verdict = self._judge(exits.raised(failure))
+
     def interrupt(self) -> None:
         """Ask the handler to stop. The lease is renewed until it does."""
-        self._is_interrupted = True
+        self.keep_failure()
+        self.calls.is_interrupted = True
         self._cancellation.lost.set()
 
     def end(self, handler_exit: HandlerExit) -> Verdict:
         """Note how the handler ended, and return the verdict that stands."""
         unfinished = self._user_code.end()
-        if unfinished and handler_exit.verdict.kind is VerdictKind.SUCCEEDED:
+        kind = handler_exit.verdict.kind
+        is_stopping = kind is VerdictKind.STOPPED or handler_exit.stops_worker
+        if self.calls.decision and not is_stopping:
+            handler_exit = exits.raised(self.calls.decision)
+        elif unfinished and kind is VerdictKind.SUCCEEDED:
             handler_exit = exits.raised(unfinished)
         with self._verdict_lock:
             self.verdict = self.verdict or self._judge(handler_exit)
@@ -192,9 +204,10 @@ class Attempt:
 
     def time_out(self) -> bool:
         """Note that `limit` has passed, and return whether the handler is still running."""
+        self.keep_failure()
         with self._verdict_lock:
-            if self.verdict is None:
-                self.verdict = self._judge(None)
+            if self.exit is None:
+                self.verdict = self.verdict or self._judge(None)
                 self._user_code.expire()
             return self.exit is None
 
@@ -207,7 +220,7 @@ class Attempt:
         cause = self._cancellation.reason
         if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
             return handler_exit.verdict
-        if self._is_interrupted:
+        if self.calls.is_interrupted:
             return exits.stopped().verdict
         if handler_exit is None:
             if self.is_pending:
@@ -217,7 +230,7 @@ class Attempt:
             own = Verdict(VerdictKind.TIMED_OUT, self._user_code.describe_timeout())
         else:
             own, error, _ = handler_exit
-            if self.was_stopped_by_outage() or (error is not None and error is self._gate.outage):
+            if self.was_stopped_by_outage() or self._gate.is_outage(error):
                 return Verdict(VerdictKind.OUTAGE, str(cause or error))
         return Verdict(VerdictKind.FAILED, describe_exception(cause)) if cause else own
 
@@ -308,6 +321,7 @@ class Attempt:
             self._user_code.published_name(),
             self.failure_note,
             format_traceback(self.error),
+            self.verdict is not None and self.verdict.kind is VerdictKind.SUCCEEDED,
         )
 
     def close(self) -> None:
@@ -315,7 +329,7 @@ class Attempt:
         self._client.stop_renewal()
         self._cleanup.close()
         # Free the handler's local variables, which its exceptions keep in reference cycles.
-        self.error = self._gate.outage = None
+        self.error = self.calls.decision = self.calls.failure = None
         if self.exit and not self.exit.stops_worker:
             self.exit = HandlerExit(self.exit.verdict)
         if reason := self._cancellation.reason:  # the handler's calls may have raised it

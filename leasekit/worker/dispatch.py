@@ -16,6 +16,7 @@ from leasekit.blocks.held import Held, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.callables import check_function
+from leasekit.lease.synchronous import run_synchronously
 from leasekit.worker import django_connections
 
 Handler = Callable[[Held], object]
@@ -38,6 +39,16 @@ def by_queue(function: _Handler | Mapping[str, _Handler], queue: str) -> dict[st
     return dict(function)
 
 
+async def _finish(held: Held, error: BaseException | None, *, is_async: bool) -> None:
+    """End the work before any cleanup, and let the hook see what a tool has decided.
+
+    Cleanup could close what a call in flight needs, or roll back a fenced transaction unnoticed.
+    """
+    gate = gate_of(held)
+    await gate.finish(error, is_async=is_async)
+    gate.raise_decision(error)
+
+
 def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
     """Return a function that calls the handler of a job's queue, inside the hook."""
     if around is not None:
@@ -46,10 +57,12 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
 
     def call_handler(held: Held) -> object:
         try:
-            return handlers[held.queue](held)
-        finally:
-            # Before any cleanup, which could roll back an open fenced transaction unnoticed.
-            gate_of(held).end()
+            value = handlers[held.queue](held)
+        except BaseException as error:
+            run_synchronously(_finish(held, error, is_async=False))
+            raise
+        run_synchronously(_finish(held, None, is_async=False))
+        return value
 
     def run(held: Held) -> object:
         connections.prepare()
@@ -77,9 +90,12 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
 
     async def call_handler(held: Held) -> object:
         try:
-            return await handlers[held.queue](held)
-        finally:
-            gate_of(held).end()
+            value = await handlers[held.queue](held)
+        except BaseException as error:
+            await _finish(held, error, is_async=True)
+            raise
+        await _finish(held, None, is_async=True)
+        return value
 
     async def run(held: Held) -> object:
         await connections.prepare()

@@ -8,6 +8,7 @@ executor.
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -79,6 +80,7 @@ class Worker:
             exception to stop the worker.
         is_draining: Returns True once the worker must claim no more jobs. `run` then returns as
             soon as the running jobs are recorded.
+        stop_at: When attempts stop waiting for their calls in flight, by `time.monotonic`.
         stop_seconds: How long after its limit a handler counts as stuck.
         outage: What any of the worker's threads has seen of an outage.
         retry: Waits for the database during an outage, for up to an hour.
@@ -90,6 +92,7 @@ class Worker:
     def __init__(self, settings: WorkerSettings, reporter: Reporter) -> None:
         self.sleep: Sleep = lambda seconds: time.sleep(seconds)
         self.is_draining: Callable[[], bool] = lambda: False
+        self.stop_at = math.inf
         self.stop_seconds = STOP_SECONDS
         self.outage = OutageView(settings.ttl_ms / 1000)
         self.retry = OutagePolicy(
@@ -423,6 +426,7 @@ class Worker:
         attempt = Attempt(
             claim, self._settings, store, self._scheduler, self._shared_session, self.retry
         )
+        attempt.calls.stop_at = lambda: self.stop_at
         self._running.append(attempt)
         self._queues.sort(key=claim.queue.__eq__)  # moves it to the end
         attempt.start_renewal()  # now, because setting up the batch's other jobs can take long

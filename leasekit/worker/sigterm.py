@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from queue import SimpleQueue
@@ -37,7 +38,7 @@ def handle_sigterm(worker: Worker, settings: WorkerSettings, *, by_default: bool
     elif not is_main_thread:
         raise ValueError("grace requires the main thread, because only that thread handles signals")
 
-    listener = _Listener(worker, settings.grace_seconds or 0.0)
+    listener = _Listener(worker, settings.grace_seconds)
     try:
         listener.start()
         _handler.add(listener)
@@ -58,10 +59,11 @@ class _Listener:
     method of that event, which holds the event's lock.
     """
 
-    def __init__(self, worker: Worker, grace_seconds: float) -> None:
+    def __init__(self, worker: Worker, grace_seconds: float | None) -> None:
         self.was_signalled = False
         self._worker = worker
-        self._grace_seconds = min(grace_seconds, threading.TIMEOUT_MAX)
+        self._has_grace = grace_seconds is not None
+        self._grace_seconds = min(grace_seconds or 0.0, threading.TIMEOUT_MAX)
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # `put` is safe in a signal handler
         self._closed = Wakeup()
         self._thread = threading.Thread(target=self._run, name="leasekit-grace", daemon=True)
@@ -73,6 +75,8 @@ class _Listener:
     def notify(self) -> None:
         if not self.was_signalled:  # some supervisors signal both the process and its group
             self.was_signalled = True
+            if self._has_grace:
+                self._worker.stop_at = time.monotonic() + self._grace_seconds
             self._wakeups.put(None)
 
     def close(self) -> None:

@@ -256,7 +256,10 @@ class _AttemptSearch(EffectSearch):
         if kind in COUNTED and not ledger.is_forgiven and ledger.phase != "dismissed":
             self._observe(AttemptWitness.RECOUNTED, ledger.is_uncounted_early())
             counted |= {epoch}
-        state = _expected_state(kind, old.blocking_intents(), ending.max_attempts - len(counted))
+        has_skipped_intent = own_kind is Kind.SUCCEEDED and old.has_intent_before(epoch)
+        is_last = has_skipped_intent or old.is_bypassed()
+        attempts_left = 0 if is_last else ending.max_attempts - len(counted)
+        state = _expected_state(kind, old.blocking_intents(), attempts_left)
         self._observe(AttemptViolation.WRONG_STATE, new.job.state != state)
         self._observe(AttemptWitness.REOPENED, (old.job.state, state) == ("given up", "open"))
         if kind is Kind.PROVISIONAL:

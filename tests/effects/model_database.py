@@ -75,6 +75,14 @@ class Database(NamedTuple):
         """Return the open intents without `repeat`."""
         return [row for row in self.effects if row and row.state == "open" and not row.may_repeat]
 
+    def has_intent_before(self, epoch: int) -> bool:
+        return any(intent.epoch < epoch for intent in self.blocking_intents())
+
+    def is_bypassed(self) -> bool:
+        """Return whether an attempt made an unrepeatable call despite an earlier one's intent."""
+        calls = (row for row in self.effects if row and row.state in ("open", "done"))
+        return any(self.has_intent_before(row.epoch) for row in calls if not row.may_repeat)
+
     def read_job(self) -> JobRecord | None:
         if self.job is None:
             return None
@@ -83,7 +91,7 @@ class Database(NamedTuple):
             for intent in self.blocking_intents()
         ]
         state, attempts, epoch, worker, reason = self.job
-        kind = max(kinds, default=OpenIntent.NONE)
+        kind = OpenIntent.BYPASSED if self.is_bypassed() else max(kinds, default=OpenIntent.NONE)
         return JobRecord(
             NAME, state, 0, attempts, epoch, worker, None, reason, self.lease, self.sink, 0, kind
         )
@@ -198,10 +206,19 @@ def new_ending(
     """Return an ending of the attempt that started in `epoch`. Its reason names its kind."""
     claimed = Database(QueueRow(epoch=epoch, reason=reason_at_claim)).read_job()
     reason = endings.HELD_UP_REASON if kind is VerdictKind.TIMED_OUT_IN_OUTAGE else kind.name
-    return Ending(claimed, lease, Verdict(kind, reason), max_attempts)
+    return Ending(
+        claimed,
+        lease,
+        Verdict(kind, reason),
+        max_attempts,
+        has_returned=kind is VerdictKind.SUCCEEDED,
+    )
 
 
 def decide(database: Database, ending: Ending, evidence: Evidence) -> tuple[Database, Decision]:
+    evidence = evidence._replace(
+        has_earlier_intent=database.has_intent_before(ending.claimed.epoch)
+    )
     decision = endings.decide(database.read_job(), NOW, ending, evidence)
     return database.with_job(decision.job) if decision.job else database, decision
 
@@ -268,7 +285,9 @@ def forget(database: Database) -> Database:
             SinkRow(NAME, sink.fence, 0, 0, None),
         )
     effects = tuple(
-        effect._replace(state="forgotten", result=None) if effect and effect.was_resolved else None
+        effect._replace(state="forgotten", call_id="", result=None)
+        if effect and effect.was_resolved
+        else None
         for effect in database.effects
     )
     return Database(None, lease, sink, effects, database.generation + 1)

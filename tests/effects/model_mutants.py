@@ -59,7 +59,7 @@ def requires_unexpired_lease(is_current, stored, caller):
 
 
 @_replaces(transitions, "record")
-def last_result_stands(record, stored, now, *, key, result):
+def last_result_stands(record, stored, now, *, key, result, binding):
     if stored.effect and stored.effect.key == key:
         stored = stored._replace(effect=stored.effect._replace(state="open"))
     return record(stored, now, key=key, result=result)
@@ -80,14 +80,14 @@ async def any_exception_clears(perform, driver, call, function, check):
 
 
 @_replaces(transitions, "withdraw")
-def clears_intent_of_other_call(withdraw, stored, now, *, call):
+def clears_intent_of_other_call(withdraw, stored, now, *, call, refusal):
     if stored.effect:
         call = call._replace(id=stored.effect.call_id)
     return withdraw(stored, now, call=call)
 
 
 @_replaces(transitions, "withdraw")
-def clears_while_other_call_is_open(withdraw, stored, now, *, call):
+def clears_while_other_call_is_open(withdraw, stored, now, *, call, refusal):
     if effect := stored.effect:
         stored = stored._replace(effect=effect._replace(first_open_attempt=effect.attempt))
     return withdraw(stored, now, call=call)

@@ -229,7 +229,7 @@ def shape(database):
         effect and (effect.state, effect.may_repeat, effect.was_reported, effect.was_resolved)
         for effect in database.effects
     )
-    return database.job_state(), database.lease.result, effects
+    return database.job_state(), database.lease.result, effects, database.is_bypassed()
 
 
 def load(store, database):

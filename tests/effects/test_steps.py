@@ -369,6 +369,7 @@ class ConcurrencyTest(EffectTestCase):
         add("created", "started")
         self.assertCountEqual(asyncio.run(main()), ["created", "started"])
 
+    @slow
     def test_step_that_is_running_on_another_thread_fails_the_work(self):
         is_calling, may_return = threading.Event(), threading.Event()
 
@@ -378,7 +379,7 @@ class ConcurrencyTest(EffectTestCase):
 
         for error, repeat in (RuntimeError, True), (EffectUnknown, False):
             with ThreadPoolExecutor(1) as pool:
-                with self.assertRaises(error), self.hold(str(repeat)) as held:
+                with self.assertRaises(error), hold(str(repeat), once=True, ttl=0.2) as held:
                     pool.submit(held.effect, "mail", send, repeat=repeat)
                     self.assertTrue(is_calling.wait(TIMEOUT_SECONDS))
                 may_return.set()

@@ -138,6 +138,7 @@ class PublicApiTest(QueueTestCase):
             "LeaseLost": ("a", 1, 2),
             "Superseded": ("a", 1, 1),
             "Taken": ("a", "owner", datetime.now(timezone.utc)),
+            "ToolConflict": ("a", "step", "key", 1, ["body"], True),
         }
         self.assertLessEqual(set(arguments), set(leasekit.__all__))
         for module in leases, leasekit:

@@ -1,0 +1,123 @@
+"""`Held.tool`: wrap a function, so that a framework sees a tool and each call is an effect."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Mapping
+from functools import wraps
+from typing import Any, NamedTuple
+
+from leasekit.effects import arguments
+from leasekit.effects.functions import StepUse, UserFunction, check_options, steps_of
+from leasekit.effects.tool_call import ToolCall
+from leasekit.errors import NotPerformed
+from leasekit.events.logger import get_logger
+from leasekit.lease.synchronous import run_synchronously
+from leasekit.lease.write_gate import WriteGate
+
+AnyFunction = Callable[..., Any]
+
+
+class ToolOptions(NamedTuple):
+    """The arguments of `Held.tool`."""
+
+    once_per: frozenset[str]
+    ignore: frozenset[str]
+    key: str | None
+    refusals: tuple[type[Exception], ...]
+    check: UserFunction | None
+    repeat: bool
+
+
+def check_names(option: str, names: Iterable[str]) -> frozenset[str]:
+    """Return the value of an option that lists parameters, or raise TypeError."""
+    if isinstance(names, str) or not isinstance(names, Iterable):
+        raise TypeError(f"{option} must be a list of parameter names, not {names!r}")
+    return frozenset(names)
+
+
+def check_refusals(refusals: Iterable[type[Exception]]) -> tuple[type[Exception], ...]:
+    """Return all the types that mean a refusal, or raise TypeError."""
+    if isinstance(refusals, Iterable):
+        kinds: tuple[type[Exception], ...] = (NotPerformed, *refusals)
+        if all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
+            return kinds
+    raise TypeError(f"refusals must be a list of subclasses of Exception, not {refusals!r}")
+
+
+def make_tool(gate: WriteGate, options: ToolOptions, function: AnyFunction) -> AnyFunction:
+    """Implement the decorator that `Held.tool` returns."""
+    tool = _Tool(gate, options, function)
+
+    def call(*args: object, **kwargs: object) -> Any:
+        return run_synchronously(tool.new_call(args, kwargs).perform())
+
+    async def call_async(*args: object, **kwargs: object) -> Any:
+        return await tool.new_call(args, kwargs).perform_in_task()
+
+    wrapper: AnyFunction = wraps(function)(call_async if tool.is_async else call)
+    vars(wrapper)["__signature__"] = tool.visible_signature
+    annotations = getattr(function, "__annotations__", {}).items()
+    wrapper.__annotations__ = {name: kind for name, kind in annotations if name != options.key}
+    return wrapper
+
+
+class _Tool:
+    """A function whose options are validated."""
+
+    def __init__(self, gate: WriteGate, options: ToolOptions, function: AnyFunction) -> None:
+        self.is_async = check_options(function, options.check, repeat=options.repeat)
+        self._gate = gate
+        self._options = options
+        self._function = function
+        self._name: str = getattr(function, "__name__", "<lambda>")
+        self._signature = inspect.signature(function)
+        self._check_parameters()
+        self._reserve_name()
+        visible = [each for each in self._signature.parameters.values() if each.name != options.key]
+        self.visible_signature = self._signature.replace(parameters=visible)
+
+    def _check_parameters(self) -> None:
+        once_per, ignore, key = self._options.once_per, self._options.ignore, self._options.key
+        parameters = self._signature.parameters
+        names = [*once_per, *ignore, *([] if key is None else [key])]
+        for name in names:
+            if name not in parameters:
+                raise ValueError(f"{self._name} has no parameter {name!r}")
+            if names.count(name) > 1:
+                raise ValueError(f"{name!r} can be in only one of once_per, ignore and key")
+        variadic = inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD
+        if key is not None and parameters[key].kind in variadic:
+            raise ValueError(f"key must name a single parameter, not {parameters[key]}")
+
+    def _reserve_name(self) -> None:
+        """Keep two functions from replaying each other's results."""
+        if self._name == "<lambda>":
+            raise TypeError("a tool must be a function with a name, which identifies its steps")
+        code = getattr(inspect.unwrap(self._function), "__code__", None)
+        if steps_of(self._gate).tools.setdefault(self._name, code) != code:
+            raise ValueError(f"another tool is already named {self._name!r}; rename one of them")
+
+    def new_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> ToolCall:
+        options = self._options
+        self._gate.check_process()
+        if options.key in kwargs:
+            raise TypeError(f"{self._name} got an unexpected keyword argument {options.key!r}")
+        bound = self.visible_signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        compared = {k: v for k, v in bound.arguments.items() if k not in options.ignore}
+        try:
+            step, digests = arguments.identify(self._name, compared, options.once_per)
+        except TypeError as error:
+            get_logger().warning("%s", error)  # a framework may show it only to the model
+            raise
+
+        def call_function(key: str) -> object:
+            if options.key is None:
+                return self._function(*args, **kwargs)
+            with_key = self._signature.bind_partial()
+            with_key.arguments.update({**bound.arguments, options.key: key})
+            return self._function(*with_key.args, **with_key.kwargs)
+
+        use = StepUse(step, call_function, options.check, options.repeat, self.is_async, digests)
+        return ToolCall(self._gate, use, options.refusals)
