@@ -22,6 +22,7 @@ PAGES = {
     "leasekit.md": ["leasekit"],
     "coroutines.md": ["leasekit.coroutines"],
     "sql.md": ["leasekit.sql"],
+    "langgraph.md": ["leasekit.langgraph"],
     "sql-coroutines.md": ["leasekit.sql.coroutines"],
     "testing.md": ["leasekit.testing"],
     "stores.md": ["leasekit.postgres", "leasekit.etcd", "leasekit.mixed"],

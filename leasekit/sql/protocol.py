@@ -55,6 +55,14 @@ async def fence(adapter: Adapter, held: Held) -> None:
     await _abort_and_report(adapter, held, partial(_fence, adapter, held))
 
 
+async def fence_own_transaction(adapter: Adapter, held: Held) -> None:
+    """Like `fence`, for a transaction that this library has begun and is sure to end.
+
+    The end of the work does not examine the connection, which another job may be using by then.
+    """
+    await _abort_and_report(adapter, held, partial(_admit, adapter, gate_of(held)))
+
+
 async def _abort_and_report(
     adapter: Adapter, held: Held, operation: Callable[[], Awaitable[_Result]]
 ) -> _Result:
@@ -70,11 +78,24 @@ async def _abort_and_report(
 
 async def _fence(adapter: Adapter, held: Held) -> None:
     gate = gate_of(held)
+    identity, transaction = await _admit(adapter, gate)
+    state = state_of(gate)
+    previous = state.transactions.get(identity)
+    if previous is None or transaction.id is None or transaction.id != previous.id:
+        state.transactions[identity] = transaction
+        if gate.kind != "recurring":  # which records nothing that a rollback could contradict
+            watch = await adapter.watch_transaction(transaction.id or state.token)
+            state.open_transactions.add(gate, identity, adapter, watch)
+
+
+async def _admit(adapter: Adapter, gate: WriteGate) -> tuple[int, FencedTransaction]:
+    """Lock and confirm. Return the identity of the connection, and its transaction."""
     gate.check_is_running()
     state = state_of(gate)
+    name = gate.client.lease.resource
 
     ((token, location, transaction_id),) = await adapter.execute(
-        statements.LOCK_FENCE[adapter.engine], {"name": held.name}
+        statements.LOCK_FENCE[adapter.engine], {"name": name}
     )
     connection = await adapter.describe_connection()
     if not connection.is_in_transaction:
@@ -92,18 +113,12 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     # A lease database that was restored or recreated can confirm a stale worker. Any other holder
     # that has written since this one's first call is its successor.
     if token not in (state.token, first_token):
-        error = Superseded(held.name, held.epoch, gate.client.lease.epoch)
+        error = Superseded(name, gate.client.initial_epoch, gate.client.lease.epoch)
         gate.client.abandon(error)
         raise error
     if token != state.token:
-        await adapter.execute(statements.SET_TOKEN, {"name": held.name, "token": state.token})
-
-    previous = state.transactions.get(connection.identity)
-    if previous is None or transaction_id is None or transaction_id != previous.id:
-        state.transactions[connection.identity] = FencedTransaction(transaction_id, file)
-        if gate.kind != "recurring":  # which records nothing that a rollback could contradict
-            watch = await adapter.watch_transaction(transaction_id or state.token)
-            state.open_transactions.add(gate, connection.identity, adapter, watch)
+        await adapter.execute(statements.SET_TOKEN, {"name": name, "token": state.token})
+    return connection.identity, FencedTransaction(transaction_id, file)
 
 
 async def record_once(adapter: Adapter, held: Held, step: str) -> bool:

@@ -22,9 +22,10 @@ LAYERS = (
     ("files", "worker"),
     ("queue",),
     ("coroutines", "sql", "cli", "__main__"),
-    ("testing",),
+    ("testing", "langgraph"),
     ("holding", "drivers", "etcd_client"),  # compatibility aliases
 )
+FRAMEWORKS = {"adapters": ("django", "sqlalchemy"), "langgraph": ("langgraph",)}  # by directory
 
 
 def layer_of(module):
@@ -72,7 +73,7 @@ class ImportTest(unittest.TestCase):
     @slow
     def test_packages_need_no_third_party_code_except_the_drivers(self):
         for path in source_files("leasekit"):
-            frameworks = ("django", "sqlalchemy") if path.parent.name == "adapters" else ()
+            frameworks = FRAMEWORKS.get(path.parent.name, ())
             self.assert_imports_only(path, "leases", "leasekit", "psycopg", *frameworks)
         for path in source_files("experiment"):
             if not path.is_relative_to(PROJECT_ROOT / "experiment/survey"):

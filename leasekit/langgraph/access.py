@@ -1,0 +1,76 @@
+"""One holder's access to a saver: seal once, and fence each write."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from leasekit.blocks.held import Held, gate_of
+from leasekit.langgraph.savers import KnownSaver
+from leasekit.lease.protected_task import ProtectedTask
+from leasekit.sql import protocol
+from leases import LeaseLost
+
+USE_SNAPSHOT: Final = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"
+
+_Result = TypeVar("_Result")
+
+
+class FencedAccess:
+    """The methods suspend only for an asynchronous saver; see `run_synchronously`."""
+
+    def __init__(self, saver: object, held: Held) -> None:
+        self._gate = gate_of(held)
+        self.saver = KnownSaver(saver)
+        self._held = held
+        self._is_sealed = False
+
+    async def seal(self) -> None:
+        """Make sure that no earlier holder can commit another checkpoint."""
+        if not self._is_sealed:
+            await self._run_to_its_end(self._seal)
+
+    async def write(self, method: Callable[[Any], Any], *, needs_snapshot: bool) -> Any:
+        """Call `method` with a saver, inside a fenced transaction."""
+        await self.seal()
+        return await self._run_to_its_end(partial(self._write, method, needs_snapshot))
+
+    async def _run_to_its_end(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
+        """A cancellation could leave a transaction open on a connection that other jobs share."""
+        calls, is_async = self._gate.calls, self.saver.is_async
+        self._gate.check_process()
+
+        async def run() -> _Result:
+            with calls.running(is_async=is_async):
+                await self._check_may_write()
+                return await operation()
+
+        return await (ProtectedTask(run(), calls).join() if is_async else run())
+
+    async def _check_may_write(self) -> None:
+        try:
+            self._gate.check_may_call()
+        except LeaseLost as error:
+            is_async = self.saver.is_async
+            await self._gate.report_rejection("transaction_rejected", str(error), is_async=is_async)
+            raise
+
+    async def _seal(self) -> None:
+        await self.saver.set_up()
+        async with self.saver.borrow() as (adapter, _):
+            await protocol.create_tables(adapter)
+            fence = partial(protocol.fence_own_transaction, adapter, self._held)
+            await adapter.run_in_transaction(fence)
+        self._is_sealed = True
+
+    async def _write(self, method: Callable[[Any], Any], needs_snapshot: bool) -> Any:
+        async with self.saver.borrow() as (adapter, saver):
+
+            async def fence_and_write() -> Any:
+                if needs_snapshot and not self.saver.is_sqlite:
+                    await adapter.execute(USE_SNAPSHOT, {})
+                await protocol.fence_own_transaction(adapter, self._held)
+                return await method(saver) if self.saver.is_async else method(saver)
+
+            return await adapter.run_in_transaction(fence_and_write)

@@ -1,0 +1,97 @@
+"""Build the checkpointer that LangGraph receives.
+
+It is not a subclass of the saver and has no connection, so a method that a later release adds
+cannot write unfenced. Its class has only the methods that the saver implements, because that is how
+LangGraph detects a capability.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import aclosing
+from functools import cache, wraps
+from typing import Any, Final
+
+from leasekit.langgraph.access import FencedAccess
+from leasekit.lease.synchronous import run_synchronously
+
+# The name of each asynchronous version starts with "a".
+READS: Final = "get_tuple", "list", "get_delta_channel_history", "get_transcript"
+WRITES: Final = "put", "put_writes", "delete_thread", "delete_for_runs", "copy_thread", "prune"
+SNAPSHOT_WRITES: Final = "prune", "aprune"  # their isolation level must be set before `fence`
+
+Method = Callable[..., Any]
+
+
+class _Checkpointer:
+    """What does not depend on the saver's class. LangGraph copies it to replace `serde`."""
+
+    def __init__(self, access: FencedAccess) -> None:
+        self._access = access
+        self._saver = access.saver.original
+        self.serde = self._saver.serde
+        self.loop = getattr(self._saver, "loop", None)
+
+    def setup(self) -> Any:
+        return self._saver.setup()
+
+    def get_next_version(self, current: str | None, channel: None) -> Any:
+        return self._saver.get_next_version(current, channel)
+
+    async def _read(self, name: str, /, *args: object, **kwargs: object) -> Any:
+        await self._access.seal()
+        value = self._bind(copy.copy(self._saver), name)(*args, **kwargs)
+        return await value if isinstance(value, Coroutine) else value
+
+    async def _write(self, name: str, /, *args: object, **kwargs: object) -> Any:
+        return await self._access.write(
+            lambda saver: self._bind(saver, name)(*args, **kwargs),
+            needs_snapshot=name in SNAPSHOT_WRITES,
+        )
+
+    def _bind(self, saver_copy: Any, name: str) -> Any:
+        saver_copy.serde = self.serde
+        return getattr(saver_copy, name)
+
+
+def new_checkpointer(access: FencedAccess) -> Any:
+    """Return a `BaseCheckpointSaver` that reads and writes through `access`."""
+    saver_class: type = type(access.saver.original)
+    return _class_for(saver_class, access.saver.is_async)(access)
+
+
+@cache
+def _class_for(saver_class: type, is_async: bool) -> type:
+    from langgraph.checkpoint.base import BaseCheckpointSaver  # optional
+
+    def find(name: str) -> Method | None:
+        method = getattr(saver_class, name, None)
+        return None if method is getattr(BaseCheckpointSaver, name, None) else method
+
+    methods: dict[str, Method] = {}
+    for name in *READS, *WRITES:
+        native, other = (f"a{name}", name) if is_async else (name, f"a{name}")
+        if method := find(native):
+            run = _Checkpointer._write if name in WRITES else _Checkpointer._read
+            methods[native] = wraps(method)(_forward(run, native, is_async))
+        if method := find(other):  # it calls the native one on `loop`, or says that it cannot
+            methods[other] = method
+    return type(f"Fenced{saver_class.__name__}", (_Checkpointer, BaseCheckpointSaver), methods)
+
+
+def _forward(run: Method, name: str, is_async: bool) -> Method:
+    def call(self: _Checkpointer, *args: object, **kwargs: object) -> Any:
+        return run_synchronously(run(self, name, *args, **kwargs))
+
+    async def call_async(self: _Checkpointer, *args: object, **kwargs: object) -> Any:
+        return await run(self, name, *args, **kwargs)
+
+    async def iterate(self: _Checkpointer, *args: object, **kwargs: object) -> AsyncIterator[Any]:
+        async with aclosing(await run(self, name, *args, **kwargs)) as items:
+            async for item in items:
+                yield item
+
+    if not is_async:
+        return call
+    return iterate if name == "alist" else call_async
