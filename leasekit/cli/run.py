@@ -22,7 +22,7 @@ from leasekit.cli.execution import (
     run_command,
 )
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
-from leasekit.cli.messages import describe_error
+from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import parse_leading_name
 from leasekit.cli.signals import Signals
 from leasekit.errors import Cancelled, Done, EffectUnknown, Taken
@@ -98,6 +98,8 @@ def run_under_lease(
     def report_wait(reason: Exception) -> None:
         options.note(f"{describe_error(reason)}; waiting")
 
+    if manager.output:
+        manager.output.warn = print_message
     manager.tell = report_wait
     manager.describe_error = _describe_failure
     try:

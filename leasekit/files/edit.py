@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import shutil
 from collections.abc import Callable
@@ -116,7 +115,6 @@ class StagedEdit(StagedFile):
 
     argument_name = "file"
     staging_kind = "edit"
-    warn: Callable[[str], object] = logging.getLogger("leasekit").warning
     is_merge = False  # set by --end, where the user's own copy also has the changes
     _is_replaced = False  # not so after publishing a copy that has no changes
     _lock_file: IO[bytes] | None = None  # protects the staging directory from pruning
@@ -174,6 +172,9 @@ class StagedEdit(StagedFile):
     def published_name(self) -> str:
         """Return the file's name if this edit has replaced the file, and otherwise nothing."""
         return super().published_name() if self._is_replaced else ""
+
+    def warn_of_siblings(self) -> None:
+        """Do nothing: an edit's own copies are there, and so are an editor's backups."""
 
     def raise_if_fenced(self) -> None:
         """Do nothing: a newer holder never removes an edit's staging directory."""

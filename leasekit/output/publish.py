@@ -22,6 +22,7 @@ from typing import Final
 from leasekit.backends.base import FILE_SCHEME, Backend
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import database_files
+from leasekit.events.logger import get_logger
 from leasekit.lease.client import LeaseClient
 from leasekit.output.durability import syncing
 from leasekit.output.listing import STAGING_KIND, StagingIndex
@@ -40,6 +41,7 @@ TOKEN_RANDOM_BITS: Final = 35  # the remaining digits hold the time until the ye
 # Windows refuses to replace an open file. On POSIX, a PermissionError is not transient.
 RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
 RENAME_RETRY_SECONDS: Final = 0.1
+MAX_LISTED_SIBLINGS: Final = 5
 
 
 class StagedFile:
@@ -55,6 +57,7 @@ class StagedFile:
         index: If set, it finds earlier holders without listing a large folder every time.
         staging_dir: The private directory in which the work writes.
         published: Whether the target has been replaced.
+        warn: Reports a problem that does not fail the work.
     """
 
     argument_name = "output"  # in error messages
@@ -73,6 +76,7 @@ class StagedFile:
         self.index: StagingIndex | None = None
         self.staging_dir = ""
         self.published = False
+        self.warn: Callable[[str], object] = lambda message: get_logger().warning("%s", message)
         self._name = os.path.basename(output)
         self._directory = os.path.dirname(self.file)
         self._token = token  # chosen in advance by the queue, which stores the staging path
@@ -151,9 +155,24 @@ class StagedFile:
             message = "nothing was written to held.output"
             raise FileNotFoundError(errno.ENOENT, message, str(self.path)) from None
         self.published = True
+        self.warn_of_siblings()
         # Do not leave this to `clean_up`: once the work is done, no later holder would remove the
         # directory after a crash.
         shutil.rmtree(self.staging_dir, ignore_errors=True)
+
+    def warn_of_siblings(self) -> None:
+        """Name the other files in the staging directory, which are about to be deleted."""
+        try:
+            names = sorted(os.listdir(self.staging_dir))
+        except OSError:  # a newer holder has removed it
+            return
+        if names:
+            listed = ", ".join(map(repr, names[:MAX_LISTED_SIBLINGS]))
+            if len(names) > MAX_LISTED_SIBLINGS:
+                listed += f" and {len(names) - MAX_LISTED_SIBLINGS:,} more"
+            self.warn(
+                f"published only {self.file!r}, and deleted what was written beside it: {listed}"
+            )
 
     def replace(self) -> None:
         """Replace the file with the output; on failure, keep the output and name it."""

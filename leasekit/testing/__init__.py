@@ -25,7 +25,7 @@ from typing import Any
 
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
-from leasekit.errors import JobConflict
+from leasekit.errors import GiveUp, JobConflict, Retry
 from leasekit.lease.callables import check_function
 from leasekit.queue.api import add
 from leasekit.queue.results import result
@@ -109,6 +109,7 @@ def explore(
     setup: Callable[[], object] | None = None,
     observe: Callable[[], object] | None = None,
     check: Callable[[Any], object] | None = None,
+    expect: type[Retry] | type[GiveUp] | None = None,
     timeout: float | timedelta = 30.0,
 ) -> Summary:
     """Pause and kill a real worker at each line of a handler, and check what the job leaves behind.
@@ -137,11 +138,14 @@ def explore(
             for SQLite databases.
         check: Called with the final state of each schedule, even if the job is unknown. It rejects
             the state by raising an exception or by returning `False`.
+        expect: `Retry` or `GiveUp`, if the job should end in that exception. Such an ending then
+            takes the place of "done" in every rule.
         timeout: Seconds after which a worker counts as hung.
 
     Returns:
         A `Summary`. The function also issues a `UserWarning` if two undisturbed runs differ, if the
-        job changes nothing, or if a stale worker rewrites a file with the same content.
+        job changes nothing, if a stale worker rewrites a file with the same content, or if a fault
+        changes the job's result or the rows of a SQLite file that the default `observe` skips.
 
     Raises:
         Violation: The state changed after B had completed the job; or the job is done and the state
@@ -161,6 +165,8 @@ def explore(
                 raise TypeError(
                     f"{argument} must not be a coroutine function; use asyncio.run in it"
                 )
+    if not (expect is None or (isinstance(expect, type) and issubclass(expect, (Retry, GiveUp)))):
+        raise TypeError(f"expect must be the class Retry or GiveUp, not {expect!r}")
     if not (timeout_seconds := to_seconds("timeout", timeout)):
         raise ValueError("timeout must be more than 0")
     subject = Subject(
@@ -171,6 +177,7 @@ def explore(
         setup=setup or (lambda: None),
         observe=observe or read_files,
         check=check,
+        expect=expect,
         timeout_seconds=timeout_seconds,
         user_code=UserCode(handler),
     )

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+import os
+import sys
 from contextlib import suppress
 from importlib import import_module
 from typing import Final, NamedTuple
@@ -12,7 +14,12 @@ from leasekit.testing.schedule import FAULTS, Run, Subject, new_schedule
 from leasekit.testing.tracing import MAX_VISITS
 
 # Imported on first use, which would be in every worker.
-WORKER_MODULES: Final = "leasekit.output.publish", "leasekit.sql", "leasekit.sql.coroutines"
+WORKER_MODULES: Final = (
+    "leasekit.effects.tools",
+    "leasekit.output.publish",
+    "leasekit.sql",
+    "leasekit.sql.coroutines",
+)
 MAX_CONFIRMING_RUNS: Final = 5  # undisturbed ones, before a different state counts as a violation
 
 VARYING_STATE_NOTE: Final = (
@@ -27,7 +34,24 @@ IDENTICAL_WRITE_NOTE: Final = (
     "Worker A rewrote a file after worker B had completed the job, with the same content. That is "
     "a stale write as soon as the content can differ between attempts; write to held.output."
 )
-WARNINGS: Final = VARYING_STATE_NOTE, UNCHANGED_STATE_NOTE, IDENTICAL_WRITE_NOTE
+DIFFERENT_ROWS_NOTE: Final = (
+    "After a fault, the rows of a SQLite file differed from those of an undisturbed run. The "
+    "default observe does not judge databases; pass one that reads the rows that matter."
+)
+DIFFERENT_RESULT_NOTE: Final = (
+    "After a fault, the job's result differed from that of an undisturbed run. A replayed step "
+    "does not call its function, so build the result from what held.effect or the tool returns."
+)
+WARNINGS: Final = (
+    VARYING_STATE_NOTE,
+    UNCHANGED_STATE_NOTE,
+    IDENTICAL_WRITE_NOTE,
+    DIFFERENT_ROWS_NOTE,
+    DIFFERENT_RESULT_NOTE,
+)
+VARYING_RESULT_NOTE: Final = (
+    "Two undisturbed runs had different results, so the results after a fault were not compared."
+)
 
 
 class Violation(AssertionError):
@@ -64,16 +88,26 @@ def explore_subject(subject: Subject) -> Summary | str:
         return _explore(subject)
     finally:
         gc.unfreeze()
+        _show_progress("")
+
+
+def _show_progress(text: str) -> None:
+    """Replace the current line of a terminal."""
+    with suppress(AttributeError, OSError, ValueError):  # the stream is missing or closed
+        if sys.stderr.isatty() and os.environ.get("TERM") != "dumb":
+            print(f"\r{text}\x1b[K", end="", file=sys.stderr, flush=True)
 
 
 def _explore(subject: Subject) -> Summary | str:
     reference = _run_undisturbed(subject, is_first=True)
-    if reference.job_state != "done" or reference.error or reference.problem:
+    if not reference.is_as_expected or reference.error or reference.problem:
         return report.describe_failure(reference)
 
     runs: list[Run] = []
-    for point in reference.trace().points:
+    points = reference.trace().points
+    for point in points:
         for fault in FAULTS:
+            _show_progress(f"explore: schedule {len(runs) + 1} of {len(FAULTS) * len(points)}")
             with new_schedule(subject) as schedule:
                 runs.append(schedule.run_with_fault(fault, point, reference.finished.seconds))
             if runs[-1].problem:  # each further hang would take as long
@@ -83,11 +117,11 @@ def _explore(subject: Subject) -> Summary | str:
 
     # Last, so that a timestamp has had time to change.
     (expected,) = reference.states
-    differing = [run for run in runs if _is_done(run) and run.states[-1] != expected]
-    is_repeatable = all(
-        _run_undisturbed(subject, is_first=False).states == [expected]
-        for _ in range(MAX_CONFIRMING_RUNS if differing else 1)
-    )
+    ended = [run for run in runs if run.is_as_expected and run.states]
+    differing = [run for run in ended if run.states[-1] != expected]
+    repeat_count = MAX_CONFIRMING_RUNS if differing else 1
+    repeats = [_run_undisturbed(subject, is_first=False) for _ in range(repeat_count)]
+    is_repeatable = all(run.states == [expected] for run in repeats)
     if violation := _find_violation(runs, differing if is_repeatable else [], expected):
         return violation
 
@@ -96,6 +130,12 @@ def _explore(subject: Subject) -> Summary | str:
         notes.append(UNCHANGED_STATE_NOTE)
     if any(run.has_late_write for run in runs):
         notes.append(IDENTICAL_WRITE_NOTE)
+    if any(run.databases != reference.databases for run in ended):
+        notes.append(DIFFERENT_ROWS_NOTE)
+    if any(run.result != reference.result for run in repeats):
+        notes.append(VARYING_RESULT_NOTE)
+    elif any(run.result != reference.result for run in ended):
+        notes.append(DIFFERENT_RESULT_NOTE)
     if omitted_count := planned_count - len(runs):
         notes.append(
             f"{omitted_count:,} schedules were left out, because a line ran more than "
@@ -121,10 +161,6 @@ def _run_undisturbed(subject: Subject, *, is_first: bool) -> Run:
     return run
 
 
-def _is_done(run: Run) -> bool:
-    return run.job_state == "done" and bool(run.states)
-
-
 def _find_violation(runs: list[Run], differing: list[Run], expected: object) -> str:
     """Return the report of the run whose fault is closest to the line that needs a remedy."""
     # The last pause that lets A write is just before the write.
@@ -135,7 +171,7 @@ def _find_violation(runs: list[Run], differing: list[Run], expected: object) -> 
     for run in sorted(differing, key=lambda run: run.was_blocked):
         return report.describe_difference(run, runs, expected)
     for run in sorted(runs, key=lambda run: run.was_blocked):
-        if run.error or run.job_state not in ("done", "unknown"):
+        if run.error or not (run.is_as_expected or run.job_state == "unknown"):
             return report.describe_failure(run, runs)
     return ""
 

@@ -64,7 +64,8 @@ Remedy: a worker must be able to continue from whatever an earlier one left behi
 file or a row. Write files to held.output, and guard rows with fence and record_once."""
 UNDISTURBED_ADVICE: Final = """\
 If run_job succeeds with this handler: explore forks its workers, in an empty directory. They
-cannot use the test's threads or connections. Connect in the handler, and create files in setup."""
+cannot use the test's threads or connections. Connect in the handler, and create files in setup.
+If the job is meant to end in Retry or GiveUp, pass that class as expect."""
 
 
 def describe_stale_write(run: Run, runs: Sequence[Run]) -> str:
@@ -80,8 +81,9 @@ def describe_stale_write(run: Run, runs: Sequence[Run]) -> str:
 
 def describe_difference(run: Run, runs: Sequence[Run], expected: object) -> str:
     """Report that the job is done, but not as in an undisturbed run."""
+    ending = f"ended in {run.expect.__name__}" if run.expect else "is done"
     return _join(
-        "Repeated or lost work: the job is done, but the state differs from an undisturbed run.",
+        f"Repeated or lost work: the job {ending}, but the state differs from an undisturbed run.",
         _describe_place(run, runs, is_cause_earlier=True),
         _timeline(run),
         _compare(expected, run.states[-1], "undisturbed", f"after the {run.fault}"),
@@ -106,6 +108,9 @@ def describe_failure(run: Run, runs: Sequence[Run] = ()) -> str:
             remedy if has_fault else "",
         )
     state = run.job_state if run.job_state in ("unknown", "given up") else "still not done"
+    if run.expect and not run.problem:
+        heading = f"Unexpected ending: {when}, the job did not end in {run.expect.__name__}."
+        return _join(heading, place, _timeline(run), run.finished.error)
     return _join(
         f"Unfinished job: {when}, {run.problem or f'the job is {state}'}.",
         place,

@@ -50,6 +50,7 @@ class Subject(NamedTuple):
     setup: Callable[[], object]
     observe: Callable[[], object]
     check: Callable[[Any], object] | None
+    expect: type[Exception] | None
     timeout_seconds: float
     user_code: UserCode
 
@@ -68,6 +69,7 @@ class Run:
     Attributes:
         fault: What was to happen to worker A, or None in an undisturbed run.
         point: Where that was to happen.
+        expect: The argument of `explore`.
         stack: The user's frames at that point. It is empty if A never got there.
         timeline: What the schedule did to the workers, and the job's history, in order.
         was_blocked: Whether A had to be resumed before B could finish.
@@ -75,6 +77,9 @@ class Run:
         finished: The last report of a worker that ran the job undisturbed, or in A's place.
         problem: Why the schedule ended early, or the empty string.
         job_state: As `status` reports it at the end.
+        is_as_expected: Whether the job is done or, with `expect`, has ended in that exception.
+        result: The result of such a job.
+        databases: The rows of its SQLite files, if the default `observe` leaves them out.
         states: What `observe` returned when B had completed the job while A was paused, if that
             happened, and then at the end. It is empty if no rule needs the state.
         error: What `observe` or `check` raised.
@@ -82,6 +87,7 @@ class Run:
 
     fault: Fault | None = None
     point: Point | None = None
+    expect: type[Exception] | None = None
     stack: list[Location] = field(default_factory=list)
     timeline: list[Step] = field(default_factory=list)
     was_blocked: bool = False
@@ -89,6 +95,9 @@ class Run:
     finished: Finished = field(default_factory=lambda: Finished(None, 0.0, ""))
     problem: str = ""
     job_state: str = ""
+    is_as_expected: bool = False
+    result: object = None
+    databases: object = None
     states: list[object] = field(default_factory=list)
     error: BaseException | None = None
 
@@ -140,8 +149,9 @@ class Schedule:
         self._db = db
         self._directory = os.getcwd()
         self._group = group
-        self._task = Task(subject.handler, subject.name, attempt_settings(subject.output, db))
-        self._run = Run()
+        settings = attempt_settings(subject.output, db)
+        self._task = Task(subject.handler, subject.name, settings, subject.expect)
+        self._run = Run(expect=subject.expect)
         self._a_pid = 0
         self._event_count = 0
 
@@ -160,7 +170,7 @@ class Schedule:
 
     def run_with_fault(self, fault: Fault, point: Point, undisturbed_seconds: float) -> Run:
         """Pause or kill A at `point`, and let B take over."""
-        run = self._run = Run(fault, point)
+        run = self._run = Run(fault, point, self._subject.expect)
         with self._recording():
             a = self._start(self._task._replace(user_code=self._subject.user_code, target=point))
             message = self._receive(a)
@@ -176,7 +186,8 @@ class Schedule:
                 self._expire_leases()
                 self._note(a, "expired")
             # After a pause, A's late result can reopen the job, and A's lock can have failed it.
-            if fault == "crash" or self._read_job_state() not in ("done", "unknown", "given up"):
+            is_final = self._read_job_state() in ("done", "unknown", "given up")
+            if not (is_final or run.finished.is_expected):
                 run.finished = self._wait_until_finished(self._start(self._task))
         return run
 
@@ -199,7 +210,7 @@ class Schedule:
             self._note(b, "blocked")
         else:
             self._run.finished = self._wait_until_finished(b)
-            if self._read_job_state() == "done":
+            if self._is_as_expected():
                 self._observe_and_check(None)
 
         watches_files = self._run.states and self._subject.observe is states.read_files
@@ -280,6 +291,11 @@ class Schedule:
     def _read_job_state(self) -> str:
         return status(self._subject.name, db=self._db).jobs[0].state
 
+    def _is_as_expected(self) -> bool:
+        if self._subject.expect:
+            return self._run.finished.is_expected
+        return self._read_job_state() == "done"
+
     def _has_taken_over(self, b: Child) -> bool:
         return any(_pid_of(event) == b.pid for event in history(self._subject.name, db=self._db))
 
@@ -294,9 +310,13 @@ class Schedule:
         except _WorkerStuck as error:
             run.problem = str(error)
         self._copy_history()
-        run.job_state = self._read_job_state()
+        job = status(self._subject.name, db=self._db).jobs[0]
+        run.job_state, run.is_as_expected = job.state, self._is_as_expected()
         is_checked = run.job_state == "unknown" and self._subject.check
-        if not run.problem and (run.job_state == "done" or is_checked):
+        if not run.problem and (run.is_as_expected or is_checked):
+            run.result = self._snapshot(job.details and job.details.result)
+            if self._subject.observe is states.read_files:
+                run.databases = self._snapshot(states.read_databases())
             self._observe_and_check(self._subject.check)
 
     def _observe_and_check(self, check: Callable[[Any], object] | None) -> None:

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.blocks.held import Held
+from leasekit.events.logger import get_logger
 from leasekit.events.model import NewEvent
 from leasekit.jobs import sql
 from leasekit.jobs.claims import Claim
@@ -100,7 +101,7 @@ class _ForAnyQueue(dict[str, Any]):
 
 
 class _ErrorCollector:
-    """A `Reporter` that logs nothing, and keeps the first reason why the attempt failed."""
+    """A `Reporter` that logs no event, and keeps the first reason why the attempt failed."""
 
     def __init__(self) -> None:
         self.first: BaseException | None = None
@@ -121,7 +122,7 @@ class _ErrorCollector:
             self.first = error or (failure if message else None)
 
     def warning(self, message: str) -> None:
-        pass
+        get_logger().warning("%s", message)
 
 
 class _NoWaiting(OutagePolicy):

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import copy
 import os
+import sqlite3
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from leasekit.backends.sqlite import SIDECAR_SUFFIXES
+from leasekit.backends.sqlite import SIDECAR_SUFFIXES, connect
 from leasekit.output.listing import is_staging_name
 
 SQLITE_HEADER: Final = b"SQLite format 3\0"
+# The tables of SQLite and of this project differ after a takeover, even for a correct handler.
+LIST_TABLES: Final = """
+SELECT name FROM sqlite_master WHERE type = 'table'
+AND name NOT GLOB 'sqlite_*' AND name NOT GLOB 'leases_*' AND name NOT IN ('lease', 'sink')
+"""
 
 
 def read_files() -> dict[str, str | bytes]:
@@ -24,12 +31,30 @@ def read_write_times() -> dict[str, int]:
     return {name: os.stat(name).st_mtime_ns for name in _list_files() if os.path.getsize(name)}
 
 
-def _list_files() -> list[str]:
-    names = {
+def read_databases() -> dict[tuple[str, str], list[str]]:
+    """Return the rows of each table of the databases that `read_files` leaves out, as text."""
+    tables = {}
+    for file in filter(_is_database, _list_published()):
+        with suppress(sqlite3.Error), connect(os.path.abspath(file)) as connection:
+            connection.text_factory = _decode
+            for (table,) in connection.execute(LIST_TABLES).fetchall():
+                quoted = table.replace('"', '""')
+                with suppress(sqlite3.Error):  # a virtual table can need an extension
+                    rows = connection.execute(f'SELECT * FROM "{quoted}"')
+                    tables[file, table] = list(map(repr, rows))
+    return tables
+
+
+def _list_published() -> set[str]:
+    return {
         path.as_posix()
         for path in Path().rglob("*")
         if path.is_file() and not any(map(is_staging_name, path.parts))
     }
+
+
+def _list_files() -> list[str]:
+    names = _list_published()
     databases = filter(_is_database, names)
     return sorted(names - {name + end for name in databases for end in ("", *SIDECAR_SUFFIXES)})
 

@@ -8,7 +8,9 @@ import time
 from multiprocessing.connection import Connection
 from typing import Final, NamedTuple
 
+from leasekit.errors import ToolConflict
 from leasekit.events.logger import redirect_events
+from leasekit.queue.status import status
 from leasekit.testing import inherited
 from leasekit.testing.locks import Locks, find_locks
 from leasekit.testing.single_attempt import run_attempt
@@ -25,6 +27,7 @@ class Task(NamedTuple):
     handler: Handler
     name: str
     settings: WorkerSettings
+    expect: type[Exception] | None  # ends the attempts, like a success
     user_code: UserCode | None = None  # None if the worker is not traced
     target: Point | None = None
     is_quiet: bool = True
@@ -43,6 +46,7 @@ class Finished(NamedTuple):
     trace: Trace | None
     seconds: float
     error: str  # the traceback of its last attempt, if that failed
+    is_expected: bool = False  # whether that attempt raised `Task.expect`
 
 
 def run_worker(task: Task, pipe: Connection) -> None:
@@ -59,6 +63,7 @@ def run_worker(task: Task, pipe: Connection) -> None:
     handler = tracer.wrap(task.handler) if tracer else task.handler
     started = time.monotonic()
     error: BaseException | None = None
+    is_expected = False
     with redirect_events(lambda event: None):
         for _ in range(MAX_ATTEMPTS):
             try:
@@ -68,13 +73,28 @@ def run_worker(task: Task, pipe: Connection) -> None:
                 break
             if has_run:
                 error = latest_error
-            if not has_run or error is None or (tracer and tracer.has_reached_target):
+                is_expected = _is_expected(task, error)
+            if (
+                not has_run
+                or error is None
+                or is_expected
+                or (tracer and tracer.has_reached_target)
+            ):
                 break
     for stream in sys.stdout, sys.stderr:  # the process is about to be killed
         stream.flush()
     seconds = time.monotonic() - started
     trace = tracer.trace() if tracer else None
-    pipe.send(Finished(trace, seconds, format_traceback(error) if error else ""))
+    pipe.send(Finished(trace, seconds, format_traceback(error) if error else "", is_expected))
+
+
+def _is_expected(task: Task, error: BaseException | None) -> bool:
+    """With an open intent, `Retry` is a failure. A conflict is not the handler's own `GiveUp`."""
+    if task.expect is None or not isinstance(error, task.expect):
+        return False
+    if isinstance(error, ToolConflict) and task.expect is not ToolConflict:
+        return False
+    return not status(task.name, db=task.settings.backend.address).jobs[0].effects
 
 
 def _discard_output() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import threading
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Final
@@ -71,6 +72,7 @@ class Attempt:
         scheduler: RenewalScheduler,
         session: SharedSession,
         retry: OutagePolicy,
+        warn: Callable[[str], None],
     ) -> None:
         self.name = claim.job.name
         self.queue = claim.queue
@@ -88,6 +90,7 @@ class Attempt:
         self._store = store
         self._scheduler = scheduler
         self._retry = retry
+        self._warn = warn
         self._cancellation = Cancellation()
         self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
         self._gate = WriteGate(self._client, session, "job")
@@ -148,6 +151,7 @@ class Attempt:
         _, _, token = stored_dir.rpartition("-")  # so that the real directory gets the stored name
         output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
         output.index = pattern.index
+        output.warn = self._warn
 
         file_client = acquire(session, output.resource, self._settings.ttl_ms, self._cancellation)
         self._cleanup.callback(file_client.release)

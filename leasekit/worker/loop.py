@@ -424,7 +424,13 @@ class Worker:
 
     def _new_attempt(self, store: JobStore, claim: Claim) -> Attempt:
         attempt = Attempt(
-            claim, self._settings, store, self._scheduler, self._shared_session, self.retry
+            claim,
+            self._settings,
+            store,
+            self._scheduler,
+            self._shared_session,
+            self.retry,
+            self._reporter.warning,
         )
         attempt.calls.stop_at = lambda: self.stop_at
         self._running.append(attempt)
