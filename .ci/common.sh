@@ -34,6 +34,11 @@ install_dev() {
     pip_install --group dev
 }
 
+install_agents() {
+    install_dev
+    pip_install --group agents
+}
+
 # conda_install PREFIX ARGUMENT...
 conda_install() { micromamba create --quiet --yes -c conda-forge --prefix "$@" >&2; }
 

@@ -43,6 +43,7 @@ class ToolCall(FunctionCall):
         self._is_awaited = True
         self._has_started = False
         self._has_ended = False
+        self._is_after_return = gate.calls.is_closed
         gate.call_checks.append(self._check_has_finished)
 
     async def perform_in_task(self) -> Any:
@@ -60,7 +61,7 @@ class ToolCall(FunctionCall):
 
     def _check_has_finished(self) -> Exception | None:
         """A caller that was cancelled has not forgotten the call, so the work can still succeed."""
-        is_forgotten = self._is_awaited and not self._has_ended
+        is_forgotten = self._is_after_return or (self._is_awaited and not self._has_ended)
         return still_running_error(self._use.step) if is_forgotten else None
 
     async def _perform_in_turn(self) -> Any:
@@ -79,7 +80,8 @@ class ToolCall(FunctionCall):
                 replayed._claim(refused.key)
             raise replayed from None
         except Exception as error:
-            if error is not self._harmless:
+            is_too_late = self._gate.calls.is_closed and not self._has_started
+            if not (is_too_late or error is self._harmless):
                 self._gate.calls.decide(error)
             raise
         except BaseException as error:

@@ -30,6 +30,7 @@ class Calls:
     Attributes:
         decision: The exception with which a tool has decided the work, whoever catches it.
         failure: The first of that decision, and the error with which the work waits for its calls.
+        has_tools: Whether the work has defined a tool.
         is_closed: Whether the user's code has ended, so that no call starts.
         is_interrupted: Whether the worker will requeue the job. Only nested calls start then.
         limit_at: When `limit` passes.
@@ -39,6 +40,7 @@ class Calls:
     def __init__(self, ttl_seconds: float) -> None:
         self.decision: Exception | None = None
         self.failure: Exception | None = None
+        self.has_tools = False
         self.is_closed = False
         self.is_interrupted = False
         self.limit_at = math.inf
@@ -56,7 +58,8 @@ class Calls:
     def note_failure(self, error: Exception) -> None:
         """Keep anything that happens during the wait from replacing the work's own error."""
         with self._lock:
-            self.failure = self.failure or error
+            if self.failure is None:
+                self.failure = error
 
     def are_running(self) -> bool:
         """Return whether any call is in flight."""

@@ -70,8 +70,12 @@ class WriteGate:
         try:
             self._close()
             must_wait = not (self.has_ended or isinstance(error, NO_WAIT_ERRORS))
+            if must_wait and is_async and error is None and calls.has_tools:
+                import asyncio  # slow to import
+
+                await asyncio.sleep(0)  # a tool that was left to a new task then adds its check
             if must_wait and calls.are_running():
-                if isinstance(failure := error or self.unfinished, Exception):
+                if isinstance(failure := self.unfinished if error is None else error, Exception):
                     calls.note_failure(failure)
                 if is_async:
                     await calls.wait_async()
@@ -103,7 +107,7 @@ class WriteGate:
     def raise_decision(self, error: BaseException | None) -> None:
         """Raise what a tool decided, if the user's code has returned or raised another error."""
         decision = self.calls.decision
-        if decision and decision is not error and isinstance(error, Exception | None):
+        if decision is not None and decision is not error and isinstance(error, Exception | None):
             raise decision
 
     def check_process(self) -> None:
@@ -120,7 +124,7 @@ class WriteGate:
         `fence` does not ask this, because a call that is in flight may need it to finish.
         """
         calls = self.calls
-        if calls.decision and not self.has_ended:
+        if calls.decision is not None and not self.has_ended:
             raise calls.decision
         self.check_is_running()
         if calls.is_closed or (calls.is_interrupted and not is_nested):
@@ -134,7 +138,7 @@ class WriteGate:
 
     def is_outage(self, error: BaseException | None) -> bool:
         """Return whether `error` is a transient error that `call_database` has raised."""
-        return getattr(error, OUTAGE_MARK, None) == id(self)
+        return error is not None and vars(error).get(OUTAGE_MARK) == id(self)
 
     def check_is_running(self) -> None:
         """Raise an exception if this process already knows that the work must not write."""

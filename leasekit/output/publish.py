@@ -62,6 +62,7 @@ class StagedFile:
 
     argument_name = "output"  # in error messages
     staging_kind = STAGING_KIND
+    warn: Callable[[str], object] = staticmethod(lambda text: get_logger().warning("%s", text))
 
     def __init__(
         self, output: str | os.PathLike[str], backend: Backend | None, *, token: str = ""
@@ -76,7 +77,6 @@ class StagedFile:
         self.index: StagingIndex | None = None
         self.staging_dir = ""
         self.published = False
-        self.warn: Callable[[str], object] = lambda message: get_logger().warning("%s", message)
         self._name = os.path.basename(output)
         self._directory = os.path.dirname(self.file)
         self._token = token  # chosen in advance by the queue, which stores the staging path

@@ -183,7 +183,7 @@ class Attempt:
     def keep_failure(self) -> None:
         """Fix the verdict of a handler that has failed but not ended, before it is told to stop."""
         with self._verdict_lock:
-            if self.verdict is None and (failure := self.calls.failure):
+            if self.verdict is None and (failure := self.calls.failure) is not None:
                 self.verdict = self._judge(exits.raised(failure))
 
     def interrupt(self) -> None:
@@ -197,7 +197,7 @@ class Attempt:
         unfinished = self._user_code.end()
         kind = handler_exit.verdict.kind
         is_stopping = kind is VerdictKind.STOPPED or handler_exit.stops_worker
-        if self.calls.decision and not is_stopping:
+        if self.calls.decision is not None and not is_stopping:
             handler_exit = exits.raised(self.calls.decision)
         elif unfinished and kind is VerdictKind.SUCCEEDED:
             handler_exit = exits.raised(unfinished)

@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 import unittest
+from contextlib import suppress
 from datetime import date
 from unittest import mock
 
@@ -223,3 +224,27 @@ class PastingTest(RepairTestCase):
         for name in names[:4]:
             cancel(name, db=db)
         self.assertCountEqual(paste_for(names[:4], -1), names)
+
+
+class ConflictTest(RepairTestCase):
+    def test_printed_commands_end_the_conflict_without_another_call(self):
+        def handler(held):
+            @held.tool(once_per=["token"], repeat=True)
+            def send(token, body):
+                calls.append(body)
+                raise TimeoutError
+
+            with suppress(TimeoutError):
+                send("it's $HOME", "first")
+            send("it's $HOME", "second")
+
+        calls = []
+        add("job")
+        for decision in "--done", "--accept":
+            self.assertEqual(work(handler), ["job"])
+            self.assertEqual(self.commands(self.run_in_process("status")[1]), ["leases status job"])
+            command = shlex.split(self.commands(self.run_in_process("status", "job")[1])[0])
+            self.assertIn(decision, command)
+            self.assertEqual(self.run_in_process(*command[1:]), (0, "", ""))
+        work(handler)
+        self.assertEqual((self.names("done"), calls), ({"job"}, ["first"]))

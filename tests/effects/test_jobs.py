@@ -167,6 +167,58 @@ class UnknownStateTest(JobTestCase):
         self.assert_job("waiting", 0)
 
 
+class EarlierIntentTest(JobTestCase):
+    """Later attempts take another path, and do not reach the step whose intent is open."""
+
+    def work_after_time_out(self, second, **options):
+        """Time out, run `second`, and confirm every step in any further attempt."""
+
+        def handler(held):
+            if held.epoch <= 2:
+                return second(held) if held.epoch == 2 else self.mail_and_time_out(held)
+            return [self.confirm(held, step) for step in ("mail", "other")]
+
+        self.work(handler, **options)
+
+    def confirm(self, held, step):
+        return held.effect(step, self.send, check=lambda key: "found")
+
+    def test_returning_makes_the_job_unknown(self):
+        self.work_after_time_out(lambda held: None)
+        self.assert_job("unknown", 2)
+
+    def test_returning_with_an_output_makes_the_job_unknown(self):
+        self.work_after_time_out(lambda held: held.output.touch(), output=self.folder / "{name}")
+        self.assert_job("unknown", 2)
+
+    def test_another_unrepeatable_call_makes_the_job_unknown(self):
+        self.work_after_time_out(lambda held: held.effect("other", self.send) / 0)
+        self.assert_job("unknown", 2)
+
+    def test_crash_after_another_unrepeatable_call_makes_the_job_unknown(self):
+        self.work_after_time_out(
+            lambda held: [held.effect("other", self.send), self.work_as_rival(self.fail)]
+        )
+        self.assert_job("unknown", 2)
+
+    def test_early_failure_leaves_the_chance_to_check(self):
+        def fail_early(held):
+            held.effect("model", self.send, repeat=True)
+            held.effect("other", self.refuse)
+
+        self.work_after_time_out(fail_early)
+        self.assert_job("done", 3)
+
+    def test_returning_with_only_a_new_intent_leaves_the_chance_to_check(self):
+        def replace_intent(held):
+            with suppress(TimeoutError):
+                held.effect("other", self.send_and_time_out)
+            self.confirm(held, "mail")
+
+        self.work_after_time_out(replace_intent)
+        self.assert_job("done", 3)
+
+
 class ResolveTest(JobTestCase):
     def test_done_supplies_the_result(self):
         self.make_unknown()

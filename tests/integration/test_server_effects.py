@@ -18,7 +18,14 @@ from leasekit.effects import intents, store
 from leasekit.effects.transitions import Call, Caller
 from leasekit.jobs import sql
 from tests.cli import test_effect_command
-from tests.effects import test_admission, test_jobs, test_repair, test_steps
+from tests.effects import (
+    test_admission,
+    test_calls_in_flight,
+    test_jobs,
+    test_repair,
+    test_steps,
+    test_tools,
+)
 from tests.effects.support import EffectTestCase
 from tests.integration.test_server_hold import SECRET, PostgresMixin
 from tests.integration.test_server_queue import COUNT_LOCK_WAITERS, PostgresQueueTestCase
@@ -45,6 +52,34 @@ class ConcurrencyTest(PostgresQueueTestCase, test_steps.ConcurrencyTest):
 
 
 class UnknownStateTest(PostgresJobTestCase, test_jobs.UnknownStateTest):
+    pass
+
+
+class EarlierIntentTest(PostgresJobTestCase, test_jobs.EarlierIntentTest):
+    pass
+
+
+class CallsInFlightTest(PostgresJobTestCase, test_calls_in_flight.CallsInFlightTest):
+    pass
+
+
+class ToolReplayTest(PostgresQueueTestCase, test_tools.ReplayTest):
+    pass
+
+
+class ToolConflictTest(PostgresQueueTestCase, test_tools.ConflictTest):
+    pass
+
+
+class ToolRefusalTest(PostgresQueueTestCase, test_tools.RefusalTest):
+    pass
+
+
+class ToolDecisionTest(PostgresQueueTestCase, test_tools.DecisionTest):
+    pass
+
+
+class WakeTest(PostgresJobTestCase, test_retry_and_give_up.WakeTest):
     pass
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 from unittest import mock
 
-from leasekit import Taken, hold, status
+from leasekit import Taken, add, hold, status, work
 from leasekit.output.paths import MAX_FILE_NAME_BYTES
 from leasekit.output.publish import StagedFile, new_token, staging_path
 from tests.output.fixtures import IS_ROOT, OTHER_USER, USER, UnprivilegedTestCase
@@ -95,6 +95,20 @@ class OutputPathTest(HoldTestCase):
         with hold("job", output=self.file) as held:
             write_output(held, "new")
         self.assertEqual({path.name for path in self.folder.glob(".*")}, {file, link, *directories})
+
+
+class SiblingTest(HoldTestCase):
+    def test_file_beside_the_output_is_named_in_a_warning(self):
+        def write(held):
+            write_output(held, "See the chart")
+            held.output.with_name("chart.svg").touch()
+
+        add("job")
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            with hold("a", output=self.folder / "a.md") as held:
+                write(held)
+            self.assertEqual(work(write, output=self.folder / "{name}.md"), [])
+        self.assertEqual(["'chart.svg'" in line for line in logs.output], [True, True])
 
 
 class ReplacementTest(UnprivilegedTestCase):

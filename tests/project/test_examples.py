@@ -36,7 +36,7 @@ class ExampleProgramTest(CommandTest):
     def run_example(self, name):
         """Run the README's command, with `self.target` in place of its directory in /tmp."""
         commands = "".join(code_blocks(README, "sh")).splitlines()
-        (command,) = (line for line in commands if line.startswith(f"python3 -m examples.{name}"))
+        (command,) = (line for line in commands if f"examples.{name}" in line.split())
         _python, *arguments = command.split()
         arguments = [str(self.target) if arg.startswith("/tmp/") else arg for arg in arguments]
         before = set(self.checkout.rglob("*"))

@@ -9,9 +9,15 @@ import sys
 import unittest
 
 import leases
-from leasekit import cancel, hold, status
+from leasekit import Retry, cancel, hold, status
+from leasekit.testing import run_job
 from leases import Fenced, FencedSink
-from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
+from tests.project.documentation import (
+    ExampleTest,
+    blocks_by_heading,
+    code_blocks,
+    requires_leasekit_sql,
+)
 from tests.support.commands import ROOT
 from tests.support.slow import slow
 
@@ -63,6 +69,22 @@ class PythonExamplesTest(ExampleTest):
     def test_history_and_logging_pages(self):
         self.check_page("docs/operations/history.md")
         self.check_page("docs/operations/logging.md")
+
+    @slow
+    def test_agents_guide(self):
+        """`tests/integration/agents/` runs the parts that need a framework."""
+        blocks = blocks_by_heading("docs/guides/agents.md", "python")
+        self.check_program(blocks["Wrap the tools"])
+        self.check_program(blocks["Give each epoch a workspace"])
+
+        def handler(held):
+            names = {"held": held, "Retry": Retry, "is_approved": lambda *_: held.epoch > 1}
+            names["pay"] = lambda order, amount, idempotency_key: amount
+            exec(blocks["Wait for an approval"], names)
+            return names["refund"]("A-1", 110)
+
+        self.assertRaises(Retry, run_job, handler, db=self.db)
+        self.assertEqual(run_job(handler, db=self.db), 110)
 
     @slow
     def test_queue_guide(self):

@@ -5,7 +5,8 @@ import sys
 import unittest
 from collections import Counter
 
-from leasekit import add, result, status
+from leasekit import ToolConflict, add, resolve, result, status
+from leasekit.testing import run_job
 from tests.jobs.test_migration import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS
 from tests.support.releases import LATEST_RELEASE
@@ -70,6 +71,26 @@ class MixedFleetTest(SchemaTestCase):
         self.assertEqual(
             [result(name, db=self.address) for name in names[:8]], [[1, 0], [0, 1]] * 4
         )
+
+    def test_old_release_can_show_resolve_and_forget_the_step_of_a_tool(self):
+        def handler(held):
+            @held.tool(once_per=[])
+            def send(body):
+                raise TimeoutError
+
+            return send(held.epoch)
+
+        def run_old(statement):
+            return self.output_of(self.start_old(f"from leasekit import *; {statement}"))
+
+        self.assertRaises(TimeoutError, run_job, handler, db=self.address)
+        self.assertEqual(run_old("print(status('job').jobs[0].details.steps[0].step)"), "send()\n")
+        run_old("resolve('job', 'send()', attempt=1, done='sent')")
+        self.assertRaises(ToolConflict, run_job, handler, db=self.address)
+        resolve("job", "send()", attempt=1, accept=True, db=self.address)
+        self.assertEqual(run_job(handler, db=self.address), "sent")
+        run_old("forget('job')")
+        self.assertRaises(TimeoutError, run_job, handler, db=self.address)
 
     @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
     def test_kill_during_a_shutdown_does_not_count_for_the_other_release(self):

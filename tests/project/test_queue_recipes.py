@@ -5,7 +5,7 @@ import signal
 import sys
 import unittest
 
-from leasekit import JobFailed, add, history, result
+from leasekit import JobFailed, add, cancel, history, result
 from tests.project.documentation import ExampleTest, blocks_by_heading
 from tests.support.commands import TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -19,7 +19,7 @@ serve(lambda held: print(os.getpid(), held.epoch, file=open("ticks", "a"), flush
 SLOTS = """
 import time
 from pathlib import Path
-from leasekit import history, work
+from leasekit import cancel, history, work
 
 def print_page(held):
     mark = Path(f"{held.name}.running")
@@ -71,7 +71,13 @@ class RecipeTest(ExampleTest):
         heading = "Wait for an approval"
         worker = self.start_recipe(heading, "import leasekit; leasekit.work(refund, attempts=1)")
         self.wait_until(lambda: is_waiting("yes") and is_waiting("no"), "both jobs are waiting")
-        decider = self.start_recipe(heading, "decide('yes', 'approved'); decide('no', 'declined')")
+        add("late", delay=600, db=self.db)
+        cancel("late", db=self.db)
+        decisions = (
+            "decide('late', 'approved'); decide('yes', 'approved'); decide('no', 'declined')"
+        )
+        decider = self.start_recipe(heading, decisions)
         self.assertEqual((decider.wait(TIMEOUT_SECONDS), worker.wait(TIMEOUT_SECONDS)), (0, 0))
         self.assertEqual(result("yes", db=self.db), "refunded")
         self.assertRaisesRegex(JobFailed, "declined", result, "no", db=self.db)
+        self.assertRaisesRegex(JobFailed, "cancelled", result, "late", db=self.db)

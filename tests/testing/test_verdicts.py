@@ -129,7 +129,7 @@ class EmailTest(ExploreTestCase):
 
     def test_effect_passes_but_is_unknown_after_a_crash_just_before_or_after_its_call(self):
         def send(key):
-            return OUTBOX.write_text(key)
+            return OUTBOX.write_text(key) and "sent"  # as `find_email` does
 
         self.assertEqual(self.assert_passes(lambda held: held.effect("mail", send)).unknown, 2)
         summary = self.assert_passes(lambda held: held.effect("mail", send, check=find_email))

@@ -2,10 +2,23 @@
 
 import asyncio
 import math
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 
-from leasekit import GiveUp, JobFailed, Retry, add, cancel, coroutines, history, result, status
+from leasekit import (
+    GiveUp,
+    JobFailed,
+    JobNotFound,
+    Retry,
+    add,
+    cancel,
+    coroutines,
+    history,
+    result,
+    status,
+    wake,
+)
 from leasekit.backends.urls import locate
 from leasekit.queue.requeues import find_requeued
 from tests.effects.support import EffectTestCase
@@ -89,6 +102,28 @@ class RetryTest(DecisionTestCase):
         functions = [self.send, self.refuse]
         self.work(handler, attempts=1)
         self.assertEqual(result("job"), "receipt 1")
+
+
+class WakeTest(DecisionTestCase):
+    def test_waiting_job_becomes_due_and_keeps_its_attempts(self):
+        self.execute(f"UPDATE leases_queue SET attempts = 2, due = {2**50}")
+        self.assertTrue(wake("job"))
+        self.assert_job("free again", 2)
+
+    def test_job_that_is_cancelled_while_it_is_woken_stays_cancelled(self):
+        with ThreadPoolExecutor(2) as pool:
+            for name in "abcde":
+                add(name, delay=600)
+                list(pool.map(lambda change, name=name: change(name), (wake, cancel)))
+                self.assertFalse(wake(name))
+                self.assert_job("cancelled", 0, name)
+
+    def test_finished_job_is_unchanged(self):
+        add("done", payload=1)
+        self.work(lambda held: 1 / held.payload, attempts=1)
+        self.assertEqual((wake("job"), wake("done")), (False, False))
+        self.assert_job("given up", 1)
+        self.assertRaises(JobNotFound, wake, "missing")
 
 
 class GiveUpTest(DecisionTestCase):

@@ -1,0 +1,86 @@
+"""A stale worker replaces its successor's LangGraph checkpoint, unless the saver is fenced.
+
+    python3 -m examples.agents.with_langgraph
+
+The model is a stand-in, so this needs no key and no network. It requires a POSIX system.
+"""
+
+import multiprocessing
+import os
+import signal
+import tempfile
+from functools import partial
+from typing import TypedDict
+
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.sqlite import SqliteSaver
+from langgraph.graph import StateGraph
+
+from leasekit import Held, add, work
+from leasekit.langgraph import fenced
+
+TICKET = "ticket/42"
+THREAD: RunnableConfig = {"configurable": {"thread_id": TICKET}}
+
+
+class State(TypedDict):
+    """What the graph stores in each checkpoint."""
+
+    stage: str
+
+
+def answer_ticket(held: Held, *, file: str, is_fenced: bool) -> None:
+    """Draft a reply and send it, or continue from an earlier attempt's checkpoint."""
+
+    def ask_model(key: str) -> str:
+        if held.epoch == 1:
+            signal.raise_signal(signal.SIGSTOP)  # worker A stalls, and its lease expires
+        return "drafted"
+
+    @held.tool(once_per=[])
+    def send_email() -> str:
+        return "sent"
+
+    def draft(state: State) -> State:
+        return {"stage": held.effect("draft", ask_model, repeat=True)}
+
+    def send(state: State) -> State:
+        return {"stage": send_email()}
+
+    builder = StateGraph(State).add_sequence([draft, send]).set_entry_point("draft")
+    with SqliteSaver.from_conn_string(file) as saver:
+        graph = builder.compile(checkpointer=fenced(saver, held) if is_fenced else saver)  # the fix
+        has_started = graph.get_state(THREAD).created_at is not None
+        graph.invoke(None if has_started else State(stage="new"), THREAD, durability="sync")
+
+
+def read_stage(file: str) -> object:
+    """Return the stage in the thread's latest checkpoint."""
+    with SqliteSaver.from_conn_string(file) as saver:
+        checkpoint = saver.get(THREAD)
+    return checkpoint and checkpoint["channel_values"]["stage"]
+
+
+def run_two_workers(directory: str, *, is_fenced: bool) -> None:
+    """Let worker B finish the job while worker A is stalled, and then resume A."""
+    db, file = f"{directory}/jobs.db", f"{directory}/graph.db"
+    add(TICKET, db=db)
+    handler = partial(answer_ticket, file=file, is_fenced=is_fenced)
+    run_worker = partial(work, handler, ttl=3, db=db)
+    worker_a = multiprocessing.get_context("spawn").Process(target=run_worker)
+    worker_a.start()
+    pid, _ = os.waitpid(worker_a.pid or 0, os.WUNTRACED)
+    try:
+        run_worker()
+        print(f"  after B has finished: {read_stage(file)}")
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    worker_a.join()
+    print(f"  after A has resumed:  {read_stage(file)}")
+
+
+if __name__ == "__main__":
+    for is_fenced in False, True:
+        print("fenced(saver, held)" if is_fenced else "saver")
+        with tempfile.TemporaryDirectory() as directory:
+            run_two_workers(directory, is_fenced=is_fenced)

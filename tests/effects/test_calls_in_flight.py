@@ -1,0 +1,244 @@
+"""Once its outcome is fixed, work starts no call, and waits for those that are running."""
+
+import asyncio
+import os
+import signal
+import sqlite3
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing
+from unittest import mock
+
+from leasekit import GiveUp, LeaseLost, Retry, add, coroutines, sql
+from leasekit.effects import store
+from tests.effects.support import EffectTestCase
+from tests.project.documentation import requires_leasekit_sql
+from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.slow import slow
+
+CALL_SECONDS = 0.4
+HANG_SECONDS = TIMEOUT_SECONDS  # a call that gets this far is recorded, which fails the test
+
+
+@slow
+class CallsInFlightTest(EffectTestCase):
+    def setUp(self):
+        super().setUp()
+        add("job")
+
+    def assert_ended(self, state, *steps, name="job"):
+        job = self.job(name)
+        self.assertEqual([job.state, *(each.state for each in job.details.steps)], [state, *steps])
+
+    async def start_tool(self, held, seconds=CALL_SECONDS, error=None, **options):
+        """Return the task that awaits a tool, once its function has started."""
+        has_started = asyncio.Event()
+
+        @held.tool(once_per=[], **options)
+        async def send():
+            has_started.set()
+            await asyncio.sleep(seconds)
+            if error:
+                raise error
+
+        task = asyncio.create_task(send())
+        await has_started.wait()
+        return task
+
+    def work_async(self, handler, **options):
+        return asyncio.run(coroutines.work(handler, **{"attempts": 1, **options}))
+
+    def fail_beside(self, function, **options):
+        """Fail the job while a thread is in an effect, which then calls `function(held)`."""
+
+        def handler(held):
+            has_started = threading.Event()
+
+            def send(key):
+                has_started.set()
+                time.sleep(CALL_SECONDS)
+                function(held)
+
+            pool.submit(held.effect, "mail", send)
+            has_started.wait(TIMEOUT_SECONDS)
+            raise OSError
+
+        with ThreadPoolExecutor(1) as pool:
+            self.work(handler, attempts=1, **options)
+            self.assert_ended("given up", "done")
+
+    def test_failure_waits_for_a_thread_and_starts_no_other_call(self):
+        self.fail_beside(lambda held: self.assertRaises(LeaseLost, held.effect, "b", self.send))
+
+    @requires_leasekit_sql
+    def test_call_can_still_fence_its_transaction(self):
+        def write(held):
+            with closing(sqlite3.connect(":memory:")) as connection:
+                sql.create_tables(connection)
+                sql.seal(connection, held)
+
+        self.fail_beside(write, concurrency=2)
+
+    def test_intent_that_commits_after_a_decision_is_withdrawn(self):
+        def begin_and_decide(session, call, begin=store.begin):
+            intent = begin(session, call)
+            if call.step == "mail":
+                self.assertRaises(Retry, postpone)
+            return intent
+
+        with self.assertRaises(Retry), self.hold() as held:
+
+            @held.tool(once_per=[], refusals=[Retry])
+            def postpone():
+                raise Retry
+
+            with mock.patch.object(store, "begin", begin_and_decide):
+                held.effect("mail", self.send)
+        self.assert_ended("waiting", "cleared", "cleared")
+
+    def test_tool_whose_caller_is_cancelled_is_recorded_and_can_still_decide(self):
+        async def handler(held):
+            error = GiveUp() if held.name == "refused" else None
+            task = await self.start_tool(held, error=error, refusals=[GiveUp])
+            task.cancel()
+            await asyncio.wait([task])
+
+        add("refused")
+        self.work_async(handler)
+        self.assert_ended("done", "done")
+        self.assert_ended("given up", "cleared", name="refused")
+
+    def test_tool_whose_caller_is_cancelled_before_it_starts_is_not_called(self):
+        async def handler(held):
+            @held.tool(once_per=[])
+            async def send():
+                self.send("")
+
+            task = asyncio.create_task(send())
+            await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.sleep(CALL_SECONDS)
+
+        self.work_async(handler)
+        self.assert_ended("done")
+
+    def test_returning_without_awaiting_a_tool_fails(self):
+        async def handler(held):
+            await self.start_tool(held)
+
+        self.work_async(handler)
+        self.assert_ended("given up", "done")
+
+    def test_tool_that_is_left_to_a_new_task_fails_a_success_but_replaces_no_error(self):
+        @asynccontextmanager
+        async def around(held):
+            try:
+                yield
+            finally:
+                await asyncio.gather(tasks[held.name], return_exceptions=True)
+
+        async def handler(held):
+            tasks[held.name] = asyncio.create_task(held.tool(once_per=[])(asyncio.sleep)(0))
+            tasks[held.name].add_done_callback(lambda task: task.cancelled() or task.exception())
+            if held.payload:
+                raise GiveUp(held.payload)
+
+        tasks = {}
+        self.work_async(handler)
+        self.assert_ended("given up")
+        add("fails", payload="own reason")
+        self.work_async(handler, around=around)
+        self.assertEqual(self.job("fails").reason, "own reason")
+
+    def test_tool_outlasts_the_event_loop_of_a_synchronous_handler(self):
+        async def agent(held):
+            await self.start_tool(held)
+            raise OSError
+
+        add("stopped loop")
+        with closing(asyncio.new_event_loop()) as loop:
+            runners = {"job": asyncio.run, "stopped loop": loop.run_until_complete}
+            self.work(lambda held: runners[held.name](agent(held)), attempts=1)
+            for name in runners:
+                self.assert_ended("given up", "done", name=name)
+            loop.run_until_complete(asyncio.sleep(0.01))
+
+    def test_asynchronous_hold_waits_even_if_it_is_cancelled_meanwhile(self):
+        async def block():
+            async with coroutines.hold("job", once=True) as held:
+                await self.start_tool(held)
+                asyncio.get_running_loop().call_later(0.05, asyncio.current_task().cancel)
+
+        async def main():
+            (task,), _ = await asyncio.wait([asyncio.create_task(block())])
+            self.assertTrue(task.cancelled())
+            self.assert_ended("waiting", "done")
+
+        asyncio.run(main())
+
+    def test_wait_lasts_until_the_limit_or_else_one_ttl_and_keeps_the_verdict(self):
+        async def handler(held):
+            await self.start_tool(held, held.payload or HANG_SECONDS)
+            raise GiveUp("own reason")
+
+        self.work_async(handler, ttl=1)
+        add("hangs")
+        add("slow", payload=1.5)
+        self.work_async(handler, ttl=1, limit=3)
+        self.assert_ended("given up", "done", name="slow")
+        for name in "job", "hangs":
+            self.assert_ended("unknown", "open", name=name)
+            self.assertEqual(self.job(name).reason, "own reason")
+
+    def cancel_worker(self, times, seconds, error=None):
+        async def main():
+            async def handler(held):
+                task = await self.start_tool(held, seconds)
+                for number in range(times):
+                    asyncio.get_running_loop().call_later(0.05 * (number + 1), worker.cancel)
+                if error:
+                    raise error
+                await task
+
+            worker = asyncio.create_task(coroutines.work(handler, attempts=1, ttl=600))
+            await asyncio.wait([worker])
+
+        asyncio.run(main())
+
+    def test_cancelled_worker_records_its_tool_and_requeues_the_job(self):
+        self.cancel_worker(1, CALL_SECONDS)
+        self.assert_ended("waiting", "done")
+
+    def test_cancelled_worker_keeps_an_earlier_failure(self):
+        self.cancel_worker(1, CALL_SECONDS, GiveUp())
+        self.assert_ended("given up", "done")
+
+    def test_second_cancellation_ends_the_wait(self):
+        self.cancel_worker(2, HANG_SECONDS)
+        self.assert_ended("waiting", "open")
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_wait_ends_with_the_grace_period(self):
+        async def handler(held):
+            task = await self.start_tool(held, HANG_SECONDS)
+            signal.raise_signal(signal.SIGTERM)
+            await task
+
+        self.work_async(handler, grace=0.2, forever=True, ttl=600)
+        self.assert_ended("waiting", "open")
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_stopped_handler_finishes_its_call_but_starts_no_other(self):
+        def handler(held):
+            def send(key):
+                signal.raise_signal(signal.SIGTERM)
+                held.lost.wait(TIMEOUT_SECONDS)
+                held.effect("nested", self.send)
+
+            held.effect("mail", send)
+            held.effect("next", self.send)
+
+        self.work(handler, forever=True)
+        self.assert_ended("waiting", "done", "done")

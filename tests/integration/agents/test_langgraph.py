@@ -1,0 +1,28 @@
+"""A LangGraph agent sends each email once, and its latest checkpoint agrees with its job."""
+
+import os
+
+from leasekit import result
+from tests.integration.agents import scenarios, workers
+from tests.integration.test_server_hold import PostgresMixin
+from tests.support.holds import HoldTestCase
+
+
+class LangGraphTest(scenarios.Scenarios, HoldTestCase):
+    handler = workers.with_langgraph
+
+    def assert_right(self):
+        super().assert_right()
+        with workers.open_saver(os.environ["LEASES_DB"]) as saver:
+            checkpoint = saver.get({"configurable": {"thread_id": "job"}})
+        self.assertEqual(checkpoint["channel_values"]["messages"][-1].content, result("job"))
+
+    def test_error_that_the_tool_node_catches_is_not_checkpointed(self):
+        self.test_approval_beside_a_slow_call(tool_options={"handle_tool_errors": True})
+
+
+class PostgresLangGraphTest(PostgresMixin, LangGraphTest):
+    def setUp(self):
+        super().setUp()
+        with workers.open_saver(self.url) as saver:
+            saver.setup()

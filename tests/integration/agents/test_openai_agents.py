@@ -1,0 +1,13 @@
+"""An agent of the OpenAI Agents SDK sends each email once, and reports what it sent."""
+
+from tests.integration.agents import scenarios, workers
+from tests.integration.test_server_hold import PostgresMixin
+from tests.support.holds import HoldTestCase
+
+
+class OpenAiAgentsTest(scenarios.ScenariosWithoutCheckpoints, HoldTestCase):
+    handler = workers.with_openai_agents
+
+
+class PostgresOpenAiAgentsTest(PostgresMixin, OpenAiAgentsTest):
+    pass

@@ -1,0 +1,13 @@
+"""A pydantic-ai agent sends each email once, and reports what it sent."""
+
+from tests.integration.agents import scenarios, workers
+from tests.integration.test_server_hold import PostgresMixin
+from tests.support.holds import HoldTestCase
+
+
+class PydanticAiTest(scenarios.ScenariosWithoutCheckpoints, HoldTestCase):
+    handler = workers.with_pydantic_ai
+
+
+class PostgresPydanticAiTest(PostgresMixin, PydanticAiTest):
+    pass

@@ -1,0 +1,283 @@
+"""`fenced` with each of LangGraph's savers. The synchronous ones run on threads."""
+
+import asyncio
+import inspect
+import operator
+import sqlite3
+from contextlib import AsyncExitStack, closing, suppress
+from functools import wraps
+from typing import Annotated, TypedDict
+from unittest import mock
+
+import psycopg
+from langgraph.checkpoint.base import BaseCheckpointSaver, empty_checkpoint
+from langgraph.checkpoint.conformance import checkpointer_test, validate
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.checkpoint.postgres import PostgresSaver
+from langgraph.checkpoint.postgres.aio import AsyncPostgresSaver
+from langgraph.checkpoint.sqlite import SqliteSaver
+from langgraph.checkpoint.sqlite.aio import AsyncSqliteSaver
+from langgraph.errors import GraphInterrupt
+from langgraph.graph import StateGraph
+from langgraph.types import Command, interrupt
+from psycopg_pool import AsyncConnectionPool, ConnectionPool
+
+from leasekit import LeaseLost, Retry, add, cancel, coroutines, history, hold, result, sql, work
+from leasekit.langgraph import fenced
+from tests.integration.test_server_hold import PostgresMixin
+from tests.support.holds import HoldTestCase
+
+
+class State(TypedDict):
+    steps: Annotated[list, operator.add]
+
+
+def thread(name="job"):
+    return {"configurable": {"thread_id": name, "checkpoint_ns": ""}}
+
+
+def compile_graph(checkpointer, first=lambda state: {"steps": [1]}):
+    nodes = [("first", first), ("second", lambda state: {"steps": [2]})]
+    return StateGraph(State).add_sequence(nodes).set_entry_point("first").compile(checkpointer)
+
+
+def as_async(saver):
+    """The conformance suite calls only the asynchronous methods."""
+    if "Async" in type(saver).__name__:
+        return saver
+
+    async def alist(_, *args, **options):
+        for item in await asyncio.to_thread(lambda: list(saver.list(*args, **options))):
+            yield item
+
+    def on_thread(name):
+        return lambda _, *args, **options: asyncio.to_thread(getattr(saver, name), *args, **options)
+
+    names = {"get_tuple", "put", "put_writes", "delete_thread", "prune"} & {*vars(type(saver))}
+    methods = {f"a{name}": on_thread(name) for name in names}
+    return type("OnThreads", (BaseCheckpointSaver,), {**methods, "alist": alist})()
+
+
+def put(saver):
+    return as_async(saver).aput(thread(), empty_checkpoint(), {}, {})
+
+
+async def list_all(saver):
+    return [each async for each in as_async(saver).alist(None)]
+
+
+def with_saver(test):
+    @wraps(test)
+    def run(self):
+        async def main():
+            async with AsyncExitStack() as stack:
+                saver = await self.open_saver(stack)
+                if isinstance(self, PostgresMixin) and (setup := saver.setup()):
+                    await setup
+                await test(self, saver)
+
+        asyncio.run(main())
+
+    return run
+
+
+class SqliteSaverTest(HoldTestCase):
+    async def open_saver(self, stack):
+        return stack.enter_context(SqliteSaver.from_conn_string(self.folder / "graph.db"))
+
+    def connect(self):
+        return closing(sqlite3.connect(self.folder / "graph.db"))
+
+    async def invoke(self, graph, value, name="job"):
+        if "Async" in type(graph.checkpointer).__name__:
+            return await graph.ainvoke(value, thread(name))
+        return await asyncio.to_thread(graph.invoke, value, thread(name))
+
+    @with_saver
+    async def test_conformance(self, saver):
+        @checkpointer_test(name=self.id())
+        async def factory():
+            async with coroutines.hold("job") as held:
+                yield as_async(fenced(saver, held))
+
+        report = await validate(factory)
+        self.assertEqual([text for each in report.results.values() for text in each.failures], [])
+        self.assertTrue(report.passed_all_base())
+        self.assertEqual(report.results["prune"].detected, "prune" in vars(type(saver)))
+
+    @with_saver
+    async def test_stale_holder_changes_nothing(self, saver):
+        writes = {
+            "put": lambda stale, config: stale.put(config, empty_checkpoint(), {}, {}),
+            "put_writes": lambda stale, config: stale.put_writes(config, [("steps", [0])], "task"),
+            "delete_thread": lambda stale, config: stale.delete_thread("job"),
+            "prune": lambda stale, config: stale.prune(["job"]),
+        }
+        for name in writes.keys() & vars(type(saver)):
+            with self.subTest(name), suppress(LeaseLost), hold("job", ttl=600) as held:
+                stale = fenced(saver, held)
+                config = await put(stale)
+                cancel("job")
+                before = await list_all(saver)
+                with self.assertRaises(LeaseLost):
+                    await asyncio.to_thread(writes[name], stale, config)
+                self.assertEqual(await list_all(saver), before)
+        kinds = [event.event for event in history("job")]
+        self.assertEqual(kinds.count("transaction_rejected"), kinds.count("started"))
+
+    @with_saver
+    async def test_write_that_fails_midway_is_rolled_back_with_its_fence(self, saver):
+        name = "aput" if "Async" in type(saver).__name__ else "put"
+        original = getattr(type(saver), name)
+
+        async def fail_after(coroutine):
+            await coroutine
+            raise OSError
+
+        def write_and_fail(*args):
+            if inspect.isawaitable(value := original(*args)):
+                return fail_after(value)
+            raise OSError
+
+        with hold("job") as held:
+            checkpointer = fenced(saver, held)
+            with mock.patch.object(type(saver), name, write_and_fail), self.assertRaises(OSError):
+                await put(checkpointer)
+        self.assertEqual(await list_all(saver), [])
+
+    @with_saver
+    async def test_first_read_waits_for_the_last_transaction_of_an_earlier_holder(self, saver):
+        with self.connect() as connection:
+            with suppress(LeaseLost), hold("job") as earlier:
+                await put(fenced(saver, earlier))
+                sql.fence(connection, earlier)
+                connection.execute("DELETE FROM checkpoints")
+                cancel("job")
+            with hold("job") as held:
+                asyncio.get_running_loop().call_later(0.3, connection.commit)
+                self.assertIsNone(await as_async(fenced(saver, held)).aget_tuple(thread()))
+
+    @with_saver
+    async def test_concurrent_jobs_share_it_while_some_lose_their_lease(self, saver):
+        async def handler(held):
+            def first(state):
+                if held.payload:
+                    cancel(held.name)
+                return {"steps": [held.name]}
+
+            graph = compile_graph(fenced(saver, held), first)
+            return await self.invoke(graph, {"steps": []}, held.name)
+
+        for number in range(24):
+            add(str(number), payload=number % 3 == 0)
+        self.assertEqual(await coroutines.work(handler, attempts=1), [])
+        for number in range(24):
+            state = await asyncio.to_thread(compile_graph(saver).get_state, thread(str(number)))
+            self.assertEqual(state.values.get("steps", []), [str(number), 2] if number % 3 else [])
+
+    @with_saver
+    async def test_cancelled_write_leaves_it_usable(self, saver):
+        async with coroutines.hold("job") as held:
+            checkpointer = fenced(saver, held)
+            await put(checkpointer)
+            for turns in range(30):
+                task = asyncio.create_task(put(checkpointer))
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                task.cancel()
+                config = await put(checkpointer)
+        with self.connect() as connection:
+            stored = connection.execute("SELECT checkpoint_id FROM checkpoints").fetchall()
+        self.assertIn((config["configurable"]["checkpoint_id"],), stored)
+
+    @with_saver
+    async def test_tool_waits_for_an_approval_with_interrupt(self, saver):
+        async def handler(held):
+            @held.tool(once_per=[], refusals=[GraphInterrupt])
+            def refund():
+                return interrupt("approve?")
+
+            graph = compile_graph(fenced(saver, held), lambda state: {"steps": [refund()]})
+            value = {"steps": []} if held.epoch == 1 else Command(resume="yes")
+            if "__interrupt__" in (state := await self.invoke(graph, value)):
+                raise Retry(after=0.01)
+            return state["steps"]
+
+        add("job")
+        await coroutines.work(handler, attempts=1)
+        self.assertEqual(result("job"), ["yes", 2])
+
+    @with_saver
+    async def test_unknown_or_changed_saver_is_refused(self, saver):
+        subclass = type("Custom", (type(saver),), {})
+        with hold("job") as held:
+            for other in InMemorySaver(), subclass(saver.conn), fenced(saver, held), None:
+                self.assertRaisesRegex(TypeError, "must be one of", fenced, other, held)
+            for change in {"writer": saver.conn}, {"conn": object()}, {"put": saver.put}:
+                with mock.patch.dict(vars(saver), change):
+                    self.assertRaisesRegex(TypeError, "internals", fenced, saver, held)
+            del saver.lock
+            self.assertRaisesRegex(TypeError, "internals", fenced, saver, held)
+
+
+class AsyncSqliteSaverTest(SqliteSaverTest):
+    async def open_saver(self, stack):
+        manager = AsyncSqliteSaver.from_conn_string(self.folder / "graph.db")
+        return await stack.enter_async_context(manager)
+
+
+class PostgresSaverTest(PostgresMixin, SqliteSaverTest):
+    async def open_saver(self, stack):
+        return stack.enter_context(PostgresSaver.from_conn_string(self.url))
+
+    def connect(self):
+        return psycopg.connect(self.url)
+
+
+class PooledSaverTest(PostgresSaverTest):
+    async def open_saver(self, stack):
+        pool = ConnectionPool(self.url, min_size=2, kwargs={"autocommit": True})
+        return PostgresSaver(stack.enter_context(pool))
+
+
+class AsyncPostgresSaverTest(PostgresSaverTest):
+    async def open_saver(self, stack):
+        return await stack.enter_async_context(AsyncPostgresSaver.from_conn_string(self.url))
+
+
+class AsyncPooledSaverTest(PostgresSaverTest):
+    async def open_saver(self, stack):
+        pool = AsyncConnectionPool(self.url, min_size=2, kwargs={"autocommit": True}, open=False)
+        return AsyncPostgresSaver(await stack.enter_async_context(pool))
+
+
+class ConnectionModeTest(PostgresMixin, HoldTestCase):
+    def test_connection_whose_commits_are_not_ours_is_refused(self):
+        with hold("job") as held:
+            with PostgresSaver.from_conn_string(self.url, pipeline=True) as saver:
+                self.assertRaisesRegex(ValueError, "pipeline", fenced, saver, held)
+            with psycopg.connect(self.url) as connection:
+                saver = PostgresSaver(connection)
+                self.assertRaisesRegex(ValueError, "autocommit", fenced, saver, held)
+                connection.autocommit = True
+                with connection.transaction(), self.assertRaisesRegex(ValueError, "open"):
+                    fenced(saver, held).delete_thread("job")
+
+
+class OutageTest(HoldTestCase):
+    def test_checkpoints_that_cannot_reach_the_lease_database_cost_no_attempt(self):
+        def fail(*arguments):
+            raise sqlite3.OperationalError("database is locked")
+
+        def handler(held):
+            checkpointer = fenced(saver, held)
+            checkpointer.get(thread())
+            if held.epoch == 1:
+                with mock.patch.object(held._gate.session, "call", fail):
+                    compile_graph(checkpointer).invoke({"steps": []}, thread())
+            return held.epoch
+
+        add("job")
+        with SqliteSaver.from_conn_string(self.folder / "graph.db") as saver:
+            work(handler, attempts=1)
+        self.assertEqual(result("job"), 2)
