@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from typing import Any, Final
 
 from leasekit.effects import protocol, refusals
@@ -26,6 +27,7 @@ from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 DECISIONS: Final = Retry, GiveUp, EffectUnknown, EffectResultUnavailable, LeaseLost
+EXCEPTION_GROUP: Final[Any] = getattr(builtins, "ExceptionGroup", ())  # since Python 3.11
 
 
 class ToolCall(FunctionCall):
@@ -39,7 +41,7 @@ class ToolCall(FunctionCall):
     ) -> None:
         super().__init__(gate, use)
         self._refusal_types = refusal_types
-        self._harmless: Exception | None = None  # the exception that decides nothing
+        self._harmless: Exception | None = None  # the exception that does not itself decide
         self._is_awaited = True
         self._has_started = False
         self._has_ended = False
@@ -119,7 +121,21 @@ class ToolCall(FunctionCall):
         return isinstance(error, self._refusal_types) and not self._gate.has_raised(error)
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
-        if is_outcome_safe and not isinstance(error, DECISIONS) and not self._gate.is_outage(error):
+        for each in _unwrap(error):
+            if isinstance(each, DECISIONS) or self._gate.is_outage(each):
+                self._gate.calls.decide(each)
+        if is_outcome_safe:
             self._harmless = error
         else:
             self._gate.calls.decide(error)
+
+
+def _unwrap(error: Exception) -> list[Exception]:
+    """Return an exception, followed by its explicit causes and the members of its groups."""
+    found = [error]
+    for each in found:
+        members = each.exceptions if isinstance(each, EXCEPTION_GROUP) else ()
+        for inner in each.__cause__, *members:
+            if isinstance(inner, Exception) and all(inner is not seen for seen in found):
+                found.append(inner)
+    return found

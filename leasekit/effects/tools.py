@@ -48,7 +48,7 @@ def check_refusals(refusals: Iterable[type[Exception]]) -> tuple[type[Exception]
 def make_tool(gate: WriteGate, options: ToolOptions, function: AnyFunction) -> AnyFunction:
     """Implement the decorator that `Held.tool` returns."""
     tool = _Tool(gate, options, function)
-    gate.calls.has_tools = True
+    gate.calls.has_async_tools |= tool.is_async
 
     def call(*args: object, **kwargs: object) -> Any:
         return run_synchronously(tool.new_call(args, kwargs).perform())

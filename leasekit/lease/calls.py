@@ -28,9 +28,9 @@ class Calls:
     """Any thread can use it. All times are those of `time.monotonic`.
 
     Attributes:
-        decision: The exception with which a tool has decided the work, whoever catches it.
+        decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
-        has_tools: Whether the work has defined a tool.
+        has_async_tools: Whether the work has made a tool of a coroutine function.
         is_closed: Whether the user's code has ended, so that no call starts.
         is_interrupted: Whether the worker will requeue the job. Only nested calls start then.
         limit_at: When `limit` passes.
@@ -40,7 +40,7 @@ class Calls:
     def __init__(self, ttl_seconds: float) -> None:
         self.decision: Exception | None = None
         self.failure: Exception | None = None
-        self.has_tools = False
+        self.has_async_tools = False
         self.is_closed = False
         self.is_interrupted = False
         self.limit_at = math.inf

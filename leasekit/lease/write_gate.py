@@ -70,7 +70,7 @@ class WriteGate:
         try:
             self._close()
             must_wait = not (self.has_ended or isinstance(error, NO_WAIT_ERRORS))
-            if must_wait and is_async and error is None and calls.has_tools:
+            if must_wait and is_async and error is None and calls.has_async_tools:
                 import asyncio  # slow to import
 
                 await asyncio.sleep(0)  # a tool that was left to a new task then adds its check

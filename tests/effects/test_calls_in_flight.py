@@ -242,3 +242,11 @@ class CallsInFlightTest(EffectTestCase):
 
         self.work(handler, forever=True)
         self.assert_ended("waiting", "done", "done")
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_sigterm_during_the_wait_keeps_the_failure(self):
+        def stop_worker(held):
+            os.kill(os.getpid(), signal.SIGTERM)
+            held.lost.wait(TIMEOUT_SECONDS)
+
+        self.fail_beside(stop_worker, forever=True)

@@ -1,6 +1,7 @@
 """A tool takes effect once for each step, and a caller cannot swallow what it decides."""
 
 import asyncio
+import builtins
 import inspect
 import os
 import time
@@ -228,6 +229,12 @@ class RefusalTest(ToolTestCase):
                 self.mailer(held, lambda inner=inner: inner("bob"), refusals=[Retry])("ada")
             self.assertEqual([each.step for each in self.job(repr(error)).effects], [STEP])
 
+    def test_replayed_refusal_does_not_clear_the_intent_of_an_enclosing_effect(self):
+        with self.assertRaises(EffectUnknown), self.hold() as held, suppress(NotPerformed):
+            self.assertRaises(OSError, self.mailer(held, OSError(), refusals=[OSError]), "ada")
+            self.mailer(held)("ada", "accepted")
+            held.effect("outer", lambda key: self.mailer(held)("ada"))
+
 
 class DecisionTest(ToolTestCase):
     def test_caught_decision_ends_the_attempt_and_admits_no_further_call(self):
@@ -242,7 +249,17 @@ class DecisionTest(ToolTestCase):
         def using(then, **options):
             return lambda held: self.mailer(held, then, **options)("ada")
 
+        def wrap_retry():
+            raise NotPerformed from Retry(600)
+
+        def fail_check(held):
+            with suppress(OSError):
+                self.mailer(held, OSError(), repeat=True)("ada")
+            self.mailer(held, check=lambda key: 1 / 0)("ada")
+
         cases = {
+            "wrapped retry": (using(wrap_retry), "Retry", "waiting"),
+            "failed check": (fail_check, "ZeroDivisionError", "waiting"),
             "retry": (using(Retry(600), refusals=[Retry]), "Retry", "waiting"),
             "repeatable retry": (using(Retry(600), repeat=True), "Retry", "waiting"),
             "give up": (using(GiveUp(), refusals=[GiveUp]), "GiveUp", "given up"),
@@ -252,6 +269,8 @@ class DecisionTest(ToolTestCase):
             "no result": (using(object), "EffectResultUnavailable", "given up"),
             "lost": (lose_lease, "Cancelled", "cancelled"),
         }
+        if group := getattr(builtins, "ExceptionGroup", None):
+            cases["group"] = using(group("tasks", [GiveUp()]), repeat=True), "GiveUp", "given up"
         apology = mock.Mock(return_value=None)
 
         def handler(held):

@@ -184,7 +184,8 @@ class SqliteSaverTest(HoldTestCase):
                 task = asyncio.create_task(put(checkpointer))
                 for _ in range(turns):
                     await asyncio.sleep(0)
-                task.cancel()
+                while task.cancel():  # repeatedly, as AnyIO does
+                    await asyncio.sleep(0)
                 config = await put(checkpointer)
         with self.connect() as connection:
             stored = connection.execute("SELECT checkpoint_id FROM checkpoints").fetchall()
