@@ -6,7 +6,6 @@ import inspect
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager
-from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
@@ -23,6 +22,7 @@ from leasekit.jobs import values
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.callables import check_function
+from leasekit.lease.calls import enclosing_calls
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
@@ -55,8 +55,6 @@ class Steps:
 
 
 _steps: Final[WeakKeyDictionary[WriteGate, Steps]] = WeakKeyDictionary()
-# The tokens of the calls inside whose functions the current code runs.
-enclosing_calls: Final[ContextVar[tuple[object, ...]]] = ContextVar("enclosing_calls", default=())
 
 
 def steps_of(gate: WriteGate) -> Steps:
@@ -148,14 +146,11 @@ class FunctionCall:
 
     async def _admit(self) -> None:
         try:
-            self._check_may_call()
+            self._gate.check_may_call()
         except LeaseLost as error:
             detail = protocol.describe_refusal(self._use.step, error)
             await self._gate.report_rejection("effect_rejected", detail, is_async=self._is_async)
             raise
-
-    def _check_may_call(self) -> None:
-        self._gate.check_may_call(is_nested=bool(enclosing_calls.get()))
 
     async def _perform(self) -> Any:
         client, use = self._gate.client, self._use
@@ -175,7 +170,7 @@ class FunctionCall:
 
     async def _call(self, call: Call, key: str) -> JobResult:
         try:
-            self._check_may_call()  # again, because committing the intent takes time
+            self._gate.check_may_call()  # again, because committing the intent takes time
         except Exception as error:
             raise protocol.Withdrawn(error) from None
         try:

@@ -11,7 +11,6 @@ from leasekit.effects.functions import (
     FunctionCall,
     StepUse,
     UserFunction,
-    enclosing_calls,
     still_running_error,
 )
 from leasekit.errors import (
@@ -22,7 +21,7 @@ from leasekit.errors import (
     Retry,
 )
 from leasekit.jobs.outcomes import JobResult
-from leasekit.lease.calls import POLL_SECONDS
+from leasekit.lease.calls import POLL_SECONDS, enclosing_calls
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:  # slow to import
@@ -14,6 +15,9 @@ if TYPE_CHECKING:  # slow to import
 
 POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
 UNWIND_SECONDS: Final = 0.25  # for a cancelled call to end; less than it takes to count as stuck
+
+# The tokens of the calls inside whose functions the current code runs.
+enclosing_calls: Final[ContextVar[tuple[object, ...]]] = ContextVar("enclosing_calls", default=())
 
 
 class _Flight(NamedTuple):

@@ -14,7 +14,7 @@ from leasekit.backends.retry import is_transient
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
 from leasekit.lease.backlog import Backlog
-from leasekit.lease.calls import Calls
+from leasekit.lease.calls import Calls, enclosing_calls
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.shared_session import SharedSession
 from leases import LeaseLost
@@ -118,7 +118,7 @@ class WriteGate:
                 "a forked child cannot use the lease"
             )
 
-    def check_may_call(self, *, is_nested: bool = False) -> None:
+    def check_may_call(self) -> None:
         """Raise an exception if no effect, tool or checkpoint may start.
 
         `fence` does not ask this, because a call that is in flight may need it to finish.
@@ -127,7 +127,7 @@ class WriteGate:
         if calls.decision is not None and not self.has_ended:
             raise calls.decision
         self.check_is_running()
-        if calls.is_closed or (calls.is_interrupted and not is_nested):
+        if calls.is_closed or (calls.is_interrupted and not enclosing_calls.get()):
             raise self.client.describe_end()
 
     def has_raised(self, error: Exception) -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import operator
+import signal
 import sqlite3
 from contextlib import AsyncExitStack, closing, suppress
 from functools import wraps
@@ -263,6 +264,24 @@ class ConnectionModeTest(PostgresMixin, HoldTestCase):
                 connection.autocommit = True
                 with connection.transaction(), self.assertRaisesRegex(ValueError, "open"):
                     fenced(saver, held).delete_thread("job")
+
+
+class ShutdownTest(HoldTestCase):
+    def test_running_tool_can_finish_a_graph_of_its_own(self):
+        def handler(held):
+            @held.tool(once_per=[])
+            def delegate():
+                signal.raise_signal(signal.SIGTERM)
+                self.wait_until(held.lost.is_set)
+                return compile_graph(fenced(saver, held)).invoke({"steps": []}, thread())
+
+            return delegate()
+
+        add("job")
+        with SqliteSaver.from_conn_string(self.folder / "graph.db") as saver:
+            work(handler, forever=True)
+            work(handler, attempts=1)
+        self.assertEqual(result("job"), {"steps": [1, 2]})
 
 
 class OutageTest(HoldTestCase):
