@@ -119,9 +119,8 @@ def _explore(subject: Subject) -> Summary | str:
     (expected,) = reference.states
     ended = [run for run in runs if run.is_as_expected and run.states]
     differing = [run for run in ended if run.states[-1] != expected]
-    repeat_count = MAX_CONFIRMING_RUNS if differing else 1
-    repeats = [_run_undisturbed(subject, is_first=False) for _ in range(repeat_count)]
-    is_repeatable = all(run.states == [expected] for run in repeats)
+    repeats = _repeat_undisturbed(subject, expected, MAX_CONFIRMING_RUNS if differing else 1)
+    is_repeatable = repeats[-1].states == [expected]
     if violation := _find_violation(runs, differing if is_repeatable else [], expected):
         return violation
 
@@ -159,6 +158,16 @@ def _run_undisturbed(subject: Subject, *, is_first: bool) -> Run:
                 f"plain data, such as a list of tuples, not {report.shorten(repr(run.states[0]))}"
             )
     return run
+
+
+def _repeat_undisturbed(subject: Subject, expected: object, max_count: int) -> list[Run]:
+    """Stop at the first run that leaves another state."""
+    runs = []
+    for _ in range(max_count):
+        runs.append(_run_undisturbed(subject, is_first=False))
+        if runs[-1].states != [expected]:
+            break
+    return runs
 
 
 def _find_violation(runs: list[Run], differing: list[Run], expected: object) -> str:

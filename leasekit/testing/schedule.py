@@ -210,7 +210,7 @@ class Schedule:
             self._note(b, "blocked")
         else:
             self._run.finished = self._wait_until_finished(b)
-            if self._is_as_expected():
+            if self._is_as_expected(self._read_job_state()):
                 self._observe_and_check(None)
 
         watches_files = self._run.states and self._subject.observe is states.read_files
@@ -291,10 +291,10 @@ class Schedule:
     def _read_job_state(self) -> str:
         return status(self._subject.name, db=self._db).jobs[0].state
 
-    def _is_as_expected(self) -> bool:
+    def _is_as_expected(self, job_state: str) -> bool:
         if self._subject.expect:
             return self._run.finished.is_expected
-        return self._read_job_state() == "done"
+        return job_state == "done"
 
     def _has_taken_over(self, b: Child) -> bool:
         return any(_pid_of(event) == b.pid for event in history(self._subject.name, db=self._db))
@@ -311,7 +311,7 @@ class Schedule:
             run.problem = str(error)
         self._copy_history()
         job = status(self._subject.name, db=self._db).jobs[0]
-        run.job_state, run.is_as_expected = job.state, self._is_as_expected()
+        run.job_state, run.is_as_expected = job.state, self._is_as_expected(job.state)
         is_checked = run.job_state == "unknown" and self._subject.check
         if not run.problem and (run.is_as_expected or is_checked):
             run.result = self._snapshot(job.details and job.details.result)
