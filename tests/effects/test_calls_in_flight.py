@@ -8,7 +8,7 @@ import threading
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from unittest import mock
 
 from leasekit import GiveUp, LeaseLost, Retry, add, coroutines, sql
@@ -191,6 +191,27 @@ class CallsInFlightTest(EffectTestCase):
         for name in "job", "hangs":
             self.assert_ended("unknown", "open", name=name)
             self.assertEqual(self.job(name).reason, "own reason")
+
+    def test_overdue_tool_is_cancelled(self):
+        async def main():
+            with suppress(OSError):
+                async with coroutines.hold("job", once=True, ttl=1) as held:
+                    task = await self.start_tool(held, HANG_SECONDS)
+                    raise OSError
+            await asyncio.wait([task])
+            self.assertTrue(task.cancelled())
+
+        asyncio.run(main())
+
+    def test_synchronous_hold_does_not_block_the_loop_that_its_tool_needs(self):
+        async def main():
+            with suppress(OSError), self.hold(limit=5) as held:
+                task = await self.start_tool(held)
+                raise OSError
+            await asyncio.wait([task])
+
+        asyncio.run(main())
+        self.assert_ended("waiting", "done")
 
     def cancel_worker(self, times, seconds, error=None):
         async def main():

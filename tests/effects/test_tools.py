@@ -340,6 +340,15 @@ class DecisionTest(ToolTestCase):
         self.work(handler, attempts=1)
         self.assertEqual(result("job"), "sent hello")
 
+    @mock.patch("leasekit.effects.protocol.MAX_OUTAGE_SECONDS", 0)
+    def test_outage_inside_a_repeatable_tool_decides(self):
+        def nested_effect():
+            with mock.patch.object(held._gate.session, "call", side_effect=ServerBusy("down")):
+                held.effect("nested", self.send)
+
+        with self.assertRaises(ServerBusy), self.hold() as held, suppress(ServerBusy):
+            self.mailer(held, nested_effect, repeat=True)("ada")
+
     def test_error_of_a_repeatable_tool_decides_nothing(self):
         with self.hold() as held:
             self.assertRaises(OSError, self.mailer(held, OSError(), repeat=True), "ada")
@@ -399,6 +408,12 @@ class DefinitionTest(ToolTestCase):
             self.assertRaisesRegex(ValueError, "rename", held.tool(once_per=[]), send_email)
         with hold("recurring") as held:
             self.assertRaisesRegex(ValueError, "once=True", held.tool, once_per=[])
+
+    def test_another_process_cannot_call_it(self):
+        with self.hold() as held:
+            send = self.mailer(held)
+            with mock.patch.object(held._gate, "pid", 0):
+                self.assertRaisesRegex(RuntimeError, "forked", send, "ada")
 
     def test_tool_that_calls_its_own_step_does_not_wait_for_itself(self):
         with self.assertRaisesRegex(ValueError, "already used"), self.hold() as held:

@@ -64,6 +64,12 @@ class ExpectTest(ExploreTestCase):
 
         self.assert_reports("Unexpected ending: after", handler, expect=Retry)
 
+    def test_retry_with_an_open_intent_is_a_failure(self):
+        def handler(held):
+            held.effect("mail", mock.Mock(side_effect=Retry))
+
+        self.assert_reports("Unexpected ending: without", handler, expect=Retry)
+
     def test_stale_write_is_still_found(self):
         def handler(held):
             send_email()
