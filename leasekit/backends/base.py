@@ -147,11 +147,17 @@ class Session(Protocol):
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without taking a write lock."""
 
+    def read_replicated(self, query: Query) -> Snapshot:
+        """Like `read`, for an answer that a synchronous failover must not contradict."""
+
     def has_rows(self, template: str, parameters: Parameters) -> bool:
         """Return whether a query has any rows. This is the cheapest way to poll."""
 
     def transaction(self, *queries: Query) -> AbstractContextManager[Transaction]:
-        """Begin a transaction and run `queries`. Commit it durably when the block ends."""
+        """Begin a transaction and run `queries`. Commit it durably when the block ends.
+
+        What it has read is then durable too, even if it has changed nothing.
+        """
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""

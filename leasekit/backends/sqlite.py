@@ -182,6 +182,10 @@ class SQLiteSession:
             return self.backend.read(*queries)
         return self.read_one(*queries[0])
 
+    def read_replicated(self, query: Query) -> Snapshot:
+        """Run a query. SQLite has no standbys."""
+        return self.read(query)
+
     def read_one(self, template: str, parameters: Parameters) -> Snapshot:
         """Run a query on this connection. The caller has checked `is_usable`."""
         now = clock()

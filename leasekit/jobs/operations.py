@@ -40,11 +40,15 @@ class NameState(NamedTuple):
         return generation == self.generation and not self.is_done
 
 
-def read_scope(session: Session, name: str) -> OperationScope:
-    """Return the current scope of a name. Create or migrate the queue's tables if necessary."""
+def read_scope(session: Session, name: str, *, replicated: bool = False) -> OperationScope:
+    """Return the current scope of a name. Create or migrate the queue's tables if necessary.
+
+    Pass `replicated` if no commit comes between the creation of the queue and the use of an ID.
+    """
     schema.migrate(session)
     query = sql.GET_OPERATION_SCOPE, {"name": name}
-    if not (rows := session.read(query).results[0]):  # `leases salvage` can lose the row
+    read = session.read_replicated if replicated else session.read
+    if not (rows := read(query).results[0]):  # `leases salvage` can lose the row
         with session.transaction() as transaction:
             transaction.execute(schema.CREATE_INSTALLATION_ID, {"id": schema.random_id()})
         rows = session.read(query).results[0]

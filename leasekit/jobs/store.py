@@ -339,13 +339,17 @@ class JobStore:
 
     def list_given_up(self, queue: str | None) -> list[str]:
         """Return the names of the jobs that were given up, in one queue or in all."""
-        return [name for (name,) in self._select(sql.LIST_GIVEN_UP, queue=queue)]
+        return self._list_remaining(sql.LIST_GIVEN_UP, queue=queue)
 
     def list_completed(self, earliest_ms: int, latest_ms: int, *, after: str) -> list[str]:
         """Return the next page of completed names whose lease deadline is in a range."""
-        rows = self._select(
+        return self._list_remaining(
             sql.LIST_COMPLETED_PAGE, earliest=earliest_ms, latest=latest_ms, after=after
         )
+
+    def _list_remaining(self, template: str, **parameters: str | int | None) -> list[str]:
+        """List the names that a call has yet to change. An empty list acknowledges that call."""
+        (rows,) = self.session.read_replicated((template, parameters)).results
         return [name for (name,) in rows]
 
     def _select(self, template: str, **parameters: str | int | None) -> list[Row]:

@@ -47,8 +47,11 @@ def claim(
     Return the lease, with a deadline by this machine's clock, and the event for its start.
     """
     query: Query = GET_LEASE_AND_FENCE, {"name": resource}
-    now, (rows,) = session.read(query)
-    _require_free(session, resource, rows[0], now)  # a refused claim takes no write lock
+    now, ((row,),) = session.read(query)
+    *_, result, _fence = row
+    if result is not None:  # the caller may be repeating a hold whose completion got no reply
+        now, ((row,),) = session.read_replicated(query)
+    _require_free(session, resource, row, now)  # a refused claim takes no write lock
     recorder = recorder_for(session) if is_recorded else None
     for _ in range(MAX_CONFLICTS):
         started_ms = clock()  # so that a slow call makes the lease seem to end sooner

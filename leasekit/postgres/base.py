@@ -47,6 +47,7 @@ class PostgresTable(Generic[_Row]):
     _lock_sql: str
     _get_sql: str
     _page_sql: str
+    _reads_need_writable = True  # an old primary would confirm a lease that has been taken over
 
     def __init__(
         self,
@@ -73,20 +74,22 @@ class PostgresTable(Generic[_Row]):
         manager = self._manager
         manager.ensure_connected(self._timeout_seconds)  # its errors already name the server
         try:
-            manager.run(self._ensure_table, self._timeout_seconds)
+            self._ensure_table()
         except psycopg.Error as error:
             raise located(error, manager.conninfo, f"schema {manager.schema!r}, ") from None
 
     def _ensure_table(self) -> None:
-        if not self._column_names():
-            self._execute(LOCK_FOR_CREATE)
-            self._execute(self._create_sql)
-        columns = self._column_names()
+        columns = self._run(self._column_names, commit=False) or self._run(self._create_table)
         if columns != self._row_type._fields:
             raise psycopg.ProgrammingError(
                 f"table {self._table_name} has the columns {columns}, "
                 f"not {self._row_type._fields}; use a different schema"
             )
+
+    def _create_table(self) -> tuple[str, ...]:
+        self._execute(LOCK_FOR_CREATE)
+        self._execute(self._create_sql)
+        return self._column_names()
 
     def _column_names(self) -> tuple[str, ...]:
         rows = self._execute(LIST_COLUMNS, (self._manager.schema, self._table_name))
@@ -148,7 +151,13 @@ class PostgresTable(Generic[_Row]):
     def _transact(self, operation: Callable[[], _Result], *, commit: bool = True) -> _Result:
         with self._translate_errors():
             self._check_usable()
-            return self._manager.run(operation, self._timeout_seconds, commit=commit)
+            return self._run(operation, commit=commit)
+
+    def _run(self, operation: Callable[[], _Result], *, commit: bool = True) -> _Result:
+        needs_writable = commit or self._reads_need_writable
+        return self._manager.run(
+            operation, self._timeout_seconds, commit=commit, needs_writable=needs_writable
+        )
 
     def _execute(self, statement: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Run a statement in which `{schema}` stands for the schema's name."""

@@ -7,6 +7,9 @@ What happens when the connection is lost depends on when the loss is noticed:
 - At COMMIT, `OutcomeUnknown` is raised, unless the server reports that it had already rolled back.
 
 The next transaction reconnects. Waiting for an unavailable server is left to the caller.
+
+A primary that was closed to writes counts as unavailable; see `read_only`. A commit returns only
+when the synchronous standbys have all that its transaction read; see `leasekit.replication`.
 """
 
 from __future__ import annotations
@@ -16,12 +19,15 @@ import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Final, TypeVar
 
 import psycopg
 from psycopg.pq import Escaping, TransactionStatus
 from psycopg.rows import TupleRow
 
+from leasekit import replication
+from leasekit.postgres import read_only
 from leasekit.postgres.driver import Connection, Unanswered, connect, one_line
 from leasekit.postgres.options import effective_options
 from leasekit.postgres.prepared import MARK, NamedValues, PreparedStatements, Values
@@ -55,13 +61,17 @@ BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
 COMMIT: Final = "COMMIT"
 # Sent in every transaction, because user SQL can change the session's settings and a pooler can
 # switch sessions. Unless pg_temp comes last, a temporary table named `sink` hides the real one.
-SETTINGS: Final = """
-SET LOCAL search_path = {schema}, pg_temp;
+SETTINGS: Final = f"""
+SET LOCAL search_path = {{schema}}, pg_temp;
 SET LOCAL client_encoding = 'UTF8';
-SELECT set_config('synchronous_commit', CASE current_setting('synchronous_commit')
-                  WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true),
-       pg_backend_pid();
+SELECT pg_backend_pid(), {{read_only_check}}, {replication.HAS_STANDBYS},
+       {replication.REQUIRE_DURABLE_COMMIT};
 """
+# A server process keeps waiting for the standbys after its client has gone. With the lock, that
+# client's retries time out instead of using up the server's connections.
+COMMIT_WITH_STANDBYS: Final = f"""
+SELECT pg_advisory_xact_lock({{client_key}}) WHERE {replication.HAS_NOT_WRITTEN};
+{"; ".join(replication.WRITE_TO_LOG)}; {COMMIT}"""
 # lock_timeout applies to each lock separately, so statement_timeout limits their sum. The idle
 # timeout releases the locks of a client that is paused between two statements.
 TIMEOUTS: Final = """
@@ -87,14 +97,24 @@ class ConnectionManager:
         schema: The schema that unqualified table names refer to.
         has_response_timeout: Whether to disconnect from a server that stops responding, and to
             adapt the timeouts to slow transactions.
+
+    Attributes:
+        has_standbys: Whether the latest transaction found synchronous standbys configured.
+        writable_at: The monotonic time of that transaction, or None if its server was read-only.
     """
 
     def __init__(self, conninfo: str, schema: str, *, has_response_timeout: bool = False) -> None:
         self.conninfo = conninfo
         self.select_schema(schema)
         self.max_connect_seconds = math.inf
+        self.has_standbys = False
+        self.writable_at: float | None = None
+        self._read_only_check = read_only.OBEY_ANY_DEFAULT
+        self._next_search_at = 0.0  # when a read may look for a writable server again
+        self._client_key = int.from_bytes(os.urandom(7), "big")
         self._has_response_timeout = has_response_timeout
         self._pid = os.getpid()
+        self._notice_sources: set[str | None] = set()  # of the latest round trip
         self._user_ids: set[int] = set()
         self._connection: Connection | None = None
         self._prepared = PreparedStatements()
@@ -113,7 +133,6 @@ class ConnectionManager:
         self.schema = schema
         # Before psycopg 3.2, `sql.Identifier` cannot quote a name without a connection.
         self.quoted_schema = '"' + schema.replace('"', '""') + '"'
-        self._settings = SETTINGS.format(schema=self.quoted_schema)
 
     # ---- Connecting
 
@@ -122,6 +141,8 @@ class ConnectionManager:
         """The latest connection, which may be closed."""
         if self._connection is None:
             raise psycopg.OperationalError("the connection has not been opened")
+        if os.getpid() != self._pid:
+            raise RuntimeError("a forked child cannot use the connection of its parent")
         return self._connection
 
     def is_connected(self) -> bool:
@@ -130,20 +151,39 @@ class ConnectionManager:
 
     def ensure_connected(self, timeout_seconds: float) -> None:
         """Connect, unless a connection is open."""
-        if self.is_connected():
-            return
+        if not self.is_connected():
+            self._adopt(connect(self.conninfo, self._connect_timeout(timeout_seconds)))
+
+    def _move_to_writable(self, timeout_seconds: float) -> bool:
+        """Replace the connection with one to a writable server. Return whether there is one."""
+        started = time.monotonic()
+        seconds = self._connect_timeout(timeout_seconds)
+        if connection := read_only.find_writable(self.conninfo, self.connection, seconds):
+            self.disconnect()
+            self._adopt(connection)
+            return True
+        # A report makes several reads, which must not each wait for a host that is down.
+        now = time.monotonic()
+        self._next_search_at = now + (now - started)
+        return False
+
+    def _connect_timeout(self, timeout_seconds: float) -> int:
         seconds = timeout_seconds
         if self._has_response_timeout:
             options = effective_options(self.conninfo)
             has_several = "," in options["host"] + options["hostaddr"]
             seconds = FAILOVER_TIMEOUT_SECONDS if has_several else CONNECT_TIMEOUT_SECONDS
         seconds = min(seconds, self.max_connect_seconds)
-        connection = connect(self.conninfo, max(MIN_CONNECT_TIMEOUT_SECONDS, math.ceil(seconds)))
+        return max(MIN_CONNECT_TIMEOUT_SECONDS, math.ceil(seconds))
+
+    def _adopt(self, connection: Connection) -> None:
         # Existing cursors are unaffected if user code changes the row factory or the adapters.
         self._cursor = connection.cursor()
         self._binding_cursor = psycopg.ClientCursor(connection)
         self._escaping = Escaping(connection.pgconn)
         self._prepared = PreparedStatements()
+        sources = self._notice_sources  # a reference to `self` would keep the connection open
+        connection.add_notice_handler(lambda notice: sources.add(notice.source_function))
         self._connection = connection
 
     def disconnect(self) -> None:
@@ -164,11 +204,16 @@ class ConnectionManager:
     # ---- Beginning a transaction
 
     def run(
-        self, operation: Callable[[], _Result], timeout_seconds: float, *, commit: bool = True
+        self,
+        operation: Callable[[], _Result],
+        timeout_seconds: float,
+        *,
+        commit: bool = True,
+        needs_writable: bool = True,
     ) -> _Result:
         """Call `operation` in a transaction. A read needs no commit, whose reply could be lost."""
         try:
-            self.begin(BEGIN, timeout_seconds)
+            self.begin(BEGIN, timeout_seconds, needs_writable=needs_writable)
             result = operation()
             if commit:
                 self.commit()
@@ -177,9 +222,34 @@ class ConnectionManager:
             self.rollback()
 
     def begin(
-        self, begin_sql: str, timeout_seconds: float, queries: Sequence[Statement] = ()
+        self,
+        begin_sql: str,
+        timeout_seconds: float,
+        queries: Sequence[Statement] = (),
+        *,
+        needs_writable: bool = True,
     ) -> list[list[TupleRow]]:
-        """Begin a transaction and run `queries`, in one round trip. Return their result sets."""
+        """Begin a transaction and run `queries`, in one round trip. Return their result sets.
+
+        Without `needs_writable`, accept a read-only server if there is no other.
+        """
+        begin = partial(self._begin_or_reconnect, begin_sql, timeout_seconds, queries)
+        results = begin()
+        if self.writable_at is None and self._read_only_check == read_only.OBEY_ANY_DEFAULT:
+            self._read_only_check = read_only.OBEY_SERVER_DEFAULT
+            results = begin()
+        may_search = needs_writable or time.monotonic() >= self._next_search_at
+        if self.writable_at is None and may_search and self._move_to_writable(timeout_seconds):
+            results = begin()
+        if self.writable_at is None and needs_writable:
+            self.rollback()
+            self.disconnect()  # a proxy can send the next connection elsewhere
+            raise psycopg.errors.ReadOnlySqlTransaction(read_only.READ_ONLY_SERVER)
+        return results
+
+    def _begin_or_reconnect(
+        self, begin_sql: str, timeout_seconds: float, queries: Sequence[Statement]
+    ) -> list[list[TupleRow]]:
         self.rollback()  # an interrupt may have cut the previous rollback short
         if self.is_connected():
             try:
@@ -216,16 +286,23 @@ class ConnectionManager:
         self._server_timeout_seconds = timeout_seconds
         self._lock_deadline = time.monotonic() + timeout_seconds
 
-        setup = [begin_sql + self._settings + _timeouts_sql(timeout_seconds, self._slow_factor)]
+        settings = SETTINGS.format(schema=self.quoted_schema, read_only_check=self._read_only_check)
+        setup = [begin_sql + settings + _timeouts_sql(timeout_seconds, self._slow_factor)]
         if queries:
             setup += self._prepared.start_maintenance()
         bound_queries = [self.bind(query, values) for query, values in queries]
         allowance = self._allow_transfer(sum(map(len, bound_queries)))
-        cursor = self._send("; ".join([*setup, *allowance, *bound_queries]))
-        if not queries:
+        try:
+            cursor = self._send("; ".join([*setup, *allowance, *bound_queries]))
+        except psycopg.errors.ReadOnlySqlTransaction:
+            if not begin_sql.startswith(BEGIN):
+                raise
+            self.writable_at = None
             return []
-        ((_, server_pid),), *results = _result_sets(cursor)
-        self._prepared.confirm()
+        ((server_pid, is_read_only, self.has_standbys, *_),), *results = _result_sets(cursor)
+        self.writable_at = None if is_read_only else time.monotonic()
+        if queries:
+            self._prepared.confirm()
         # A pooler gives its clients a process ID of its own making.
         self._may_prepare &= server_pid == connection.pgconn.backend_pid
         return results
@@ -311,28 +388,37 @@ class ConnectionManager:
 
     def _send(self, sql: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Make one round trip."""
+        self._notice_sources.clear()
         try:
-            return self._cursor.execute(sql, values or None)  # with None, % is not special
+            cursor = self._cursor.execute(sql, values or None)  # with None, % is not special
         except psycopg.Error as error:
             if error.diag.severity_nonlocalized in ("FATAL", "PANIC"):
                 self.disconnect()  # the server has ended the session, but libpq may not know yet
             if error.sqlstate in WRONG_SESSION_SQLSTATES:
                 self._may_prepare = False  # a proxy has switched or reset the session
             raise
+        if replication.WAIT_FUNCTION in self._notice_sources:
+            raise OutcomeUnknown(f"a failover can lose the commit: {replication.WAIT_CANCELLED}")
+        return cursor
 
     # ---- Ending a transaction
 
     def commit(self) -> None:
-        """Commit. Raise OutcomeUnknown if the reply is lost."""
+        """Commit. Raise OutcomeUnknown if the reply is lost, or no standby has confirmed it."""
         with self._detect_lost_commit(one_line):
-            self.execute(COMMIT)
+            self.execute(self._commit_sql())
 
     def commit_batch(
         self, statements: Sequence[str], describe_error: Callable[[psycopg.Error], str]
     ) -> None:
         """Run statements and commit, in one round trip. Raise OutcomeUnknown as `commit` does."""
         with self._detect_lost_commit(describe_error):
-            self._send_batch([*statements, COMMIT])
+            self._send_batch([*statements, self._commit_sql()])
+
+    def _commit_sql(self) -> str:
+        if self.has_standbys:
+            return COMMIT_WITH_STANDBYS.format(client_key=self._client_key)
+        return COMMIT
 
     @contextmanager
     def _detect_lost_commit(self, describe_error: Callable[[psycopg.Error], str]) -> Iterator[None]:

@@ -7,9 +7,10 @@ libpq's environment variables and defaults.
 from __future__ import annotations
 
 import math
+import os
 import re
 import selectors
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
@@ -69,6 +70,14 @@ class Connection(psycopg.Connection[TupleRow]):
 
     ended = False
     limit = math.inf
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self._pid = os.getpid()
+        super().__init__(*args, **kwargs)
+
+    def __del__(self, getpid: Callable[[], int] = os.getpid) -> None:  # `os` can be gone at exit
+        if getpid() == self._pid:  # psycopg would warn a forked child to close the connection
+            super().__del__()
 
     def wait(self, gen: Generator[Any, Any, _Result], *args: Any, **kwargs: Any) -> _Result:
         """Run a psycopg operation, unless it stalls for `limit` seconds. Called by psycopg.

@@ -46,6 +46,7 @@ FROM_SERVER: Final = ":  "  # follows the severity, as in "FATAL:  "
 # These English messages need no second connection, which would add to the load of a full server.
 UNAVAILABLE: Final = re.compile(
     "the database system is|too many|reserved|not currently accepting|no more connections"
+    "|database NAME is disabled"
 )
 # The last resort. In every language, most permanent rejections quote a user, database or setting.
 QUOTES_A_NAME: Final = re.compile(':  .*["«]')

@@ -32,6 +32,8 @@ FRESH_CONNECT_TIMEOUT_SECONDS: Final = 5
 class _StandaloneTable(PostgresTable[_Row]):
     """A table with a connection of its own, on which the user can also run SQL."""
 
+    _reads_need_writable = False
+
     def __init__(
         self, database: str, *, timeout: float | timedelta = 5.0, server: str = ""
     ) -> None:
@@ -103,7 +105,8 @@ class LeaseTable(LeaseOperations, _StandaloneTable[LeaseRow]):
             has changed.
         psycopg.Error: The connection failed, the server reported an error, or the object is closed.
             Nothing has changed.
-        OutcomeUnknown: The reply to `COMMIT` was lost, so the change may have been committed.
+        OutcomeUnknown: The reply to `COMMIT` was lost, or its wait for a synchronous standby was
+            cancelled. The change may have been committed.
         LeasesError: Row-level security or a trigger hides the resource's row.
     """
 

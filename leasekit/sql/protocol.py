@@ -206,6 +206,6 @@ def _confirm(gate: WriteGate, session: Session) -> None:
 
 
 def _read_scope(gate: WriteGate, session: Session) -> OperationScope:
-    scope = read_scope(session, gate.client.lease.resource)
+    scope = read_scope(session, gate.client.lease.resource, replicated=gate.kind != "job")
     _confirm(gate, session)  # a stale worker may have read the generation of a later job
     return scope

@@ -11,7 +11,7 @@ from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 
 # The packages and top-level modules of `leasekit`, from the bottom.
 LAYERS = (
-    ("errors",),
+    ("errors", "replication", "redaction"),
     ("postgres", "etcd"),
     ("backends", "mixed", "text"),
     ("events",),

@@ -40,21 +40,21 @@ class _ThreadConnections:
     """A thread's sessions share one connection to each database, because a server allows few."""
 
     def __init__(self) -> None:
-        self._managers: dict[tuple[int, str, str], ConnectionManager] = {}
+        self._managers: dict[tuple[str, str], ConnectionManager] = {}
         # The managers that each backend has used inside `keep_connected`.
         self.kept: dict[PostgresBackend, set[ConnectionManager]] = {}
 
     def get(self, conninfo: str, schema: str) -> ConnectionManager:
-        """Return the calling thread's manager. A forked child gets a new one."""
-        key = (os.getpid(), conninfo, schema)
+        """Return the calling thread's manager."""
+        key = conninfo, schema
         if key not in self._managers:
             self._managers[key] = ConnectionManager(conninfo, schema, has_response_timeout=True)
         return self._managers[key]
 
     def choose_schema(self, conninfo: str, path: str | None, timeout_seconds: float) -> str:
         """Ask the server for the schema. A new connection is kept for that schema's manager."""
-        for (pid, other, _), manager in self._managers.items():
-            if (pid, other) == (os.getpid(), conninfo) and manager.is_connected():
+        for (other, _), manager in self._managers.items():
+            if other == conninfo and manager.is_connected():
                 return choose_schema(manager, path, timeout_seconds)
         manager = ConnectionManager(conninfo, OLD_SCHEMA, has_response_timeout=True)
         try:
@@ -62,7 +62,7 @@ class _ThreadConnections:
         except BaseException:
             manager.disconnect()
             raise
-        self._managers[os.getpid(), conninfo, manager.schema] = manager
+        self._managers[conninfo, manager.schema] = manager
         return manager.schema
 
 
@@ -74,9 +74,10 @@ def _get_storage(kind: type[threading.local]) -> threading.local:
 def _get_connections() -> _ThreadConnections:
     """Return the calling thread's. gevent can replace `threading.local` after this import."""
     storage = vars(_get_storage(threading.local))
-    if not storage:
-        storage["connections"] = _ThreadConnections()
-    connections: _ThreadConnections = storage["connections"]
+    process = str(os.getpid())  # a forked child gets its own
+    if process not in storage:
+        storage[process] = _ThreadConnections()
+    connections: _ThreadConnections = storage[process]
     return connections
 
 
@@ -98,6 +99,9 @@ class PostgresBackend:
         # Once chosen, it stays the same, so that a hold or a worker never moves to other tables.
         self._schema = parse_schema(self._path or "") if is_named else None
 
+    def __setstate__(self, state: dict[str, object]) -> None:
+        vars(self).update(state, local_host=socket.gethostname())  # it may be another machine's
+
     def exists(self) -> bool:
         """Return whether the schema has a lease table or a queue, without creating either."""
         (rows,) = self.read((HAS_TABLES, {})).results
@@ -117,7 +121,7 @@ class PostgresBackend:
         """Run queries on one snapshot, without creating a table."""
         with self.keep_connected():
             manager = self._get_manager(BUSY_TIMEOUT_SECONDS)
-            return read_snapshot(self, manager, queries, BUSY_TIMEOUT_SECONDS)
+            return read_snapshot(self, manager, queries, BUSY_TIMEOUT_SECONDS, needs_writable=False)
 
     def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
         """Like `read`, for queries that can take long or have any number of rows."""

@@ -23,6 +23,8 @@ from leasekit.postgres.driver import Selector
 # A busy server is left to the ordinary path early, so that the two waits add up to little more.
 STATEMENT_TIMEOUT_MS: Final = 100
 RESPONSE_TIMEOUT_SECONDS: Final = 1.0
+# Only the ordinary path notices a switchover, so it gets a turn this often.
+SERVER_CHECK_SECONDS: Final = 1.0
 # Statements that are sent together form one transaction, which is the scope of SET LOCAL.
 SETTINGS: Final = "SET LOCAL search_path = {}, pg_temp; SET LOCAL statement_timeout = {}; "
 
@@ -36,6 +38,9 @@ class Probe:
 
     def has_rows(self, sql: str, parameters: Parameters) -> bool | None:
         """Return whether the query has rows, or None if it must be run in the ordinary way."""
+        writable_at = self._manager.writable_at
+        if writable_at is None or time.monotonic() > writable_at + SERVER_CHECK_SECONDS:
+            return None
         pgconn = self._manager.connection.pgconn
         if pgconn.transaction_status != TransactionStatus.IDLE:
             return None

@@ -42,7 +42,9 @@ def choose_schema(manager: ConnectionManager, path: str | None, timeout_seconds:
     """
     queries: list[Statement] = [(SET_PATH, {"path": path}), (LIST_SCHEMAS, {}), (COMMIT, {})]
     try:
-        ((effective_path,),), rows = manager.begin(BEGIN_READ, timeout_seconds, queries)
+        ((effective_path,),), rows = manager.begin(
+            BEGIN_READ, timeout_seconds, queries, needs_writable=False
+        )
     finally:
         manager.rollback()
     with_tables = [name for name, _, columns in rows if tuple(columns) == LeaseRow._fields]

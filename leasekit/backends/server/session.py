@@ -8,6 +8,7 @@ releases its locks. Reads and renewals take one round trip.
 from __future__ import annotations
 
 import json
+import os
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -84,7 +85,7 @@ class PostgresSession:
         self.busy_timeout_seconds = timeout_seconds
         self._manager = manager
         self._probe = Probe(manager)
-        self._thread_id = threading.get_ident()
+        self._owner = os.getpid(), threading.get_ident()
         self.leases = ServerClockLeases(manager, timeout_seconds, translate_errors)
         try:
             self.sink = SinkOperations(manager, timeout_seconds, translate_errors)
@@ -99,11 +100,20 @@ class PostgresSession:
 
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session."""
-        return threading.get_ident() == self._thread_id
+        return self._owner == (os.getpid(), threading.get_ident())
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without locking any row."""
         return read_snapshot(self.backend, self._manager, queries, self.busy_timeout_seconds)
+
+    def read_replicated(self, query: Query) -> Snapshot:
+        """Run a query, and wait until the synchronous standbys have what it has read."""
+        if not self._manager.has_standbys:
+            snapshot = self.read(query)
+            if not self._manager.has_standbys:  # which the read has just updated
+                return snapshot
+        with self.transaction(query) as transaction:
+            return Snapshot(transaction.now, transaction.results)
 
     def has_rows(self, template: str, parameters: Parameters) -> bool:
         """Return whether a query has any rows, without locking them."""
@@ -211,8 +221,8 @@ class PostgresTransaction:
         return text.encode("ascii", "backslashreplace").decode()
 
     def commit(self) -> None:
-        """Commit the changes, if any. Raise TransactionConflict if a row no longer matches."""
-        if not self._pending and not self.queries_changed_rows:
+        """Commit, if that has any effect. Raise TransactionConflict if a row no longer matches."""
+        if not (self._pending or self.queries_changed_rows or self._manager.has_standbys):
             return
         try:
             self._manager.commit_batch(self._pending, describe_error)
@@ -221,11 +231,18 @@ class PostgresTransaction:
 
 
 def read_snapshot(
-    backend: Backend, manager: ConnectionManager, queries: Sequence[Query], timeout_seconds: float
+    backend: Backend,
+    manager: ConnectionManager,
+    queries: Sequence[Query],
+    timeout_seconds: float,
+    *,
+    needs_writable: bool = True,
 ) -> Snapshot:
     """Run queries in one read-only transaction, which takes one round trip."""
     queries = [ALLOW_SLOW_LINK, *queries]
-    return _run_and_commit(backend, manager, BEGIN_SNAPSHOT, queries, timeout_seconds)
+    return _run_and_commit(
+        backend, manager, BEGIN_SNAPSHOT, queries, timeout_seconds, needs_writable=needs_writable
+    )
 
 
 def scan_snapshot(
@@ -238,7 +255,14 @@ def scan_snapshot(
 
     with translate_errors():
         try:
-            now, _ = _begin(backend, manager, BEGIN_SNAPSHOT, [PLAN_FOR_ALL_ROWS], timeout_seconds)
+            now, _ = _begin(
+                backend,
+                manager,
+                BEGIN_SNAPSHOT,
+                [PLAN_FOR_ALL_ROWS],
+                timeout_seconds,
+                needs_writable=False,
+            )
             manager.extend_statement_timeout(SCAN_TIMEOUT_SECONDS)
             results = []
             for number, (template, parameters) in enumerate(queries):
@@ -258,11 +282,16 @@ def _run_and_commit(
     begin_sql: str,
     queries: Sequence[Query],
     timeout_seconds: float,
+    *,
+    needs_writable: bool = True,
 ) -> Snapshot:
     """Run a transaction in one round trip. It is sent again if the connection was lost."""
+    queries = [*queries, (COMMIT, {})]
     with translate_errors():
         try:
-            return _begin(backend, manager, begin_sql, [*queries, (COMMIT, {})], timeout_seconds)
+            return _begin(
+                backend, manager, begin_sql, queries, timeout_seconds, needs_writable=needs_writable
+            )
         finally:
             manager.rollback()
 
@@ -273,10 +302,14 @@ def _begin(
     begin_sql: str,
     queries: Sequence[Query],
     timeout_seconds: float,
+    *,
+    needs_writable: bool = True,
 ) -> Snapshot:
     """Begin a transaction, read the server's clock and run `queries`, in one round trip."""
     statements = _render([(READ_CLOCK_AND_IDENTITY, {}), *queries])
-    ((now, database),), *results = manager.begin(begin_sql, timeout_seconds, statements)
+    ((now, database),), *results = manager.begin(
+        begin_sql, timeout_seconds, statements, needs_writable=needs_writable
+    )
     # Each transaction updates it, because a pooler hides restarts and failovers.
     backend.location = ServerLocation(database, manager.quoted_schema)
     return Snapshot(now, results)
