@@ -86,8 +86,11 @@ class BulkChange(NamedTuple):
     # A query for the same names, and a function that takes its rows and can raise an exception to
     # roll back. They may be omitted if the first statement skipped no name.
     check: tuple[str, Callable[[Iterable[Row]], None]] | None = None
-    is_insert: bool = False  # if so, it can run at the same time as other inserts
+    # If the only statement adds jobs, its form with `{each_number}` and the parameter `added_at`.
+    # See `leasekit.backends.insert_order`.
+    numbered_insert: str = ""
     values: Sequence[str | None] = ()  # one for each name; without them, `{each_value}` is NULL
+    numbers: Sequence[int] = ()  # likewise for `{each_number}`; the backend supplies them
 
 
 class RowUpdate(NamedTuple):

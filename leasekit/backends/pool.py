@@ -6,14 +6,13 @@ it has its own. Other threads come and go, and pass their calls to a few backgro
 
 from __future__ import annotations
 
-import atexit
 import copy
 import math
 import os
 import queue
+import sys
 import threading
 import time
-import weakref
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, nullcontext
@@ -21,6 +20,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
+from leasekit.backends import pool_hooks
 from leasekit.backends.base import (
     BUSY_TIMEOUT_SECONDS,
     Backend,
@@ -48,9 +48,10 @@ def connect(db: DatabaseArgument = None) -> Database:
         add("mail/42", payload={"to": "ops@example.com"}, db=db)
 
     The handle connects on first use, so it can be created when a module is imported. Threads and
-    asyncio tasks can share it, and a forked child opens its own connections. It has at most five:
-    one for the main thread, and four for which the other threads take turns. It replaces any that
-    the server has closed. A hold or a worker that receives the handle opens its own connections.
+    asyncio tasks can share it. It has at most five connections: one for the main thread, and four
+    for which the other threads take turns. It replaces any that the server has closed. A hold or a
+    worker that receives the handle opens its own connections, and so does a process that inherits
+    or unpickles it. A pickled handle includes any password in the URL.
 
     Args:
         db: Database path or URL. Defaults to the current value of the `LEASES_DB` environment
@@ -71,6 +72,9 @@ class _PooledDatabase(Database):
 
     def close(self) -> None:
         self._pool.close()
+
+    def __reduce__(self) -> tuple[type[_PooledDatabase], tuple[Backend]]:
+        return _PooledDatabase, (self._backend,)
 
 
 class _Task(NamedTuple):
@@ -144,6 +148,54 @@ class _Threads:
         return result
 
 
+class _ProcessPool:
+    """The connections of one handle in one process."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._pid = os.getpid()
+        self._open_connections: list[KeptConnection] = []
+        self._main = KeptConnection(backend, self._open_connections)
+        self._is_main_busy = False  # a signal handler can call during a call
+        self._threads: _Threads | None = None  # until another thread makes a call
+        self.lock = threading.RLock()  # protects `_threads`
+        pool_hooks.register(self, is_file=not backend.is_server)
+
+    def run(self, operation: Callable[[KeptConnection], _Result]) -> _Result:
+        """Call `operation` with the main thread's connection, or on a background thread."""
+        if not self._can_use_main():
+            with self.lock:
+                self._threads = self._threads or _Threads(self._backend, self._open_connections)
+                future = self._threads.submit(operation)
+            return future.result()
+        try:
+            self._is_main_busy = True
+            return operation(self._main)
+        finally:
+            self._is_main_busy = False
+
+    def close(self) -> None:
+        """End the background threads and, on the main thread, close its connection too."""
+        with self.lock:
+            threads, self._threads = self._threads, None
+            if threads:
+                threads.stop()
+                threads.join()
+            if self._can_use_main():
+                self._main.close()
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if is_finalizing() or os.getpid() != self._pid:  # at exit, any module can be gone
+            return
+        if self._threads:
+            self._threads.stop()
+        if self._can_use_main():
+            self._main.close()
+
+    def _can_use_main(self) -> bool:
+        return threading.get_ident() == threading.main_thread().ident and not self._is_main_busy
+
+
 class PooledBackend:
     """A `Backend` that keeps the connections of another one open."""
 
@@ -155,13 +207,8 @@ class PooledBackend:
         self.address = plain.address
         self.is_server = plain.is_server
         self.local_host = plain.local_host
-        self._open_connections: list[KeptConnection] = []
-        self._main = KeptConnection(plain, self._open_connections)
-        self._is_main_busy = False  # a signal handler can call during a call
-        self._threads: _Threads | None = None  # until another thread makes a call
-        self._lock = threading.RLock()  # protects `_threads`
-        with _pools_lock:
-            _pools.add(self)
+        # By process ID, so that a child leaves its parent's alone, however it was forked.
+        self._pools: dict[int, _ProcessPool] = {}
 
     def exists(self) -> bool:
         """Return whether the database has been set up, without creating anything."""
@@ -190,80 +237,15 @@ class PooledBackend:
         return nullcontext()
 
     def close(self) -> None:
-        """End the background threads and, on the main thread, close its connection too."""
-        with self._lock:
-            threads, self._threads = self._threads, None
-            if threads:
-                threads.stop()
-                threads.join()
-            if self._can_use_main():
-                self._main.close()
-
-    def __del__(self) -> None:
-        if self._threads:
-            self._threads.stop()
-        if self._can_use_main():
-            self._main.close()
-
-    def _can_use_main(self) -> bool:
-        return threading.get_ident() == threading.main_thread().ident and not self._is_main_busy
-
-    def _run(self, operation: Callable[[KeptConnection], _Result]) -> _Result:
-        if not self._can_use_main():
-            with self._lock:
-                self._threads = self._threads or _Threads(self._plain, self._open_connections)
-                future = self._threads.submit(operation)
-            return future.result()
-        try:
-            self._is_main_busy = True
-            return operation(self._main)
-        finally:
-            self._is_main_busy = False
-
-
-# ---- Forking and exiting
-
-_pools: Final[weakref.WeakSet[PooledBackend]] = weakref.WeakSet()
-_pools_lock: Final = threading.RLock()
-_forking: Final[list[PooledBackend]] = []  # locked until the fork has happened
-
-
-def _close_before_fork() -> None:
-    """Close every pool, because a child cannot use a SQLite file that its parent had open."""
-    _pools_lock.acquire()
-    for pool in list(_pools):
-        pool._lock.acquire()
-        _forking.append(pool)
-        pool.close()
-
-
-def _unlock_after_fork() -> None:
-    while _forking:
-        _forking.pop()._lock.release()
-    _pools_lock.release()
-
-
-def _reset_in_child() -> None:
-    """Drop the main thread's connections, which are still open if another thread has forked."""
-    for pool in _forking:
-        pool._main.close()  # leaves the parent's connection alone
-        pool._is_main_busy = False
-    _unlock_after_fork()
-
-
-@atexit.register
-def _close_at_exit() -> None:
-    """Let SQLite checkpoint and delete the WAL, which a daemon thread would leave behind."""
-    with _pools_lock:
-        for pool in list(_pools):
+        """Close the connections of this process."""
+        if pool := self._pools.get(os.getpid()):
             pool.close()
 
-
-if hasattr(os, "register_at_fork"):
-    # The threads can log, so this must run before `logging` locks itself for the fork. It does,
-    # because `concurrent.futures` has imported that module, and later hooks run first.
-    os.register_at_fork(
-        before=_close_before_fork,
-        after_in_parent=_unlock_after_fork,
-        after_in_child=_reset_in_child,
-    )
+    def _run(self, operation: Callable[[KeptConnection], _Result]) -> _Result:
+        pid = os.getpid()
+        pool = self._pools.get(pid) or self._pools.setdefault(pid, _ProcessPool(self._plain))
+        try:
+            return pool.run(operation)
+        finally:
+            if not self.is_server and pool_hooks.will_fork_without_hooks():
+                pool.close()

@@ -9,9 +9,9 @@ from typing import Final
 
 from leasekit.backends.base import Backend
 from leasekit.backends.handle import Database, DatabaseArgument
-from leasekit.backends.passwords import redact
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.sqlite import SQLiteBackend
+from leasekit.redaction import redact_url
 from leases import PASSWORD_PATTERN, expand_home, is_connection_string
 
 DB_VARIABLE: Final = "LEASES_DB"
@@ -65,7 +65,7 @@ def locate(db: DatabaseArgument = None) -> Backend:
 def check_command_line(db: str) -> None:
     """Raise ValueError if a `--db` value contains a password, which `ps` would show."""
     if "://" in db:
-        has_password = redact(db) != db
+        has_password = redact_url(db) != db
     else:
         has_password = is_connection_string(db) and bool(re.search(f"{PASSWORD_PATTERN}|:.+@", db))
     if has_password and not os.path.isfile(db):  # `locate` explains how to open such a file

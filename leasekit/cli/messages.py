@@ -7,7 +7,7 @@ import sys
 from contextlib import suppress
 
 from leasekit.backends.lock_holder import explain_error
-from leasekit.backends.passwords import redact
+from leasekit.redaction import redact_message
 from leasekit.text import escape_unprintable
 
 
@@ -15,7 +15,9 @@ def print_message(text: str) -> None:
     """Write one line to standard error, with passwords hidden and control characters escaped."""
     if sys.stderr is None:  # closed at startup, so descriptor 2 may now belong to another file
         return
-    text = escape_unprintable(redact(text))  # a misplaced database URL can be taken for a name
+    text = escape_unprintable(
+        redact_message(text)
+    )  # a misplaced database URL can be taken for a name
     line = f"leases: {text}\n".encode(sys.stderr.encoding, "backslashreplace")
     with suppress(OSError):  # the terminal may be gone
         os.write(2, line)

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NoReturn
 
-from leasekit.backends.passwords import redact
 from leasekit.backends.urls import DB_VARIABLE, check_command_line
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.messages import print_message
 from leasekit.cli.verbose import add_verbose_option
+from leasekit.redaction import redact_message
 
 ENVIRONMENT_HELP: Final = """\
 environment:
@@ -41,7 +41,7 @@ class NameOptions(Options):
 class _RedactingParser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Report a usage error, which may quote a misplaced database URL."""
-        super().error(redact(message))
+        super().error(redact_message(message))
 
 
 def _database_argument(value: str) -> str:

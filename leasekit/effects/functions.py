@@ -175,6 +175,7 @@ class FunctionCall:
             raise protocol.Withdrawn(error) from None
         try:
             value = await self._call_function(key)
+            self._gate.check_commits_of(self._token)
         except Exception as error:
             if not isinstance(error, NotPerformed) and not self._gate.is_outage(error):
                 await protocol.note_failure(self, call, describe_exception(error))

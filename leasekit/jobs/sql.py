@@ -73,10 +73,13 @@ GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {_IS_SUPPORTED}
 #
 # Every update is a compare-and-swap, because `hold` changes a lease without locking the job's row.
 # After a later release has migrated the queue, no job matches, and the retry reports the version.
+#
+# `state || ''` matches no index. If the statistics show no open job, the planner would otherwise
+# search all open jobs for the name.
 
 _SET_ONE_ATTEMPT: Final = f"""
 attempts = ?, epoch = ?, owner = ?, place = ?, reason = ?
-WHERE name = ? AND state = ? AND epoch = ? AND attempts = ? AND {_IS_SUPPORTED}
+WHERE name = ? AND state || '' = ? AND epoch = ? AND attempts = ? AND {_IS_SUPPORTED}
 """
 _SET_ATTEMPTS: Final = """
 attempts = new.attempts, epoch = new.epoch, owner = new.owner, place = new.place,
@@ -86,7 +89,7 @@ _ATTEMPT_COLUMNS: Final = """
 attempts, epoch, owner, place, reason, name, old_state, old_epoch, old_attempts
 """
 _WHERE_JOBS_MATCH: Final = f"""
-WHERE (job.name, job.state, job.epoch, job.attempts)
+WHERE (job.name, job.state || '', job.epoch, job.attempts)
     = (new.name, old_state, old_epoch, old_attempts)
 AND {_IS_SUPPORTED}
 """
@@ -214,18 +217,23 @@ HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND nam
 
 # ---- `add`, `retry` and `forget`
 
-# `leasekit.sql.add` runs these two on the application's connection. The casts are for drivers that
+# `leasekit.sql.add` runs these on the application's connection. The casts are for drivers that
 # send parameters separately, and `{schema}` qualifies a table there.
 _NEW_PAYLOAD: Final = "coalesce({each_value}, CAST({payload} AS text))"
 _DELAY: Final = "CAST({delay_ms} AS bigint)"
+_NEW_COLUMNS: Final = "name, state, queue, priority, payload, ready_at, due"
 # A job without a delay is ready at once, so that a clock that is wrong cannot hold it back.
-ADD: Final = f"""
-{{frequent}}
-INSERT INTO {{schema}}leases_queue (name, state, queue, priority, payload, ready_at, due)
-SELECT {{each_name}}, 'open', CAST({{queue}} AS text), CAST({{priority}} AS bigint), {_NEW_PAYLOAD},
+_NEW_ROWS: Final = f"""
+{{each_name}}, 'open', CAST({{queue}} AS text), CAST({{priority}} AS bigint), {_NEW_PAYLOAD},
     {{now}}, CASE WHEN {_DELAY} > 0 THEN {{now}} + {_DELAY} ELSE 0 END
 {{from_names}} WHERE {_IS_SUPPORTED_IN_SCHEMA}
 ON CONFLICT (name) DO NOTHING
+"""
+ADD: Final = f"{{frequent}} INSERT INTO {{schema}}leases_queue ({_NEW_COLUMNS}) SELECT {_NEW_ROWS}"
+# For PostgreSQL; see `leasekit.backends.insert_order`.
+ADD_NUMBERED: Final = f"""
+INSERT INTO {{schema}}leases_queue (number, {_NEW_COLUMNS}) OVERRIDING SYSTEM VALUE
+SELECT CAST({{each_number}} AS bigint), {_NEW_ROWS.replace("{now}", "CAST({added_at} AS bigint)")}
 """
 # The queue is NULL for a name that is not a job, and for all names after a later migration.
 LIST_DIFFERING_JOBS: Final = f"""
@@ -258,7 +266,8 @@ MARK_FINISHED: Final = f"""
     EXISTS (SELECT 1 FROM lease WHERE resource = {{each_name}} AND result IS NOT NULL)
     OR EXISTS (
         SELECT 1 FROM leases_queue AS job
-        WHERE job.name = {{each_name}} AND state IN ('done', 'given up', 'cancelled') {{for_update}}
+        WHERE job.name = {{each_name}} AND state || '' IN ('done', 'given up', 'cancelled')
+        {{for_update}}
     )
 )
 {_OR_UPDATE_GENERATION}
@@ -293,6 +302,26 @@ LIST_FORGOTTEN: Final = f"SELECT name {_FROM_FORGOTTEN}"
 RECORD_FORGOTTEN: Final = f"""
 {INSERT_EVENT} SELECT {{now}}, name, {NO_EPOCH}, {{worker}}, 'forgotten', '' {_FROM_FORGOTTEN}
 """
+
+# ---- `leasekit.testing.reset`, which forgets every name in any state
+
+_FROM_RESET: Final = "FROM leases_generation WHERE generation = {generation}"
+_IS_IN_USE: Final = "(owner <> '' OR result IS NOT NULL)"
+RESET: Final = (
+    f"""
+INSERT INTO leases_generation SELECT name, {{generation}} FROM (
+    SELECT name FROM leases_queue UNION SELECT resource FROM lease WHERE {_IS_IN_USE}
+) AS used
+WHERE substr(name, 1, {len(FILE_SCHEME)}) <> '{FILE_SCHEME}' {_OR_UPDATE_GENERATION}
+""",
+    "DELETE FROM leases_queue",
+    f"""
+UPDATE sink SET epoch = 0, seq = 0, value = NULL WHERE resource IN (SELECT name {_FROM_RESET})
+""",
+    f"UPDATE lease SET owner = '', deadline = 0, result = NULL WHERE {_IS_IN_USE}",
+    "DELETE FROM leases_effect",
+)
+RECORD_RESET: Final = RECORD_FORGOTTEN.replace(_FROM_FORGOTTEN, _FROM_RESET)
 
 # ---- Operation IDs. A name that was never forgotten has the empty generation.
 

@@ -273,9 +273,7 @@ class JobStore:
         `payloads` has one for each name, unless they share that of `options`.
         """
         check = sql.LIST_DIFFERING_JOBS, partial(refuse_conflicts, options)
-        change = BulkChange(
-            names, [sql.ADD], options._asdict(), check, is_insert=True, values=payloads
-        )
+        change = BulkChange(names, [sql.ADD], options._asdict(), check, sql.ADD_NUMBERED, payloads)
         try:
             (count,) = self.session.execute_for_names(change)
         except TransactionConflict:
@@ -313,6 +311,18 @@ class JobStore:
         for name in forgotten:
             log_event(NewEvent(name, NO_EPOCH, worker, "forgotten"))
         return len(forgotten)
+
+    def reset(self) -> None:
+        """Forget every name, even if it is unfinished or held."""
+        parameters = {"generation": schema.random_id(), "worker": worker_id()}
+
+        def apply(transaction: Transaction) -> None:
+            for statement in sql.RESET:
+                transaction.execute(statement, parameters)
+            if self._recorder.is_enabled:
+                transaction.execute(sql.RECORD_RESET, parameters)
+
+        transact(self.session, [], apply)
 
     def has_claimable_job(self, request: ClaimRequest) -> bool:
         """Return whether a job is due, admitted and not held. This takes no write lock."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Final, Literal, TypeVar
@@ -60,6 +60,8 @@ class WriteGate:
         self.backlog = Backlog()
         self.list_child_waits: Callable[[], list[float]] = list
         self._wait_starts: list[float] = []
+        # By the token of a call, or None for the whole work, and then by database.
+        self._commit_checks: dict[object, dict[str, EndCheck]] = {}
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
         """Wait for the calls in flight, and then `end`. Suspend only if `is_async`.
@@ -92,7 +94,18 @@ class WriteGate:
         self._close()
         self.has_ended = True
         checks, self.end_checks = self.end_checks, []
-        self._run_checks(checks)
+        self._run_checks([*checks, *self._commit_checks.pop(None, {}).values()])
+
+    def add_commit_check(self, calls: Sequence[object], database: str, check: EndCheck) -> None:
+        """Verify that commits are durable before the work, or any of `calls`, counts as done."""
+        for token in None, *calls:
+            self._commit_checks.setdefault(token, {})[database] = check
+
+    def check_commits_of(self, token: object) -> None:
+        """Raise an exception unless the transactions that one call has fenced are durable."""
+        for check in self._commit_checks.pop(token, {}).values():
+            if error := check():
+                raise error
 
     def _close(self) -> None:
         self.calls.is_closed = True

@@ -36,9 +36,9 @@ from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.sql import adding, protocol, pruning
 from leasekit.sql.adapters import adapt
-from leasekit.sql.statements import DDL
+from leasekit.sql.statements import DDL, TABLES
 
-__all__ = ["DDL", "add", "create_tables", "fence", "prune", "record_once", "seal"]
+__all__ = ["DDL", "TABLES", "add", "create_tables", "fence", "prune", "record_once", "seal"]
 
 
 def add(
@@ -106,6 +106,9 @@ def fence(connection: object, held: Held) -> None:
 
     Commit before the block or handler ends. If the transaction is still open then, a hold with
     `once=True` raises `RuntimeError`. A job fails its attempt, and the transaction is rolled back.
+
+    The commit is durable before the work counts as complete, even with `synchronous_commit = off`
+    or `PRAGMA synchronous = NORMAL`. If a setting prevents that, the function logs one warning.
 
     If the function raises an exception, it first rolls the transaction back or marks it as failed.
     Writes that the caller makes after catching the exception can commit without a fence.

@@ -7,11 +7,13 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from leasekit.backends import insert_order
 from leasekit.backends.base import MAX_CONFLICTS, QUEUE_TABLE, Dialect, Parameters, Row, clock
 from leasekit.errors import JobConflict, TransactionConflict
 from leasekit.jobs import sql
 from leasekit.jobs.new_jobs import JobOptions, refuse_conflicts
 from leasekit.jobs.schema import EFFECT_TABLE, check_version
+from leasekit.replication import HAS_STANDBYS, WRITE_TO_LOG
 from leasekit.sql.adapters.base import Adapter
 from leases import check_name
 
@@ -29,6 +31,8 @@ WHERE relname = '{QUEUE_TABLE}' AND EXISTS (
 """
 SERVER_NOW: Final = "CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)"
 ADVICE: Final = "to create or migrate it, call leasekit.add(db=...) once, without a name"
+
+_NumberedName = tuple[str, int]
 
 
 async def add(
@@ -61,23 +65,54 @@ async def add(
 async def _add_names(
     adapter: Adapter, names: Sequence[str], options: JobOptions, prefix: str
 ) -> int:
+    is_server = adapter.engine == "postgresql"
+    jobs: list[_NumberedName] = [(name, 0) for name in names]
+    added_at = None
+    if is_server and not insert_order.is_sorted(names):
+        jobs = sorted(zip(names, await _reserve_numbers(adapter, len(names), prefix), strict=True))
+        ((added_at,),) = await adapter.execute(f"SELECT {SERVER_NOW}", {})
     count = 0
-    for start in range(0, len(names), MAX_PIECE_NAMES):
-        count += await _add_piece(adapter, names[start : start + MAX_PIECE_NAMES], options, prefix)
+    for start in range(0, len(jobs), MAX_PIECE_NAMES):
+        piece = jobs[start : start + MAX_PIECE_NAMES]
+        count += await _add_piece(adapter, piece, options, prefix, added_at)
+    # The caller may be repeating a transaction that no standby has confirmed.
+    if is_server and not count and await adapter.execute(f"SELECT 1 WHERE {HAS_STANDBYS}", {}):
+        for statement in WRITE_TO_LOG:
+            await adapter.execute(statement, {})
     return count
 
 
+async def _reserve_numbers(adapter: Adapter, count: int, prefix: str) -> list[int]:
+    rows: list[Row] = []
+    for statements in insert_order.WAYS_TO_RESERVE:
+        for statement in statements:
+            rows += await adapter.execute(statement.format(schema=prefix, count=count), {})
+        if rows:
+            break
+    return sorted(number for (number,) in rows)
+
+
 async def _add_piece(
-    adapter: Adapter, names: Sequence[str], options: JobOptions, prefix: str
+    adapter: Adapter,
+    jobs: Sequence[_NumberedName],
+    options: JobOptions,
+    prefix: str,
+    added_at: int | None,
 ) -> int:
-    items = {f"item{index}": name for index, name in enumerate(names)}
-    rows = ", ".join(f"(CAST({{{item}}} AS text))" for item in items)
+    """Add jobs. Without `added_at`, the database supplies their time and their numbers."""
+    insert = sql.ADD if added_at is None else sql.ADD_NUMBERED
+    items = {f"item{index}": name for index, (name, _) in enumerate(jobs)}
+    rows = ", ".join(
+        f"(CAST({{item{index}}} AS text), {number:d})" for index, (_, number) in enumerate(jobs)
+    )
     dialect = Dialect(
         parameter_format="{{{}}}",  # the adapter replaces these
         schema=prefix,
         frequent="",
         now=str(clock()) if adapter.engine == "sqlite" else SERVER_NOW,
+        added_at=str(added_at),
         each_name="added.column1",
+        each_number="added.column2",
         each_value="NULL",
         from_names=f"FROM (VALUES {rows}) AS added",
     )
@@ -88,8 +123,8 @@ async def _add_piece(
 
     count = 0
     for _ in range(MAX_CONFLICTS):
-        count += len(await run(f"{sql.ADD} RETURNING 1"))
-        if count == len(names):
+        count += len(await run(f"{insert} RETURNING 1"))
+        if count == len(jobs):
             return count
         try:
             refuse_conflicts(options, [_decode(row) for row in await run(sql.LIST_DIFFERING_JOBS)])

@@ -24,7 +24,7 @@ from leasekit.errors import Superseded
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.write_gate import WriteGate
-from leasekit.sql import statements
+from leasekit.sql import durability, statements
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.one_database import confirm_in_transaction
 from leasekit.sql.state import FencedTransaction, state_of
@@ -94,7 +94,7 @@ async def _admit(adapter: Adapter, gate: WriteGate) -> tuple[int, FencedTransact
     state = state_of(gate)
     name = gate.client.lease.resource
 
-    ((token, location, transaction_id),) = await adapter.execute(
+    ((token, location, transaction_id, *settings),) = await adapter.execute(
         statements.LOCK_FENCE[adapter.engine], {"name": name}
     )
     connection = await adapter.describe_connection()
@@ -118,6 +118,10 @@ async def _admit(adapter: Adapter, gate: WriteGate) -> tuple[int, FencedTransact
         raise error
     if token != state.token:
         await adapter.execute(statements.SET_TOKEN, {"name": name, "token": state.token})
+    if adapter.engine == "postgresql":
+        durability.protect_server(gate, connection.driver, settings)
+    elif file:
+        durability.protect_file(gate, file, settings)
     return connection.identity, FencedTransaction(transaction_id, file)
 
 

@@ -55,7 +55,12 @@ async def _list_page(
 async def _delete(adapter: Adapter, names_by_id: dict[str, str]) -> int:
     # A stale worker may be paused in a transaction that has passed `fence`. Wait for it, or its
     # `record_once` could find no row and repeat the step.
-    await adapter.execute(*with_list(statements.LOCK_FENCES, set(names_by_id.values())))
+    names = set(names_by_id.values())
+    if adapter.engine == "postgresql":
+        await adapter.execute(statements.EXCLUDE_PRUNING, {})
+        template, parameters = with_list(statements.SELECT_FENCES, names)
+        await adapter.execute(f"{template} {statements.LOCK_IN_ORDER}", parameters)
+    await adapter.execute(*with_list(statements.LOCK_FENCES, names))
     template, parameters = with_list(statements.DELETE_OPERATIONS, names_by_id)
     return len(await adapter.execute(f"{template} RETURNING 1", parameters))
 

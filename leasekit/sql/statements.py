@@ -6,6 +6,8 @@ A name in braces is a parameter. Each adapter replaces it with its driver's plac
 from collections.abc import Mapping
 from typing import Final
 
+from leasekit.replication import HAS_STANDBYS, REQUIRE_DURABLE_COMMIT
+
 DDL: Final = (
     """\
 CREATE TABLE IF NOT EXISTS leases_fence (
@@ -25,6 +27,26 @@ CREATE TABLE IF NOT EXISTS leases_operation (
 """The statements that `create_tables` runs, as a tuple of strings, for your own migrations.
 
 They are the same for SQLite and PostgreSQL.
+"""
+
+TABLES: Final = (
+    "lease",
+    "leases_effect",
+    "leases_event",
+    "leases_fence",
+    "leases_generation",
+    "leases_installation",
+    "leases_job",
+    "leases_operation",
+    "leases_queue",
+    "leases_retention",
+    "leases_salvaged",
+    "leases_schema",
+    "sink",
+)
+"""The names of all the tables that this library can create, as a tuple of strings.
+
+Exclude them from any tool that drops the tables it does not know, such as Alembic's autogenerate.
 """
 
 # On PostgreSQL, concurrent CREATE ... IF NOT EXISTS statements can fail. A single statement keeps
@@ -55,11 +77,16 @@ INSERT INTO leases_fence (name, token) VALUES ({name}, 0)
 ON CONFLICT (name) DO UPDATE SET token = leases_fence.token
 """
 # Each returns the token, the location of the table, and the transaction's ID. SQLite has no IDs.
+# The remaining columns are for `leasekit.sql.durability`.
 LOCK_FENCE: Final[Mapping[str, str]] = {
-    "sqlite": _LOCK_FENCE
-    + "RETURNING token, (SELECT file FROM pragma_database_list WHERE seq = 0), NULL",
-    "postgresql": _LOCK_FENCE
-    + "RETURNING token, current_database() || '/' || tableoid, txid_current()",
+    "sqlite": f"""{_LOCK_FENCE}
+RETURNING token, (SELECT file FROM pragma_database_list WHERE seq = 0), NULL,
+    (SELECT * FROM pragma_synchronous), (SELECT * FROM pragma_journal_mode)
+""",
+    "postgresql": f"""{_LOCK_FENCE}
+RETURNING token, current_database() || '/' || tableoid, txid_current(),
+    current_database(), current_setting('fsync') = 'on', {HAS_STANDBYS}, {REQUIRE_DURABLE_COMMIT}
+""",
 }
 SET_TOKEN: Final = "UPDATE leases_fence SET token = {token} WHERE name = {name}"
 
@@ -84,4 +111,8 @@ WHERE id > {{after}} AND installation = {{installation}} AND recorded_at <= {{la
 ORDER BY id LIMIT {PRUNE_PAGE_SIZE}
 """
 LOCK_FENCES: Final = "UPDATE leases_fence SET token = token WHERE name IN"
+# On PostgreSQL, calls take turns, because each page of a transaction locks further names.
+EXCLUDE_PRUNING: Final = "SELECT 1 FROM pg_advisory_xact_lock(7809632219779427)"
+SELECT_FENCES: Final = "SELECT 1 FROM leases_fence WHERE name IN"
+LOCK_IN_ORDER: Final = 'ORDER BY name COLLATE "C" FOR UPDATE'  # follows that list
 DELETE_OPERATIONS: Final = "DELETE FROM leases_operation WHERE id IN"

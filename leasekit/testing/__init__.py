@@ -9,7 +9,7 @@
         explore(send_invoice, payload={"id": 7}, setup=create_shop, observe=read_payments)
 
 Both functions use the queue's own worker, take functions and coroutine functions, and work with any
-test runner.
+test runner. `reset` empties a database that several tests share.
 """
 
 from __future__ import annotations
@@ -23,9 +23,12 @@ from datetime import timedelta
 from inspect import iscoroutinefunction
 from typing import Any
 
-from leasekit.backends.handle import DatabaseArgument
+from leasekit.backends.handle import Database, DatabaseArgument
+from leasekit.backends.retry import retry_briefly
+from leasekit.backends.urls import locate
 from leasekit.blocks.held import Held
 from leasekit.errors import GiveUp, JobConflict, Retry
+from leasekit.jobs.store import JobStore
 from leasekit.lease.callables import check_function
 from leasekit.queue.api import add
 from leasekit.queue.results import result
@@ -37,7 +40,7 @@ from leasekit.testing.states import read_files
 from leasekit.testing.tracing import UserCode
 from leases import to_seconds
 
-__all__ = ["Summary", "Violation", "explore", "run_job"]
+__all__ = ["Summary", "Violation", "explore", "reset", "run_job"]
 
 
 def run_job(
@@ -98,6 +101,30 @@ def _add_unless_queued(name: str, payload: object, db: DatabaseArgument) -> None
         return
     if payload is not None:
         add(name, payload=payload, queue=status(name, db=db).jobs[0].queue or "", db=db)
+
+
+def reset(db: str | os.PathLike[str] | Database) -> None:
+    """Remove all jobs and recorded steps from a test's database, and free every name.
+
+    Call this function after each test, once its workers have stopped. It does what `forget` does,
+    for every name in any state: the names get new operation IDs, so `record_once` and effects run
+    again. Any remaining holder loses its lease. Epochs, fences and the history stay. A database
+    that does not exist is not created.
+
+    Args:
+        db: Database path, URL or handle. There is no default, because `LEASES_DB` may name a real
+            queue. A handle's connections are closed, so that the test runner can drop the database.
+
+    Raises:
+        TypeError: `db` is `None`.
+    """
+    if db is None:
+        raise TypeError("reset() deletes every job, so it requires an explicit database")
+    if isinstance(db, Database):
+        db.close()
+    backend = locate(db)
+    if retry_briefly(backend.exists):
+        backend.call(lambda session: retry_briefly(lambda: JobStore(session).reset()))
 
 
 def explore(

@@ -33,6 +33,7 @@ from leasekit.lease.outage import OutageView
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.worker.attempt import Attempt
+from leasekit.worker.data_loss import DataLossWatch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.reporting import Reporter, describe_decision, describe_final, describe_start
@@ -106,6 +107,7 @@ class Worker:
         self.unknown_count = 0
         self._settings = settings
         self._reporter = reporter
+        self._loss_watch = DataLossWatch(reporter.warning)
         self._poll_seconds = (
             SERVER_POLL_SECONDS if settings.backend.is_server else FILE_POLL_SECONDS
         )
@@ -238,6 +240,7 @@ class Worker:
     def _start_jobs(self, executor: Executor) -> bool:
         """Record the endings and start the next jobs. Return whether to do so again at once."""
         store = self._open_store()
+        self._loss_watch.check(store.session)
         if not (self._has_unrecorded() or store.pending or self._can_claim()):
             return False
         step = self.retry.call(self._complete_and_claim)
@@ -245,6 +248,7 @@ class Worker:
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
         self._report(step.decisions)
         for claim in step.claims:
+            self._loss_watch.note_claim(claim.job)
             self._reporter.event(claim.event, describe_start(claim.event))
         for job in step.given_up:
             self._count_final(job)
@@ -443,6 +447,8 @@ class Worker:
         for decision in decisions:
             with closing(self._concluded.pop(0)) as attempt:
                 job, events, verdict, _ = decision
+                if job:
+                    self._loss_watch.note_epoch(job.name, job.lease.epoch)
                 if job and verdict:
                     self.done_count += verdict.kind is VerdictKind.SUCCEEDED
                     self._count_final(job)

@@ -35,7 +35,7 @@ class Reporter(Protocol):
         """Report an event. It has a message unless it is routine."""
 
     def warning(self, message: str) -> None:
-        """Report an outage."""
+        """Report an outage or a loss of data."""
 
 
 class LogReporter:

@@ -6,8 +6,8 @@ from pathlib import Path
 from unittest import mock
 
 import leasekit
-from leasekit.backends.passwords import redact
 from leasekit.backends.urls import check_command_line, locate
+from leasekit.redaction import redact_url
 from leases import LeaseTable
 from tests.support.commands import CommandTest
 
@@ -201,7 +201,7 @@ class RedactionTest(LocationTestCase):
             ("postgresql://db/jobs?p%61ssword={}", SECRET),
             ("Command ['psql', 'postgresql://me:{}@db/jobs'] failed", SECRET),
         ):
-            self.assertEqual(redact(template.format(password)), template.format("***"))
+            self.assertEqual(redact_url(template.format(password)), template.format("***"))
             self.assert_refused(check_command_line, template.format(password), "LEASES_DB")
         for value in f"host=db password={SECRET}", f"postgresql:/me:{SECRET}@db/jobs":
             self.assert_refused(check_command_line, value, "LEASES_DB")
@@ -217,5 +217,5 @@ class RedactionTest(LocationTestCase):
             "sqlite:///C:/me@work/jobs.db",
             "GET http://api:80/users failed for me@example.com",
         ):
-            self.assertEqual(redact(url), url)
+            self.assertEqual(redact_url(url), url)
             check_command_line(url)

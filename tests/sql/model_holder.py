@@ -28,6 +28,7 @@ from leases import LARGEST, Lease, LeaseLost, LeaseRow
 NAME: Final = "job"
 STEP: Final = "rows"
 ENGINE: Final = "postgresql"
+SETTINGS = "application", True, False  # with fsync, and without standbys
 LOCATION: Final = ServerLocation("application", "public")
 TTL_MS: Final = 1000
 # With these two deadlines, the real clock has no effect.
@@ -218,7 +219,7 @@ class _ModelAdapter(Adapter):
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         self._is_open = True
         if template == statements.LOCK_FENCE[ENGINE]:
-            return [(self._call("lock"), "application", self.transaction_id)]
+            return [(self._call("lock"), "application", self.transaction_id, *SETTINGS)]
         if template == statements.SET_TOKEN:
             self._call("set_token", parameters["token"])
             return []
@@ -284,6 +285,9 @@ class _ModelLeaseSession:
 
     def release(self, lease: Lease, *, now: int) -> None:
         self._call("release", lease)
+
+    def read_replicated(self, query):
+        return self.read(query)
 
     def read(self, query: Query) -> Snapshot:
         template, _ = query

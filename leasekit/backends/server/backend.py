@@ -18,7 +18,6 @@ from leasekit.backends.base import (
     ServerLocation,
     Snapshot,
 )
-from leasekit.backends.passwords import redact
 from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.server.errors import translate_errors
 from leasekit.backends.server.schema_choice import OLD_SCHEMA, choose_schema
@@ -32,6 +31,7 @@ from leasekit.postgres.urls import (
     split_search_path,
     to_libpq,
 )
+from leasekit.redaction import redact_url
 
 HAS_TABLES: Final = f"SELECT 1 FROM {{tables}} WHERE name IN ('lease', '{OLD_QUEUE_TABLE}')"
 
@@ -89,7 +89,7 @@ class PostgresBackend:
     call = call_in_new_session
 
     def __init__(self, address: str) -> None:
-        self.address = redact(address)
+        self.address = redact_url(address)
         self.local_host = socket.gethostname()
         self.location: ServerLocation | None = None
         conninfo = to_libpq(address)

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import zip_longest
 from typing import Final
 
-from leasekit.backends.base import QUEUE_TABLE, BulkChange, Query
+from leasekit.backends import insert_order
+from leasekit.backends.base import QUEUE_TABLE, BulkChange, Query, Row
+
+Select = Callable[[list[Query]], list[list[Row]]]
 
 MAX_PIECE_NAMES: Final = 5000
 MAX_PIECE_BYTES: Final = 8 * 1024 * 1024  # that the server writes, with a payload for each name
 COUNT_CHANGES: Final = "WITH changed AS ({} RETURNING 1) SELECT count(*) FROM changed"
 
-# Two bulk changes of the same names in different orders would deadlock. An advisory lock, unlike a
-# table lock, blocks neither workers nor autovacuum. The first keys start at "leas" in ASCII.
+# Inserts lock their names in one order. Any other change locks them as its plan dictates, so it
+# runs alone. An advisory lock blocks neither workers nor autovacuum. Its key is "leas" in ASCII.
 _TABLE_KEY: Final = f"'{QUEUE_TABLE}'::regclass::oid::integer"
 EXCLUDE_CHANGES: Final = f"SELECT pg_advisory_xact_lock(1818583411, {_TABLE_KEY})"
-_SHARE_CHANGES: Final = f"SELECT pg_advisory_xact_lock_shared(1818583411, {_TABLE_KEY})"
-EXCLUDE_SHORT_INSERTS: Final = f"{_SHARE_CHANGES}, pg_advisory_xact_lock(1818583412, {_TABLE_KEY})"
-EXCLUDE_LONG_INSERTS: Final = f"{_SHARE_CHANGES}, pg_advisory_xact_lock(1818583413, {_TABLE_KEY})"
+SHARE_CHANGES: Final = f"SELECT pg_advisory_xact_lock_shared(1818583411, {_TABLE_KEY})"
 
 
 def split_names(change: BulkChange) -> list[slice]:
@@ -37,22 +38,39 @@ def _split(change: BulkChange) -> Iterator[slice]:
             start, size = end, 0
 
 
-def lock_query(change: BulkChange, piece_count: int) -> Query:
-    """Return the query that waits for the changes that could deadlock with this one.
+def sort_insert(change: BulkChange, now: int, select: Select) -> BulkChange:
+    """Return an insert of the same jobs in the order of their names, with reserved numbers."""
+    numbers: list[int] = []
+    for start in range(0, len(change.names), MAX_PIECE_NAMES):
+        parameters = {"count": min(MAX_PIECE_NAMES, len(change.names) - start)}
+        for statements in insert_order.WAYS_TO_RESERVE:
+            (rows,) = select([(statement, parameters) for statement in statements])
+            if rows:
+                break
+        numbers += sorted(number for (number,) in rows)
+    positions = sorted(range(len(numbers)), key=change.names.__getitem__)
+    return change._replace(
+        statements=[change.numbered_insert],
+        parameters={**change.parameters, "added_at": now},
+        names=[change.names[position] for position in positions],
+        values=change.values and [change.values[position] for position in positions],
+        numbers=[numbers[position] for position in positions],
+    )
 
-    A service's requests must not wait for a long list. If a short list does deadlock with one, the
-    server rolls one of them back.
-    """
-    if not change.is_insert:
-        return EXCLUDE_CHANGES, {}
-    if len(change.names) == 1:  # which cannot deadlock
-        return _SHARE_CHANGES, {}
-    return EXCLUDE_SHORT_INSERTS if piece_count == 1 else EXCLUDE_LONG_INSERTS, {}
+
+def counting_queries(change: BulkChange, piece: slice) -> list[Query]:
+    """Return the queries that change one piece of the names, and count the changed rows."""
+    return piece_queries(change, [COUNT_CHANGES.format(each) for each in change.statements], piece)
 
 
 def piece_queries(change: BulkChange, templates: Sequence[str], piece: slice) -> list[Query]:
     """Return the templates with the parameters for one piece of the names."""
     # A SQL_ASCII database refuses JSON's escapes for other characters.
     names = json.dumps(change.names[piece], ensure_ascii=False)
-    parameters = {**change.parameters, "names": names, "values": json.dumps(change.values[piece])}
+    parameters = {
+        **change.parameters,
+        "names": names,
+        "values": json.dumps(change.values[piece]),
+        "numbers": json.dumps(change.numbers[piece]),
+    }
     return [(template, parameters) for template in templates]

@@ -12,8 +12,10 @@ from leasekit.postgres.prepared import MARK
 
 _MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
 _NAMES: Final = """
-ROWS FROM (json_array_elements_text(%(names)s::json), json_array_elements_text(%(values)s::json))
-AS added (name, value)
+ROWS FROM (
+    json_array_elements_text(%(names)s::json), json_array_elements_text(%(values)s::json),
+    json_array_elements_text(%(numbers)s::json)
+) AS added (name, value, number)
 """
 _TABLES: Final = "SELECT tablename AS name FROM pg_tables WHERE schemaname = current_schema()"
 
@@ -37,6 +39,7 @@ DIALECT: Final = Dialect(
     frequent=MARK,
     each_name="added.name",
     each_value="added.value",
+    each_number="added.number",
     from_names=f"FROM {_NAMES}",
     in_names=f"IN (SELECT added.name FROM {_NAMES})",
 )

@@ -18,6 +18,7 @@ from typing import Final
 
 import psycopg
 
+from leasekit.backends import insert_order
 from leasekit.backends.base import (
     Backend,
     BulkChange,
@@ -161,19 +162,29 @@ class PostgresSession:
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
-        first, *others = pieces = bulk.split_names(change)
-        lock = bulk.lock_query(change, len(pieces))
-        counters = [bulk.COUNT_CHANGES.format(statement) for statement in change.statements]
 
-        def select(templates: Sequence[str], piece: slice) -> list[list[Row]]:
-            return self._manager.select(_render(bulk.piece_queries(change, templates, piece)))
+        def select(queries: list[Query]) -> list[list[Row]]:
+            return self._manager.select(_render(queries))
 
-        with self.transaction(lock, *bulk.piece_queries(change, counters, first)) as transaction:
-            results = [transaction.results[1:], *(select(counters, piece) for piece in others)]
+        lock = bulk.SHARE_CHANGES if change.numbered_insert else bulk.EXCLUDE_CHANGES
+        must_sort = change.numbered_insert and not insert_order.is_sorted(change.names)
+        pieces = [] if must_sort else bulk.split_names(change)
+        first_queries = bulk.counting_queries(change, pieces[0]) if pieces else []
+        with self.transaction((lock, {}), *first_queries) as transaction:
+            results = []  # for each piece
+            if must_sort:
+                change = bulk.sort_insert(change, transaction.now, select)
+                pieces = bulk.split_names(change)
+            else:
+                results.append(transaction.results[1:])
+            results += [
+                select(bulk.counting_queries(change, each)) for each in pieces[len(results) :]
+            ]
             counts = [sum(rows[0][0] for rows in each) for each in zip(*results, strict=True)]
             if change.check and counts[0] < len(change.names):
                 template, check_rows = change.check
-                check_rows(row for piece in pieces for row in select([template], piece)[0])
+                checks = (bulk.piece_queries(change, [template], piece) for piece in pieces)
+                check_rows(row for queries in checks for row in select(queries)[0])
             transaction.queries_changed_rows = True
             return counts
 

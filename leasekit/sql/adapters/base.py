@@ -27,6 +27,7 @@ class DriverConnection(NamedTuple):
     identity: int
     is_in_transaction: bool
     server: Hashable = None  # differs between PostgreSQL servers
+    driver: object = None  # the connection itself, on PostgreSQL
 
 
 class TransactionWatch(NamedTuple):
@@ -107,7 +108,7 @@ def describe_libpq(connection: Any) -> DriverConnection:
     """Describe a connection of psycopg or psycopg2."""
     info = connection.info
     is_in_transaction = info.transaction_status in LIBPQ_IN_TRANSACTION
-    return DriverConnection(id(connection), is_in_transaction, (info.host, info.port))
+    return DriverConnection(id(connection), is_in_transaction, (info.host, info.port), connection)
 
 
 def describe_sqlite(connection: Any) -> DriverConnection:

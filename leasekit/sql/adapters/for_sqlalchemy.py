@@ -64,7 +64,7 @@ class SQLAlchemyAdapter(Adapter):
                 return describe_sqlite(driver)
             if connection.dialect.driver == "asyncpg":  # it does not expose the server's address
                 pool = connection.engine.pool
-                return DriverConnection(id(driver), driver.is_in_transaction(), pool)
+                return DriverConnection(id(driver), driver.is_in_transaction(), pool, driver)
             return describe_libpq(driver)
 
         return await self._call(describe)

@@ -1,0 +1,90 @@
+"""Hide the secrets in a database URL or in a message."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+# ---- A database URL, all of which is known to be the URL
+
+# A password can contain an unescaped @, so it extends to the last one before the host.
+_REST_OF_PASSWORD: Final = r"(?:[^?\s]*@)?(?:[^/\s=]*@)?"
+_DATABASE_PASSWORDS: Final = (
+    # SQLAlchemy allows an unescaped @ in the user name, and anything but @ in the password.
+    rf"(\+\w+://[^:/]*:)[^@]+@{_REST_OF_PASSWORD}",
+    # An @ that follows both a / and a ? is part of the query: //host:5432/jobs?user=me@example.com
+    rf"(://[^:/@]*:)(?:[^/@]+|[^?@\s]+)@{_REST_OF_PASSWORD}",
+    # A user name can contain an @ too. The next @ ends the password, unless it is in the query.
+    rf"(://[^:/?\[\s]*@[^:/?\[\s]*:)(?![^@]*\?[^@]*=)[^@\s]+@{_REST_OF_PASSWORD}",
+)
+_DATABASE_PARAMETER: Final = r"(?<=[?&])([^?&=]+)=[^&]+"
+_LIBPQ_SECRETS: Final = frozenset(
+    ("password", "sslpassword", "oauth_client_secret", "scram_client_key", "scram_server_key")
+)
+
+
+def redact_url(url: str) -> str:
+    """Replace the passwords in a database URL with `***`, even if they are not escaped."""
+    for pattern in _DATABASE_PASSWORDS:
+        url = re.sub(pattern, r"\1***@", url)
+    return re.sub(_DATABASE_PARAMETER, _redact_libpq_parameter, url)
+
+
+def _redact_libpq_parameter(match: re.Match[str]) -> str:
+    from urllib.parse import unquote  # slow to import
+
+    return f"{match[1]}=***" if unquote(match[1]).strip() in _LIBPQ_SECRETS else match[0]
+
+
+# ---- A message or a source line, in which other text follows a URL
+
+_WEB_SCHEME: Final = r"(?:(?<=http)|(?<=https)|(?<=ws)|(?<=wss))"
+_USER: Final = r"""[^\s:/?#\[",<>]*"""
+_PORT: Final = r"(?:\d{1,5}|\{[^{}\s]*\}|%[ds])"  # or its placeholder in source code
+# After a colon, this shows that the next @ is outside the URL or in its query.
+_ENDS_HOST: Final = rf"""\s|{_PORT}(?=[\s/?#,;:.)\]>"'])[^@]*?(?:\s|["'],|\?[^@]*=)"""
+
+_SECRET_NAME: Final = (  # the end of a name
+    r"(?:password|passwd|secret|token|authorization"
+    r"|(?:api|access|secret|private|subscription)[_-]?key)"
+)
+_QUERY_NAME: Final = rf"(?:[\w.-]*(?:{_SECRET_NAME}|signature)|key|sig|auth|jwt|pwd|appid)"
+# A quote before " + " closes a string in source code. Truncation can remove the last quote.
+_QUOTED: Final = r"""(?!["'] \+ )[bfr]?(?:'(?:\\.|[^'\\])*'?|"(?:\\.|[^"\\])*"?)"""
+# It ends before any punctuation that closes the surrounding text.
+_UNQUOTED: Final = r"""[^\s&"'][^\s&]*?(?=["'],["']|["')\]}>,;:]{0,8}(?:[\s&]|$))"""
+# Where a word or a variable could stand, a credential is recognized by its length and a digit.
+_CREDENTIAL: Final = r"(?=[\w.~+/-]*\d)[\w.~+/-]{8,}=*"
+
+# Each pattern has one group, which precedes the secret.
+_SECRETS: Final = (
+    # https://user:SECRET@host, but not https://host:8080/bob@example.com
+    rf"""({_WEB_SCHEME}://{_USER}:)(?!{_ENDS_HOST}|{_PORT}[/?#])[^@\n]+(?:@[^\s/?#"']*)?(?=@)""",
+    # https://SECRET@host
+    rf"""({_WEB_SCHEME}://)[\w.~%-]+(?=:?@[^\s/?#@"']*(?:[\s/?#"']|$))""",
+    # postgresql://user:SECRET@host
+    rf"""((?!{_WEB_SCHEME})://{_USER}:)(?!{_ENDS_HOST})[^@\n]+"""
+    r"""(?:@(?:(?!["'],|\?\w+=)\S)*)?(?=@)""",
+    # api_key="SECRET", {'token': 'SECRET'} and headers["Authorization"] = "SECRET"
+    rf"""({_SECRET_NAME}(?:["']\s*:|(?:["']\]?)?\s*=)\s*){_QUOTED}""",
+    # auth=("user", "SECRET") and HTTPBasicAuth("user", "SECRET")
+    rf"((?:auth\s*=\s*|BasicAuth|DigestAuth)\([^,()]+,\s*){_QUOTED}",
+    # ?api_key=SECRET
+    rf"((?:[?&]|&amp;){_QUERY_NAME}=){_UNQUOTED}",
+    # password=SECRET, as in a libpq connection string
+    rf"""(password["']?\s*=(?!=\s)\s*){_UNQUOTED}""",
+    # Authorization: Basic SECRET
+    r"""(authorization(?::\s*|["'],\s*b?["'])(?:basic|bearer|token)\s+)[\w.~+/-]{8,}=*""",
+    # X-Api-Key: SECRET, API_KEY=SECRET, ('x-api-key', 'SECRET') and Bearer SECRET
+    rf"""({_SECRET_NAME}(?:=|: ?|["'],\s*b?["'])|\bbearer ){_CREDENTIAL}""",
+)
+_QUERY_PARAMETER: Final = rf"(?<=[?&])([\w%]+)={_UNQUOTED}"
+
+
+def redact_message(text: str) -> str:
+    """Replace the passwords, keys and tokens in a message with `***`, and keep the rest."""
+    if not any(sign in text for sign in ("=", ":", ",", "earer ")):
+        return text  # the usual case, for which the rest would slow down short jobs
+    for pattern in _SECRETS:
+        text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)
+    return re.sub(_QUERY_PARAMETER, _redact_libpq_parameter, text)

@@ -1,0 +1,100 @@
+"""Keep work from counting as complete before its fenced transactions are durable.
+
+On PostgreSQL, the statement that locks the fence also makes the commit synchronous. SQLite cannot
+change its setting inside a transaction, so the holder makes any sync that the commit leaves out.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import weakref
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache, partial
+from typing import Any, Final
+
+from leasekit.events.logger import get_logger
+from leasekit.lease.calls import enclosing_calls
+from leasekit.lease.write_gate import WriteGate
+from leasekit.output.durability import syncing
+from leasekit.replication import WAIT_CANCELLED, WAIT_FUNCTION
+from leases import OutcomeUnknown
+
+OFF: Final = 0  # values of PRAGMA synchronous
+FULL: Final = 2
+EXTRA: Final = 3
+UNSUPPORTED_SYNC: Final = errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP
+
+
+def protect_file(gate: WriteGate, file: str, settings: Sequence[Any]) -> None:
+    """Make a SQLite transaction durable, given the last columns of LOCK_FENCE."""
+    synchronous, journal_mode = settings[0], os.fsdecode(settings[1])
+    if synchronous == OFF:
+        _warn_once(file, "PRAGMA synchronous = OFF")
+    elif journal_mode in ("off", "memory"):
+        _warn_once(file, f"PRAGMA journal_mode = {journal_mode.upper()}")
+    elif journal_mode == "delete" and synchronous < EXTRA:  # deleting the journal is the commit
+        gate.add_commit_check(enclosing_calls.get(), file, partial(_sync, os.path.dirname(file)))
+    elif synchronous < FULL:
+        # Closing a descriptor would release SQLite's locks on a file, but these two have none.
+        suffix = "-wal" if journal_mode == "wal" else "-journal"
+        gate.add_commit_check(enclosing_calls.get(), file, partial(_sync, file + suffix))
+
+
+def _sync(path: str) -> OSError | None:
+    """Return the error of a sync that has failed."""
+    try:
+        # Before SQLite deletes a WAL, it syncs the database.
+        with suppress(FileNotFoundError), syncing(path):
+            pass
+    except OSError as error:
+        if error.errno not in UNSUPPORTED_SYNC:
+            return error
+        _warn_once(path, f"a file system that refuses the sync ({error.strerror})")
+    return None
+
+
+def protect_server(gate: WriteGate, driver: Any, settings: Sequence[Any]) -> None:
+    """Watch a PostgreSQL transaction, given the last columns of LOCK_FENCE."""
+    database, has_fsync, has_standbys, *_ = settings
+    if not has_fsync:
+        _warn_once(os.fsdecode(database), "fsync = off")
+    if has_standbys:
+        if driver not in _listeners:
+            _listeners[driver] = _WarningListener(driver)
+        listener = _listeners[driver]
+        listener.gate = weakref.ref(gate)
+        listener.calls = enclosing_calls.get()
+
+
+class _WarningListener:
+    """Fails the work that last fenced a connection, if a commit reports a cancelled wait."""
+
+    gate: weakref.ref[WriteGate]
+    calls: Sequence[object]  # that enclosed `fence`; asyncpg calls back in another context
+
+    def __init__(self, driver: Any) -> None:
+        if hasattr(driver, "add_notice_handler"):  # psycopg; psycopg2 has no callback
+            driver.add_notice_handler(lambda notice: self._hear(notice.source_function))
+        elif hasattr(driver, "add_log_listener"):  # asyncpg
+            driver.add_log_listener(lambda _, notice: self._hear(notice.server_source_function))
+
+    def _hear(self, source_function: str | None) -> None:
+        gate = self.gate()
+        if source_function == WAIT_FUNCTION and gate:
+            message = f"a failover can lose a fenced transaction: {WAIT_CANCELLED}"
+            gate.add_commit_check(self.calls, "server", partial(OutcomeUnknown, message))
+
+
+_listeners: Final[weakref.WeakKeyDictionary[object, _WarningListener]] = weakref.WeakKeyDictionary()
+
+
+@cache
+def _warn_once(database: str, cause: str) -> None:
+    get_logger().warning(
+        "fenced transactions in %r are not durable with %s: after a power failure, work can be "
+        "recorded as done although its rows are lost",
+        database,
+        cause,
+    )
