@@ -75,8 +75,10 @@ async def report_rejection(
 
 def prune_expired(session: Session) -> None:
     """Remove all expired events a page at a time, so that no transaction blocks the workers."""
-    while recorder_for(session).is_enabled and session.read((sql.HAS_EXPIRED, {})).results[0]:
-        with session.transaction() as transaction:
+    while recorder_for(session).is_enabled:
+        with session.transaction((sql.HAS_EXPIRED, {})) as transaction:
+            if not transaction.results[0]:
+                return
             transaction.execute(sql.PRUNE, {})
 
 

@@ -51,6 +51,19 @@ thread.join()
 leasekit.add("last", db=db)
 print("last", *added)
 """
+# Each child gets a handle that two threads of its parent have used.
+MULTIPROCESSING = """
+import multiprocessing, threading, leasekit
+db = leasekit.connect()
+for method in multiprocessing.get_all_start_methods():
+    leasekit.add(f"{method}/main", db=db)
+    child = multiprocessing.get_context(method).Process
+    for name, kind in (f"{method}/thread", threading.Thread), (f"{method}/child", child):
+        task = kind(target=leasekit.add, args=[name], kwargs={"db": db})
+        task.start()
+        task.join()
+    print(f"{method}/main {method}/thread {method}/child", flush=True)
+"""
 # gunicorn's gevent worker patches the standard library after the application was preloaded.
 PATCHED_SERVER = """
 import leasekit
@@ -166,7 +179,7 @@ class HandleTest(HandleTestCase):
     def check_program(self, source):
         """Check that a program stores exactly the jobs whose names it prints."""
         process = subprocess.run(
-            [sys.executable, "-W", "ignore::DeprecationWarning", "-c", source],
+            [sys.executable, "-W", "error", "-W", "ignore::DeprecationWarning", "-c", source],
             env={**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path])},
             capture_output=True,
             text=True,
@@ -179,6 +192,10 @@ class HandleTest(HandleTestCase):
     @requires_posix
     def test_forked_children_and_their_parent_all_use_the_handle(self):
         self.check_program(FORKING_SERVER)
+
+    @slow
+    def test_handle_reaches_a_child_under_every_start_method(self):
+        self.check_program(MULTIPROCESSING)
 
     @slow
     @unittest.skipUnless(os.name == "posix" and find_spec("gevent"), "it requires gevent and POSIX")

@@ -122,6 +122,32 @@ os.read(parent_exited, 1)
             self.assertTrue(self.path.with_name("leases.db-wal").exists(), name)
         self.assertEqual(self.resources(), ["collected", "ended"])
 
+    @slow
+    def test_fork_without_hooks_is_noticed(self):
+        """Once its parent has exited, such a child would lose writes."""
+        for name, action in (
+            ("uses", "with refused: table.claim('lost', 'A', now=0, ttl=10)"),
+            ("opens", "with refused: LeaseTable(sys.argv[1])"),
+            ("closes", "table.close()"),
+            ("exits", ""),
+        ):
+            self.run_script(f"""
+import ctypes, os, unittest
+refused = unittest.TestCase().assertRaisesRegex(RuntimeError, "--lazy-apps")
+table = LeaseTable(sys.argv[1])
+table.claim({name!r}, "A", now=0, ttl=10)
+parent_exited, write_end = os.pipe()
+if ctypes.PyDLL(None).fork():
+    os._exit(0)
+os.close(write_end)
+os.read(parent_exited, 1)
+{action}
+os.mkdir(sys.argv[1] + ".{name}")
+""")
+            for suffix in "-wal", f".{name}":
+                self.assertTrue(os.path.exists(f"{self.path}{suffix}"), name)
+        self.assertEqual(self.resources(), ["closes", "exits", "opens", "uses"])
+
     def test_child_does_not_delete_the_parents_journal(self):
         """The next process needs the journal to roll back a killed parent's transaction."""
         self.table().close()

@@ -12,9 +12,65 @@ from leasekit import JobUnfinished, ServerError, add, add_many, connect, result,
 from tests.backends import test_handle
 from tests.backends.test_handle import on_other_thread, on_this_thread
 from tests.integration.test_server_queue import PostgresQueueTestCase
+from tests.testing import test_reset
+
+# As uWSGI does, this forks without Python's hooks.
+RAW_FORK = """
+import ctypes, os, threading, leasekit
+from leasekit.backends.urls import locate_pooled
+db = leasekit.connect()
+
+def use_handle(process):
+    def add_job(name):
+        leasekit.add(name, db=db)
+        print(name, flush=True)
+        server_pids.update(locate_pooled(db).read(("SELECT pg_backend_pid()", {})).results[0])
+
+    server_pids = set()
+    add_job(f"{process}/main")
+    thread = threading.Thread(target=add_job, args=[f"{process}/thread"])
+    thread.start()
+    thread.join()
+    return server_pids
+
+parents = use_handle("before")
+for ending in "pass", "db.close()", "del db":
+    if ctypes.PyDLL(None).fork() == 0:
+        assert not use_handle(os.getpid()) & parents
+        exec(ending)
+        raise SystemExit
+    assert os.wait()[1] == 0
+assert use_handle("after") == parents
+"""
+UVLOOP = """
+import asyncio, os, psycopg, uvloop, leasekit
+from leasekit import coroutines, sql
+
+async def main():
+    with leasekit.connect() as db, psycopg.connect(os.environ["LEASES_DB"]) as connection:
+        sql.add(connection, "job")
+        call = asyncio.create_task(coroutines.add("job", db=db))
+        while not connection.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchall():
+            await asyncio.sleep(0.01)
+        await (await asyncio.create_subprocess_exec("true")).wait()
+        connection.commit()
+        assert await call == 0
+
+leasekit.add()
+uvloop.run(main())
+print("job")
+"""
 
 
 class HandleTest(test_handle.HandleTest, PostgresQueueTestCase):
+    def test_child_neither_uses_nor_closes_the_connections_of_its_parent(self):
+        self.check_program(RAW_FORK)
+
+    def test_subprocess_under_uvloop_does_not_wait_for_a_call(self):
+        self.check_program(UVLOOP)
+
+
+class ResetTest(test_reset.ResetTest, PostgresQueueTestCase):
     pass
 
 

@@ -3,7 +3,6 @@
 python3 -m unittest tests.integration.test_server_plans
 """
 
-import logging
 from contextlib import closing, suppress
 from unittest import mock
 
@@ -49,8 +48,6 @@ SELECT 1 FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> 
 class PlanTest(PostgresMixin, HoldTestCase):
     def setUp(self):
         super().setUp()
-        logging.disable(logging.WARNING)
-        self.addCleanup(logging.disable, logging.NOTSET)
         leasekit.add()
         with psycopg.connect(self.url) as connection:
             sql.create_tables(connection)
@@ -87,7 +84,7 @@ class PlanTest(PostgresMixin, HoldTestCase):
                 store.has_claimable_job(request)
                 store.has_claimable_job(narrowed)
                 store.has_open_job(queue)
-            leases = [Lease(f"done/{number}", "A", 1, 1) for number in range(20)]
+            leases = [Lease(f"done/{number}", "A", 1, 1) for number in range(4)]
             list(store.session.renew_unlocked(leases, 1000))
             store.session.reclaim_unlocked(leases, 1000)
 

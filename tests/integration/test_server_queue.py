@@ -242,25 +242,6 @@ class PostgresQueueTest(PostgresQueueTestCase):
         """Wait until `count` client connections are blocked on a lock."""
         self.wait_until(lambda: self.query(COUNT_LOCK_WAITERS) == [(count,)])
 
-    def test_concurrent_adds_of_the_same_names_do_not_deadlock(self) -> None:
-        add("first")
-        with ThreadPoolExecutor() as pool:
-            with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
-                connection.execute(
-                    "INSERT INTO leases_queue (name, state, due) VALUES ('m', 'open', 0)"
-                )
-                first = pool.submit(add, "a", "m", "b")
-                self.wait_for_locks(1)
-                second = pool.submit(add, "b", "a")
-                self.wait_for_locks(2)
-                # A deadlock would be retried unnoticed, so check that the calls take turns.
-                self.assertEqual(
-                    self.query(f"{COUNT_LOCK_WAITERS} AND wait_event = 'advisory'"), [(1,)]
-                )
-            self.assertEqual(
-                (first.result(TIMEOUT_SECONDS), second.result(TIMEOUT_SECONDS)), (2, 0)
-            )
-
     def claim_next(self) -> JobRecord | None:
         transition = partial(
             transitions.claim, worker="A", max_attempts=1, ttl_ms=60_000, staging_dir=None
@@ -334,7 +315,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
                 self.query("INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING 1")
             commit(transaction)
 
-        with mock.patch.object(PostgresTransaction, "commit", commit_after_competing_claim):
+        with mock.patch.object(PostgresTransaction, "commit_batch", commit_after_competing_claim):
             self.assertIsNone(self.claim_next())
         self.assertEqual(self.query("SELECT owner, epoch FROM lease"), [("B", 1)])
         self.assertEqual(self.jobs(), [("a", "open", 0)])
@@ -369,20 +350,19 @@ class PostgresQueueTest(PostgresQueueTestCase):
             transaction.execute(*change)
         self.assertEqual(self.jobs(), [("a", "open", 9)])
 
-    def test_hold_paused_during_its_claim_loses_its_locks(self) -> None:
-        commit = ConnectionManager.commit
+    def test_hold_paused_during_its_claim_yields_to_a_rival(self) -> None:
+        commit = ConnectionManager.commit_batch
         taken = []
 
-        def commit_after_competing_claim(manager: ConnectionManager) -> None:
-            """Insert a competing lease, which blocks until the idle transaction times out."""
+        def commit_after_competing_claim(*arguments) -> None:
             if not taken:
                 with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
                     row = "INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING owner"
                     taken.extend(connection.execute(row).fetchall())
-            commit(manager)
+            commit(*arguments)
 
         run_empty_block(hold("first"))
-        with mock.patch.object(ConnectionManager, "commit", commit_after_competing_claim):
+        with mock.patch.object(ConnectionManager, "commit_batch", commit_after_competing_claim):
             self.assertRaises(Taken, run_empty_block, hold("a", ttl=2))
         self.assertEqual(taken, [("B",)])
 

@@ -1,6 +1,6 @@
 """Run the blocks of docs/guides/transactions.md that need a driver or PostgreSQL.
 
-They require psycopg, SQLAlchemy, asyncpg, aiosqlite and Django.
+They require psycopg, SQLAlchemy, Alembic, asyncpg, aiosqlite and Django.
 """
 
 import asyncio
@@ -14,12 +14,14 @@ from functools import partial
 from unittest import mock
 
 import psycopg
-from sqlalchemy import create_engine, text
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
+from sqlalchemy import MetaData, create_engine, text
 from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
-from leasekit import Cancelled, LeaseLost, cancel, forget, hold
+from leasekit import Cancelled, LeaseLost, add, cancel, forget, hold
 from leasekit.sql import create_tables, fence, prune, seal
 from tests.project import test_transactions_guide
 from tests.project.documentation import blocks_by_heading
@@ -97,6 +99,7 @@ class CoverageTest(unittest.TestCase):
             "With asyncio",
             "Retry serialization failures",
             "Use your own migrations",
+            "With Alembic",
         }
         self.assertEqual({*PYTHON}, {*test_transactions_guide.SQLITE_SECTIONS, *tested_here})
         self.assertEqual({*SQL}, {"Set up", "Limits"})
@@ -206,10 +209,27 @@ class SQLGuideTest(CommandTest):
             settings = f"INSTALLED_APPS = ['shop']\nDATABASES = {{'default': {database}}}\n"
             (self.folder / "settings.py").write_text(settings, encoding="utf-8")
             self.environment["LEASES_DB"] = str(self.folder / f"{engine}-jobs.db")
-            for arguments in ["makemigrations", "shop"], ["test", "--noinput"]:
+            for arguments in (
+                ["makemigrations", "shop"],
+                ["migrate"],
+                ["migrate", "shop", "zero"],
+                ["test", "--noinput"],
+            ):
                 exit_status, _, stderr = django(*arguments)
                 self.assertEqual(exit_status, 0, stderr)
             self.assertIn("Ran 3 tests", stderr)
+
+    def test_alembic_proposes_to_drop_only_the_applications_table(self):
+        options = {"include_name": load("With Alembic", "include_name")}
+        for url in "postgresql+psycopg://", f"sqlite:///{self.sqlite_path}":
+            add(db=url)
+            engine = create_engine(url)
+            self.addCleanup(engine.dispose)
+            with engine.begin() as connection:
+                create_tables(connection)
+                context = MigrationContext.configure(connection, opts=options)
+                changes = compare_metadata(context, MetaData())
+            self.assertEqual([table.name for _, table in changes], ["payment"])
 
     def test_serialization_failure_is_retried(self):
         store_payments = mock.Mock(wraps=load("With psycopg"))

@@ -147,6 +147,21 @@ class ScheduleTest(PostgresApplicationMixin, test_operations.OperationTestCase):
                 other.call("fence", held)
                 self.assertEqual(other.connection.execute("TABLE item").fetchall(), [("late",)])
 
+    def test_prune_locks_names_in_order_and_excludes_another_call(self):
+        for name in "z", "a":
+            with self.hold(name, once=True) as held:
+                self.app.write_once(held, name)
+        lock = "SELECT FROM leases_fence WHERE name = '{}' FOR UPDATE NOWAIT".format
+        others = [self.connect(options=f"{self.options} -cenable_indexscan=off") for _ in range(2)]
+        with self.app.begin():
+            self.app.execute(lock("a"))
+            calls = [self.start_blocked(app, app.call, "prune", before=0) for app in others]
+            self.app.execute(lock("z"))
+            waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'"
+            self.assertEqual(self.committed(waits), [(1,)])
+        self.assertEqual(calls[0].result(TIMEOUT_SECONDS), 2)
+        self.assertEqual(self.result_after_retry(calls[1], others[1].call, "prune", before=0), 0)
+
     def test_prune_waits_for_a_stale_transaction(self):
         other = self.connect()
         with self.losing_hold(once=True) as stale:

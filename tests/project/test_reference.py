@@ -9,7 +9,8 @@ from leasekit.cli.exits import ExitStatus
 from leasekit.events.logger import WARNING_KINDS
 from leasekit.events.model import EventKind
 from leasekit.events.reader import Event
-from leasekit.sql import DDL
+from leasekit.jobs.sql import MARK_LOST_RESULTS
+from leasekit.sql import DDL, TABLES
 from tests.project.documentation import code_blocks
 from tests.support.commands import ROOT, CommandTest
 from tests.support.slow import slow
@@ -49,6 +50,13 @@ class ReferenceTest(CommandTest):
             for (table,) in self.query("SELECT name FROM sqlite_master WHERE type = 'table'")
         }
         self.assertEqual({table: first_column(text) for table, text in sections}, actual)
+
+    def test_exported_names_are_those_of_the_created_tables(self):
+        leasekit.add("a", db=self.db)
+        for statement in *DDL, *MARK_LOST_RESULTS:
+            self.query(statement)
+        created = self.query("SELECT name FROM sqlite_master WHERE type = 'table'")
+        self.assertCountEqual(TABLES, [name for (name,) in created])
 
     def test_schemas_show_the_published_ddl(self):
         script = "".join(f"{statement};\n" for statement in DDL)

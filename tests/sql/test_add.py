@@ -19,7 +19,7 @@ class AddContract:
 
     def test_job_is_added_only_when_the_transaction_commits(self):
         add(db=self.app_address)
-        for names in ["a"], ["b", "c"]:
+        for names in ["a"], ["c", "b"]:
             before = self.added()
             with suppress(InterruptedError), self.app.begin():
                 self.app.call("add", *names)
@@ -27,7 +27,7 @@ class AddContract:
             with self.app.begin():
                 self.assertEqual(self.app.call("add", *names), len(names))
                 self.assertEqual(self.added(), before)
-        self.assertEqual(self.added(), ["a", "b", "c"])
+        self.assertEqual(self.added(), ["a", "c", "b"])
 
     def test_worker_runs_the_added_jobs_with_their_options(self):
         def echo(held):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import tempfile
 from collections.abc import Iterator
@@ -39,17 +40,26 @@ class PgBouncer(Server):
             self._user, self._group = unprivileged_account()
             os.chown(folder, self._user, self._group)
         (self._port,) = free_ports(1)
-        direct = server.environment
-        self.environment = {**direct, "PGPORT": str(self._port), "PGSSLMODE": "disable"}
+        self._server = server
+        self._settings = settings
+        address = {"PGHOST": LOOPBACK, "PGPORT": str(self._port)}
+        self.environment = {**server.environment, **address, "PGSSLMODE": "disable"}
+        self.point_at(0)
+
+    def point_at(self, member: int) -> None:
+        """Send later transactions to one member of the server. Clients stay connected."""
+        direct = self._server.environment
         configuration = CONFIGURATION.format(
             database=direct["PGDATABASE"],
             host=LOOPBACK,
-            server_port=direct["PGPORT"],
+            server_port=direct["PGPORT"].split(",")[member],
             port=self._port,
         )
-        configuration += "".join(f"{name} = {value}\n" for name, value in settings.items())
-        (folder / "pgbouncer.ini").write_text(configuration)
-        (folder / "users").write_text(f'"{direct["PGUSER"]}" ""\n')
+        configuration += "".join(f"{name} = {value}\n" for name, value in self._settings.items())
+        (self._directory / "pgbouncer.ini").write_text(configuration)
+        (self._directory / "users").write_text(f'"{direct["PGUSER"]}" ""\n')
+        for process in self._processes.values():
+            process.send_signal(signal.SIGHUP)
 
     def _command(self, member: int) -> list[str]:
         return [self._program, "pgbouncer.ini"]
@@ -64,7 +74,7 @@ def pgbouncer(server: Postgres, **settings: str | int) -> Iterator[PgBouncer]:
     """Run PgBouncer for the duration of a `with` block.
 
     Args:
-        server: The PostgreSQL server, which must have one member.
+        server: The PostgreSQL server. The pooler starts with its member 0.
         **settings: PgBouncer's settings. `pool_mode` defaults to `transaction`.
 
     Yields:

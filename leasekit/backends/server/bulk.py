@@ -70,6 +70,7 @@ def piece_queries(change: BulkChange, templates: Sequence[str], piece: slice) ->
     parameters = {
         **change.parameters,
         "names": names,
+        "count": len(change.names[piece]),
         "values": json.dumps(change.values[piece]),
         "numbers": json.dumps(change.numbers[piece]),
     }

@@ -11,12 +11,13 @@ from leasekit.postgres.base import LOCK_FOR_CREATE
 from leasekit.postgres.prepared import MARK
 
 _MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
-_NAMES: Final = """
-ROWS FROM (
-    json_array_elements_text(%(names)s::json), json_array_elements_text(%(values)s::json),
-    json_array_elements_text(%(numbers)s::json)
-) AS added (name, value, number)
-"""
+# Without the limit, the planner would expect 100 names, and read a whole table to find one.
+_NAMES: Final = """(
+    SELECT * FROM ROWS FROM (
+        json_array_elements_text(%(names)s::json), json_array_elements_text(%(values)s::json),
+        json_array_elements_text(%(numbers)s::json)
+    ) AS list (name, value, number) LIMIT %(count)s
+) AS added"""
 _TABLES: Final = "SELECT tablename AS name FROM pg_tables WHERE schemaname = current_schema()"
 
 DIALECT: Final = Dialect(

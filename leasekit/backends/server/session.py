@@ -61,10 +61,13 @@ WITH changed AS ({} RETURNING 1) SELECT 1 / (count(*) = {})::integer FROM change
 MAX_PREPARED_ROWS: Final = 2
 
 # One statement for all leases, because threads that compute delay each call into the driver.
+# The limit tells the planner how few they are.
 _EXTEND_UNLESS_LOCKED: Final = """
 UPDATE lease SET epoch = held.new_epoch, deadline = greatest(deadline, {{now}} + {{ttl_ms}})
-FROM json_to_recordset({{leases}}::json)
-    AS held (resource text, owner text, epoch bigint, new_epoch bigint)
+FROM (
+    SELECT * FROM json_to_recordset({{leases}}::json)
+    AS list (resource text, owner text, epoch bigint, new_epoch bigint) LIMIT {{count}}
+) AS held
 WHERE lease.resource = (
     SELECT resource FROM lease AS stored
     WHERE resource = held.resource AND owner = held.owner AND epoch = held.epoch
@@ -151,10 +154,8 @@ class PostgresSession:
             return []
         deadline = clock() + ttl_ms  # read first, so that a slow call cannot overstate it
         records = [{**lease._asdict(), "new_epoch": epoch} for lease, epoch in new_epochs.items()]
-        query: Query = (
-            statement,
-            {"leases": json.dumps(records, ensure_ascii=False), "ttl_ms": ttl_ms},
-        )
+        leases = json.dumps(records, ensure_ascii=False)
+        query: Query = statement, {"leases": leases, "count": len(records), "ttl_ms": ttl_ms}
         snapshot = _run_and_commit(
             self.backend, self._manager, BEGIN_WRITE, [query], self.busy_timeout_seconds
         )
