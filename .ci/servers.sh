@@ -26,12 +26,24 @@ check_first_store() {
     "$bin/python" -m tools.servers "$1" -- "$bin/python" test_leases.py --store "$work/$1_leases.py"
 }
 
+# Run the queue, effects and a switchover with the oldest psycopg that pyproject.toml allows.
+check_oldest_psycopg() {
+    local version
+    version=$(sed -n 's/^postgres = .*>=\([0-9.]*\).*/\1/p' pyproject.toml)
+    heading "postgres: psycopg $version"
+    pip_install --no-deps --target "$work/psycopg" "psycopg==$version"
+    # It has no binary for Python 3.11 or later, so it uses the system's libpq.
+    printf 'tests.integration.%s\n' test_server_prepared test_replication.RetryTest test_switchover.SwitchoverTest |
+        PYTHONPATH="$work/psycopg" PSYCOPG_IMPL=python run_modules "$bin/python"
+}
+
 # integration_modules STAGE: print the modules of tests/integration/ that a stage runs.
 integration_modules() {
     local file stage
     for file in tests/integration/test_*.py; do
         case $file in
             *_chaos.py | */test_effect_processes.py | */test_server_explore.py) stage=chaos ;;
+            */test_uwsgi.py) stage=uwsgi ;;
             *) grep -q etcd "$file" && stage=etcd || stage=postgres ;;
         esac
         [ "$stage" != "$1" ] || echo "tests.integration.$(basename "$file" .py)"

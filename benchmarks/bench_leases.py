@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # /// script
 # requires-python = ">=3.10"
-# dependencies = ["diskcache", "filelock>=3.29", "huey", "psycopg[binary]>=3.1", "redis"]
+# dependencies = ["diskcache", "filelock>=3.29", "huey", "psycopg[binary]>=3.1.2", "redis"]
 # ///
 """Benchmark leases.py against plain SQL and other locks, under contention and on large tables.
 

@@ -1,6 +1,6 @@
 # /// script
 # requires-python = ">=3.10"
-# dependencies = ["huey", "litequeue", "procrastinate>=3.10", "psycopg[binary]>=3.1"]
+# dependencies = ["huey", "litequeue", "procrastinate>=3.10", "psycopg[binary]>=3.1.2"]
 # ///
 """Measure the job queue against its performance targets, and compare it with other queues.
 

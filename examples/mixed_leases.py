@@ -1,6 +1,6 @@
 # /// script
 # requires-python = ">=3.10"
-# dependencies = ["psycopg[binary]>=3.1"]
+# dependencies = ["psycopg[binary]>=3.1.2"]
 # ///
 """Expose `leasekit.mixed` (leases in etcd, fences in PostgreSQL) as a file for `--store`.
 

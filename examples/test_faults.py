@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # /// script
 # requires-python = ">=3.10"
-# dependencies = ["psycopg[binary]>=3.1"]
+# dependencies = ["psycopg[binary]>=3.1.2"]
 # ///
 """Run the server fault-injection tests: python3 examples/test_faults.py [--majority]
 

@@ -109,6 +109,7 @@ class Transaction(Protocol):
 
     now: int
     results: list[list[Row]]
+    has_standbys: bool  # whether the commit waits for other servers
 
     def select(self, query: Query, reply_bytes: int) -> list[Row]:
         """Run one more query, with enough time to receive about `reply_bytes`."""

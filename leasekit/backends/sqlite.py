@@ -260,6 +260,8 @@ class SQLiteSession:
 class SQLiteTransaction:
     """Implements `Transaction`."""
 
+    has_standbys = False
+
     def __init__(
         self, table: _SessionLeaseTable, connection: sqlite3.Connection, queries: Iterable[Query]
     ) -> None:

@@ -57,6 +57,7 @@ class QueueStep(NamedTuple):
     claims: Sequence[Claim] = ()
     given_up: Sequence[JobRecord] = ()  # had no attempts left; some may be in the state unknown
     has_more: bool = False  # whether the next call may find jobs that this one did not reach
+    expired: frozenset[LeaseRow] = frozenset()  # the leases that the next call may take over
 
 
 class JobStore:
@@ -76,6 +77,7 @@ class JobStore:
         self._due_by: int | None = None  # set while delayed jobs are being promoted
         self._excluded_count = 0  # of the jobs that the previous step found
         self._refused: set[str] = set()  # the jobs for which the caller last made room
+        self._expired: frozenset[LeaseRow] = frozenset()  # of the latest step that was committed
         if session not in _migrated_sessions:
             schema.migrate(session)
             _migrated_sessions.add(session)
@@ -93,7 +95,11 @@ class JobStore:
         """
         if recovered := self._recover_pending():
             return recovered._replace(decisions=self.complete(endings), has_more=True)
+        step = self._commit_step(endings, request)
+        self._expired = step.expired
+        return step
 
+    def _commit_step(self, endings: Sequence[Ending], request: ClaimRequest) -> QueueStep:
         if narrowed := self._make_room(request):
             request = request._replace(admission=narrowed)
         # Otherwise the query hides no job, so that `claim_batch` sees the first that has to wait.
@@ -159,6 +165,14 @@ class JobStore:
                 transaction.execute(sql.PROMOTE, {"queue": queue, "due_by": self._due_by})
             return QueueStep(decisions, has_more=True)
         self._due_by = None
+
+        if transaction.has_standbys:
+            # While the standbys are away, no holder can renew, but reads succeed and a takeover
+            # would be stored. A commit without it first shows whether there is such an outage.
+            expired = frozenset(job.lease for job, *_ in candidates if job.lease.deadline)
+            if not expired <= self._expired:
+                changes.save()
+                return QueueStep(decisions, has_more=True, expired=expired)
 
         claims, given_up, excluded_count = claim_batch(changes, candidates, request, started_ms)
         claims = with_long_payloads(transaction, claims, candidates)

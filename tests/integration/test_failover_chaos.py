@@ -27,7 +27,7 @@ kind, url, calls, ttl = sys.argv[1:]
 def call(held):
     with open(calls, "a") as file:
         file.write(held.name + "\\n")
-    time.sleep(0.05)
+    time.sleep(held.payload or 0.05)
     return held.name
 
 def handler(held):
@@ -145,6 +145,26 @@ class FailoverTest(ClusterTestCase):
             time.sleep(3)
             self.cluster.kill(0)
             self.promote()
+
+    def test_only_a_dead_workers_job_is_taken_after_the_standby_was_away(self):
+        def has_called(name):
+            return name in self.calls.read_text()
+
+        leasekit.add("healthy", payload=16)
+        self.start_worker("inline", ttl=6)
+        self.wait_until(lambda: has_called("healthy"))
+        leasekit.add("dead", payload=60)
+        doomed = self.start_worker("threads", ttl=6)
+        self.wait_until(lambda: has_called("dead"))
+        self.start_worker("asyncio", ttl=6)
+        doomed.kill()
+        self.cluster.kill(1)
+        time.sleep(9)
+        self.cluster.start(1)
+        self.assertEqual(leasekit.result("healthy", wait=TIMEOUT_SECONDS), "healthy")
+        ended = "SELECT name FROM leases_event WHERE kind IN ('unknown', 'taken_over')"
+        self.wait_until(lambda: "dead" in self.ask(ended))
+        self.assertEqual(self.ask(ended), ["dead"])
 
     def test_waits_for_the_standby_are_cancelled(self):
         with self.under_load():

@@ -18,8 +18,12 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 import leasekit
 from leasekit import add, hold, sql
+from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
+from leasekit.jobs import transitions
+from leasekit.jobs.claims import ClaimRequest
+from leasekit.jobs.store import JobStore
 from leasekit.postgres import FencedSink, LeaseTable, fresh
 from leasekit.sql import coroutines as async_sql
 from leases import Lease, OutcomeUnknown
@@ -126,6 +130,23 @@ class RetryTest(ReplicationTestCase):
         self.assertEqual(worker.result(TIMEOUT_SECONDS), [])
         self.assertEqual(reached, ["claimed", "called", "recorded"])
         self.assertEqual(self.ask("SELECT state FROM leases_queue"), ["done"])
+
+    def test_expired_lease_is_not_claimed_while_no_holder_can_renew(self):
+
+        def claim_job(store):
+            claim = partial(transitions.claim, worker="A", max_attempts=2, ttl_ms=1)
+            return store.complete_and_claim([], ClaimRequest(claim)).claims
+
+        add("job")
+        (claim,) = locate().call(lambda session: claim_job(JobStore(session)))
+        with self.standby_away():
+            for operation in (
+                lambda session: claim_job(JobStore(session)),
+                lambda session: session.reclaim_unlocked([claim.lease], 1),
+                lambda session: session.leases.claim("job", "A", now=clock(), ttl=1),
+            ):
+                self.assert_outcome_unknown(partial(locate().call, operation))
+                self.assertEqual(self.ask("SELECT epoch FROM lease"), [1])
 
     def test_hold_waits_for_the_installation_id_of_its_steps(self):
         def record():

@@ -15,5 +15,5 @@ try:
     from leasekit.backends.server.backend import PostgresBackend as PostgresBackend
 except ImportError:
     raise LeasesError(
-        "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1'"
+        "a postgresql:// database requires psycopg: pip install 'psycopg[binary]>=3.1.2'"
     ) from None

@@ -29,8 +29,17 @@ class ServerClockLeases(LeaseOperations):
     ) -> Lease | None:
         """Claim the resource if it is free by the server's clock."""
         server_now = now + self._measure_offset()
+        self.check_standbys()
         lease = super().claim(resource, owner, now=server_now, ttl=ttl, above=above)
         return self._to_local(lease) if lease else None
+
+    def check_standbys(self) -> None:
+        """Commit an empty transaction, which fails while the synchronous standbys are away.
+
+        A claim would then be stored without a reply, and its holder would take it for a takeover.
+        """
+        if self._manager.has_standbys:
+            self._transact(lambda: None)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
         """Extend the lease if it is held by the server's clock."""

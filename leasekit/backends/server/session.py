@@ -146,6 +146,7 @@ class PostgresSession:
     def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
         """Claim expired leases again in one round trip, without waiting for row locks."""
         new_epochs = {lease: next_epoch(lease.resource, lease.epoch) for lease in leases}
+        self.leases.check_standbys()
         return self._extend(RECLAIM_UNLESS_LOCKED, new_epochs, ttl_ms)
 
     def _extend(self, statement: str, new_epochs: Mapping[Lease, int], ttl_ms: int) -> list[Lease]:
@@ -196,6 +197,7 @@ class PostgresTransaction:
     def __init__(self, manager: ConnectionManager, snapshot: Snapshot) -> None:
         self.now = snapshot.now
         self.results = snapshot.results
+        self.has_standbys = manager.has_standbys
         self.queries_changed_rows = False  # if so, a commit is needed even without updates
         self._manager = manager
         self._pending: list[str] = []
@@ -234,7 +236,7 @@ class PostgresTransaction:
 
     def commit(self) -> None:
         """Commit, if that has any effect. Raise TransactionConflict if a row no longer matches."""
-        if not (self._pending or self.queries_changed_rows or self._manager.has_standbys):
+        if not (self._pending or self.queries_changed_rows or self.has_standbys):
             return
         try:
             self._manager.commit_batch(self._pending, describe_error)
