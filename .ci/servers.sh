@@ -51,8 +51,11 @@ integration_modules() {
 }
 
 # run_modules COMMAND...: run `COMMAND -m unittest` for each module on standard input. Three run at
-# a time, because they mostly wait.
+# a time, because they mostly wait. Their files go on a RAM disk if one has 4 GiB free.
 run_modules() {
+    if [ -z "${TMPDIR:-}" ] && [ -w /dev/shm ] && [ "$(df -k --output=avail /dev/shm | tail -n 1)" -gt 4194304 ]; then
+        local -x TMPDIR=/dev/shm
+    fi
     xargs -r -n 1 -P 3 bash -c '
         output=$("${@:1:$#-1}" -m unittest --verbose "${!#}" 2>&1) || { echo "$output"; exit 1; }
         echo "${!#}:" $(tail -n 3 <<< "$output")

@@ -79,11 +79,13 @@ _SECRETS: Final = (
     rf"""({_SECRET_NAME}(?:=|: ?|["'],\s*b?["'])|\bbearer ){_CREDENTIAL}""",
 )
 _QUERY_PARAMETER: Final = rf"(?<=[?&])([\w%]+)={_UNQUOTED}"
+_SIGNS: Final = "://", "=", "auth", "bearer", "key", "passw", "secret", "token"  # a match has one
 
 
 def redact_message(text: str) -> str:
     """Replace the passwords, keys and tokens in a message with `***`, and keep the rest."""
-    if not any(sign in text for sign in ("=", ":", ",", "earer ")):
+    lowered = text.lower()
+    if not any(sign in lowered for sign in _SIGNS):
         return text  # the usual case, for which the rest would slow down short jobs
     for pattern in _SECRETS:
         text = re.sub(pattern, r"\1***", text, flags=re.IGNORECASE)

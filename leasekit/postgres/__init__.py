@@ -15,8 +15,8 @@ database that contains the application tables it protects.
 
 A change is durable when its call returns: each transaction commits with `synchronous_commit = on`,
 or `remote_apply` if that is the configured value. PostgreSQL can still lose acknowledged changes if
-it fails over to a lagging standby, is restored from a dump, or crashes with `fsync` off. The client
-cannot detect such a loss. Run `leases.reconcile` before you restart the workers.
+it fails over to a lagging standby, is restored from a dump, or crashes with `fsync` off. These
+classes cannot detect such a loss. Run `leases.reconcile` before you restart the workers.
 
 Unlike SQLite, PostgreSQL rejects a resource name whose index entry exceeds 2704 bytes after
 compression, and text that the database's encoding cannot represent.

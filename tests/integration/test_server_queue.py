@@ -315,7 +315,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
                 self.query("INSERT INTO lease VALUES ('a', 'B', 1, 10000000000000) RETURNING 1")
             commit(transaction)
 
-        with mock.patch.object(PostgresTransaction, "commit_batch", commit_after_competing_claim):
+        with mock.patch.object(PostgresTransaction, "commit", commit_after_competing_claim):
             self.assertIsNone(self.claim_next())
         self.assertEqual(self.query("SELECT owner, epoch FROM lease"), [("B", 1)])
         self.assertEqual(self.jobs(), [("a", "open", 0)])

@@ -36,6 +36,9 @@ class GuideTest(GuideTestCase):
         for part in shortened.split("...\n"):
             self.assertIn(part, report)
 
+    def test_reset_example_passes(self):
+        self.assertIn("Ran 2 tests", self.run_tests("Share a database between tests", "unittest"))
+
     @requires_leasekit_sql
     def test_unittest_example_passes_without_a_warning(self):
         output = self.run_tests("With unittest", "unittest")
