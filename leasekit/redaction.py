@@ -41,8 +41,9 @@ def _redact_libpq_parameter(match: re.Match[str]) -> str:
 _WEB_SCHEME: Final = r"(?:(?<=http)|(?<=https)|(?<=ws)|(?<=wss))"
 _USER: Final = r"""[^\s:/?#\[",<>]*"""
 _PORT: Final = r"(?:\d{1,5}|\{[^{}\s]*\}|%[ds])"  # or its placeholder in source code
+_BEFORE_AT: Final = r"(?:(?!://)[^@\n])"  # one character; the search ends at the next URL
 # After a colon, this shows that the next @ is outside the URL or in its query.
-_ENDS_HOST: Final = rf"""\s|{_PORT}(?=[\s/?#,;:.)\]>"'])[^@]*?(?:\s|["'],|\?[^@]*=)"""
+_ENDS_HOST: Final = rf"""\s|{_PORT}(?=[\s/?#,;:.)\]>"']){_BEFORE_AT}*?(?:\s|["'],|\?[^@?]*=)"""
 
 _SECRET_NAME: Final = (  # the end of a name
     r"(?:password|passwd|secret|token|authorization"
@@ -59,11 +60,12 @@ _CREDENTIAL: Final = r"(?=[\w.~+/-]*\d)[\w.~+/-]{8,}=*"
 # Each pattern has one group, which precedes the secret.
 _SECRETS: Final = (
     # https://user:SECRET@host, but not https://host:8080/bob@example.com
-    rf"""({_WEB_SCHEME}://{_USER}:)(?!{_ENDS_HOST}|{_PORT}[/?#])[^@\n]+(?:@[^\s/?#"']*)?(?=@)""",
+    rf"""({_WEB_SCHEME}://{_USER}:)(?!{_ENDS_HOST}|{_PORT}[/?#]){_BEFORE_AT}+"""
+    r"""(?:@[^\s/?#"']*)?(?=@)""",
     # https://SECRET@host
     rf"""({_WEB_SCHEME}://)[\w.~%-]+(?=:?@[^\s/?#@"']*(?:[\s/?#"']|$))""",
     # postgresql://user:SECRET@host
-    rf"""((?!{_WEB_SCHEME})://{_USER}:)(?!{_ENDS_HOST})[^@\n]+"""
+    rf"""((?!{_WEB_SCHEME})://{_USER}:)(?!{_ENDS_HOST}){_BEFORE_AT}+"""
     r"""(?:@(?:(?!["'],|\?\w+=)\S)*)?(?=@)""",
     # api_key="SECRET", {'token': 'SECRET'} and headers["Authorization"] = "SECRET"
     rf"""({_SECRET_NAME}(?:["']\s*:|(?:["']\]?)?\s*=)\s*){_QUOTED}""",

@@ -58,6 +58,7 @@ class FailoverTest(ClusterTestCase):
         leasekit.add()
         self.configure("synchronous_standby_names", "*")
         self.wait_until(lambda: self.ask("SELECT sync_state FROM pg_stat_replication") == ["sync"])
+        self.wait_for_standby()
         self.url = self.url_of(0, 1)
         self.acknowledged = []
         self.calls = self.folder / "calls"
@@ -174,6 +175,18 @@ class FailoverTest(ClusterTestCase):
                 time.sleep(0.1)
             self.configure("default_transaction_read_only", "on")
             self.promote()
+
+    def test_loss_in_an_asynchronous_promotion_is_reported(self):
+        self.configure("synchronous_standby_names", "")
+        self.cut_off_standby()
+        self.start_worker("inline", ttl=30)
+        leasekit.add("lost")
+        leasekit.result("lost", wait=TIMEOUT_SECONDS)
+        self.cluster.kill(0)
+        self.promote()
+        log = self.folder / "inline"
+        self.wait_until(lambda: "'lost' went backwards from 1 to 0" in log.read_text())
+        self.assertIn("timeline 1 to 2", log.read_text())
 
 
 class PooledFailoverTest(FailoverTest):

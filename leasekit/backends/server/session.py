@@ -144,7 +144,7 @@ class PostgresSession:
         return iter(self._extend(RENEW_UNLESS_LOCKED, new_epochs, ttl_ms))
 
     def reclaim_unlocked(self, leases: Sequence[Lease], ttl_ms: int) -> list[Lease]:
-        """Claim expired leases again in one round trip, without waiting for row locks."""
+        """Claim expired leases again in one statement, without waiting for row locks."""
         new_epochs = {lease: next_epoch(lease.resource, lease.epoch) for lease in leases}
         self.leases.check_standbys()
         return self._extend(RECLAIM_UNLESS_LOCKED, new_epochs, ttl_ms)
@@ -169,19 +169,19 @@ class PostgresSession:
             return self._manager.select(_render(queries))
 
         lock = bulk.SHARE_CHANGES if change.numbered_insert else bulk.EXCLUDE_CHANGES
+        opening: list[Query] = [(lock, {})]
         must_sort = change.numbered_insert and not insert_order.is_sorted(change.names)
-        pieces = [] if must_sort else bulk.split_names(change)
-        first_queries = bulk.counting_queries(change, pieces[0]) if pieces else []
-        with self.transaction((lock, {}), *first_queries) as transaction:
-            results = []  # for each piece
+        if not must_sort:  # the first piece then needs no round trip of its own
+            pieces = bulk.split_names(change)
+            opening += bulk.counting_queries(change, pieces[0])
+        with self.transaction(*opening) as transaction:
+            first_results = transaction.results[1:]
             if must_sort:
                 change = bulk.sort_insert(change, transaction.now, select)
                 pieces = bulk.split_names(change)
-            else:
-                results.append(transaction.results[1:])
-            results += [
-                select(bulk.counting_queries(change, each)) for each in pieces[len(results) :]
-            ]
+                first_results = select(bulk.counting_queries(change, pieces[0]))
+            results = [first_results]
+            results += (select(bulk.counting_queries(change, piece)) for piece in pieces[1:])
             counts = [sum(rows[0][0] for rows in each) for each in zip(*results, strict=True)]
             if change.check and counts[0] < len(change.names):
                 template, check_rows = change.check
