@@ -26,11 +26,23 @@ import psycopg
 from psycopg.pq import Escaping, TransactionStatus
 from psycopg.rows import TupleRow
 
-from leasekit import replication
-from leasekit.postgres import read_only
 from leasekit.postgres.driver import Connection, Unanswered, connect, one_line
 from leasekit.postgres.options import effective_options
 from leasekit.postgres.prepared import MARK, NamedValues, PreparedStatements, Values
+from leasekit.postgres.read_only import (
+    OBEY_ANY_DEFAULT,
+    OBEY_SERVER_DEFAULT,
+    READ_ONLY_SERVER,
+    find_writable,
+)
+from leasekit.replication import (
+    HAS_NOT_WRITTEN,
+    HAS_STANDBYS,
+    REQUIRE_DURABLE_COMMIT,
+    WAIT_CANCELLED,
+    WAIT_FUNCTION,
+    WRITE_TO_LOG,
+)
 from leases import OutcomeUnknown
 
 Statement = tuple[str, NamedValues]
@@ -64,14 +76,13 @@ COMMIT: Final = "COMMIT"
 SETTINGS: Final = f"""
 SET LOCAL search_path = {{schema}}, pg_temp;
 SET LOCAL client_encoding = 'UTF8';
-SELECT pg_backend_pid(), {{read_only_check}}, {replication.HAS_STANDBYS},
-       {replication.REQUIRE_DURABLE_COMMIT};
+SELECT pg_backend_pid(), {{read_only_check}}, {HAS_STANDBYS}, {REQUIRE_DURABLE_COMMIT};
 """
 # A server process keeps waiting for the standbys after its client has gone. With the lock, that
 # client's retries time out instead of using up the server's connections.
 COMMIT_WITH_STANDBYS: Final = f"""
-SELECT pg_advisory_xact_lock({{client_key}}) WHERE {replication.HAS_NOT_WRITTEN};
-{"; ".join(replication.WRITE_TO_LOG)}; {COMMIT}"""
+SELECT pg_advisory_xact_lock({{client_key}}) WHERE {HAS_NOT_WRITTEN};
+{"; ".join(WRITE_TO_LOG)}; {COMMIT}"""
 # lock_timeout applies to each lock separately, so statement_timeout limits their sum. The idle
 # timeout releases the locks of a client that is paused between two statements.
 TIMEOUTS: Final = """
@@ -109,7 +120,7 @@ class ConnectionManager:
         self.max_connect_seconds = math.inf
         self.has_standbys = False
         self.writable_at: float | None = None
-        self._read_only_check = read_only.OBEY_ANY_DEFAULT
+        self._read_only_check = OBEY_ANY_DEFAULT
         self._next_search_at = 0.0  # when a read may look for a writable server again
         self._client_key = int.from_bytes(os.urandom(7), "big")
         self._has_response_timeout = has_response_timeout
@@ -158,7 +169,7 @@ class ConnectionManager:
         """Replace the connection with one to a writable server. Return whether there is one."""
         started = time.monotonic()
         seconds = self._connect_timeout(timeout_seconds)
-        if connection := read_only.find_writable(self.conninfo, self.connection, seconds):
+        if connection := find_writable(self.conninfo, self.connection, seconds):
             self.disconnect()
             self._adopt(connection)
             return True
@@ -235,8 +246,8 @@ class ConnectionManager:
         """
         begin = partial(self._begin_or_reconnect, begin_sql, timeout_seconds, queries)
         results = begin()
-        if self.writable_at is None and self._read_only_check == read_only.OBEY_ANY_DEFAULT:
-            self._read_only_check = read_only.OBEY_SERVER_DEFAULT
+        if self.writable_at is None and self._read_only_check == OBEY_ANY_DEFAULT:
+            self._read_only_check = OBEY_SERVER_DEFAULT
             results = begin()
         may_search = needs_writable or time.monotonic() >= self._next_search_at
         if self.writable_at is None and may_search and self._move_to_writable(timeout_seconds):
@@ -244,7 +255,7 @@ class ConnectionManager:
         if self.writable_at is None and needs_writable:
             self.rollback()
             self.disconnect()  # a proxy can send the next connection elsewhere
-            raise psycopg.errors.ReadOnlySqlTransaction(read_only.READ_ONLY_SERVER)
+            raise psycopg.errors.ReadOnlySqlTransaction(READ_ONLY_SERVER)
         return results
 
     def _begin_or_reconnect(
@@ -397,8 +408,8 @@ class ConnectionManager:
             if error.sqlstate in WRONG_SESSION_SQLSTATES:
                 self._may_prepare = False  # a proxy has switched or reset the session
             raise
-        if replication.WAIT_FUNCTION in self._notice_sources:
-            raise OutcomeUnknown(f"a failover can lose the commit: {replication.WAIT_CANCELLED}")
+        if WAIT_FUNCTION in self._notice_sources:
+            raise OutcomeUnknown(f"a failover can lose the commit: {WAIT_CANCELLED}")
         return cursor
 
     # ---- Ending a transaction

@@ -123,7 +123,8 @@ class DocumentedCommandsTest(unittest.TestCase):
         ]
         etcd_options = {"--auto-compaction-retention", "--max-request-bytes"}
         ci_options = {"--full", "--group"}  # of .ci/run and pip
-        known = etcd_options.union(ci_options, *map(options, programs))
+        uwsgi_options = {"--lazy-apps"}
+        known = etcd_options.union(ci_options, uwsgi_options, *map(options, programs))
         for path, text in pages():
             quoted = re.findall(r"`(.*?)`", re.sub(r"(?s)```.*?```", "", text))
             named = set(re.findall(r"(--[a-z][\w-]*)", " ".join(quoted)))
