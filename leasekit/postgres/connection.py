@@ -165,18 +165,18 @@ class ConnectionManager:
         if not self.is_connected():
             self._adopt(connect(self.conninfo, self._connect_timeout(timeout_seconds)))
 
-    def _move_to_writable(self, timeout_seconds: float) -> bool:
-        """Replace the connection with one to a writable server. Return whether there is one."""
+    def _move_to_writable(self, timeout_seconds: float) -> None:
+        """Replace the connection with one to a writable server, if there is one."""
         started = time.monotonic()
         seconds = self._connect_timeout(timeout_seconds)
+        self.ensure_connected(timeout_seconds)  # a rollback that fails disconnects
         if connection := find_writable(self.conninfo, self.connection, seconds):
             self.disconnect()
             self._adopt(connection)
-            return True
+            return
         # A report makes several reads, which must not each wait for a host that is down.
         now = time.monotonic()
         self._next_search_at = now + (now - started)
-        return False
 
     def _connect_timeout(self, timeout_seconds: float) -> int:
         seconds = timeout_seconds
@@ -250,7 +250,9 @@ class ConnectionManager:
             self._read_only_check = OBEY_SERVER_DEFAULT
             results = begin()
         may_search = needs_writable or time.monotonic() >= self._next_search_at
-        if self.writable_at is None and may_search and self._move_to_writable(timeout_seconds):
+        if self.writable_at is None and may_search:
+            self.rollback()  # the search can outlast the idle timeout
+            self._move_to_writable(timeout_seconds)
             results = begin()
         if self.writable_at is None and needs_writable:
             self.rollback()

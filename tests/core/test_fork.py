@@ -171,12 +171,13 @@ os._exit(0)
     @slow
     def test_child_exit_keeps_the_parents_locks(self):
         program = """
-import os
+import ctypes, os
 table = LeaseTable(sys.argv[1])
 granted = table.claim("r", "A", now=0, ttl=10)
-if not os.fork():
-    sys.exit()
-os.wait()
+for fork in os.fork, ctypes.PyDLL(None).fork:
+    if not fork():
+        sys.exit()
+    os.wait()
 open(sys.argv[1]).close()
 print(flush=True)
 sys.stdin.read()

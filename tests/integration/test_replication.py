@@ -102,9 +102,10 @@ class RetryTest(ReplicationTestCase):
 
         add("job")
         with self.standby_away():
-            call = self.threads.submit(add_again)
-            self.interrupt_wait(call)
-        self.assertEqual(call.result(TIMEOUT_SECONDS), 0)
+            for _ in range(2):  # the first use of a sequence after a checkpoint waits anyway
+                call = self.threads.submit(add_again)
+                self.interrupt_wait(call)
+                self.assertEqual(call.result(TIMEOUT_SECONDS), 0)
 
     def test_worker_waits_for_its_claim_its_intent_its_result_and_its_completion(self):
         def pause(stage):
@@ -139,6 +140,7 @@ class RetryTest(ReplicationTestCase):
 
         add("job")
         (claim,) = locate().call(lambda session: claim_job(JobStore(session)))
+        self.ask("UPDATE leases_queue SET due = 0")
         with self.standby_away():
             for operation in (
                 lambda session: claim_job(JobStore(session)),

@@ -66,6 +66,12 @@ class HandleTest(test_handle.HandleTest, PostgresQueueTestCase):
     def test_child_neither_uses_nor_closes_the_connections_of_its_parent(self):
         self.check_program(RAW_FORK)
 
+    def test_child_exits_without_a_warning_about_those_connections(self):
+        self.check_program(
+            "import os, leasekit; db = leasekit.connect(); leasekit.add(db=db)\n"
+            "if os.fork(): os.wait()"
+        )
+
     def test_subprocess_under_uvloop_does_not_wait_for_a_call(self):
         self.check_program(UVLOOP)
 

@@ -102,6 +102,8 @@ class SessionTest(PostgresMixin, HoldTestCase):
         pid = server_pid(session.read(SERVER_PID))
 
         def use_database():
+            self.assertFalse(session.is_usable())
+            self.assertRaises(RuntimeError, session.read, SERVER_PID)
             session.close()
             self.assertNotEqual(server_pid(locate().read(SERVER_PID)), pid)
 

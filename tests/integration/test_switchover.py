@@ -4,6 +4,7 @@ python3 -m unittest tests.integration.test_switchover
 """
 
 import os
+import socket
 import subprocess
 import sys
 from contextlib import closing
@@ -19,7 +20,11 @@ from tests.integration.failover_support import ClusterTestCase
 from tests.support.holds import ROOT, run_empty_block
 from tools import servers
 
-WORKER = "import leasekit, sys; leasekit.work(str, forever=True, queue=sys.argv[1], db=sys.argv[2])"
+WORKER = """
+import sys, leasekit.worker.data_loss
+leasekit.worker.data_loss.CHECK_SECONDS = 600  # the poll itself must notice
+leasekit.work(str, forever=True, queue=sys.argv[1], db=sys.argv[2])
+"""
 
 
 class SwitchoverTest(ClusterTestCase):
@@ -91,6 +96,14 @@ class OneServerTest(ClusterTestCase):
 
         self.configure("default_transaction_read_only", "off")
         self.assertEqual(session.leases.get("held").epoch, 1)
+
+    def test_read_outlasts_the_search_of_a_host_that_does_not_answer(self):
+        add()
+        self.configure("default_transaction_read_only", "on")
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            self.ports.append(silent.getsockname()[1])
+            with LeaseTable("public", timeout=1, server=self.url_of(0, 1)) as table:
+                self.assertIsNone(table.get("job"))
 
     def test_only_the_default_of_a_role_or_a_client_is_overridden(self):
         setting = "default_transaction_read_only"
