@@ -15,9 +15,8 @@ def print_message(text: str) -> None:
     """Write one line to standard error, with passwords hidden and control characters escaped."""
     if sys.stderr is None:  # closed at startup, so descriptor 2 may now belong to another file
         return
-    text = escape_unprintable(
-        redact_message(text)
-    )  # a misplaced database URL can be taken for a name
+    # A misplaced database URL can be taken for a name.
+    text = escape_unprintable(redact_message(text))
     line = f"leases: {text}\n".encode(sys.stderr.encoding, "backslashreplace")
     with suppress(OSError):  # the terminal may be gone
         os.write(2, line)
