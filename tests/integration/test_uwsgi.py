@@ -40,17 +40,24 @@ class SQLiteTest(HoldTestCase):
                 connection.request("GET", f"/?{name}")
                 return connection.getresponse().read()
 
+        def count_workers():
+            text = log.read_text()
+            return text.count("print:ready") - text.count("is done. Seeya!")
+
         (port,) = free_ports(1)
         script, log = self.folder / "application.py", self.folder / "log"
         script.write_text(APPLICATION)
         command = [Path(sys.executable).with_name("uwsgi"), "--processes=3", *options]
         command += [f"--http-socket={LOOPBACK}:{port}", f"--wsgi-file={script}", f"--logto={log}"]
+        command += ["--hook-accepting=print:ready"]
         names = [str(number) for number in range(120)]
         with subprocess.Popen(command, cwd=ROOT, start_new_session=True) as server:
             try:
                 self.wait_until(request)
                 with ThreadPoolExecutor(12) as clients:
                     self.assertEqual(set(clients.map(request, names)), {b"1"}, log.read_text())
+                # A worker that uWSGI is still starting would miss the signal.
+                self.wait_until(lambda: count_workers() == 3)
                 os.killpg(server.pid, signal.SIGINT)
                 server.wait(TIMEOUT_SECONDS)
             finally:
