@@ -1,6 +1,9 @@
 # /// script
 # requires-python = ">=3.10"
-# dependencies = ["huey", "litequeue", "procrastinate>=3.10", "psycopg[binary]>=3.1.2"]
+# dependencies = [
+#     "dbos>=3.9", "huey", "litequeue", "pgqueuer[asyncpg]>=1.6", "procrastinate>=3.10",
+#     "psycopg[binary]>=3.1.2",
+# ]
 # ///
 """Measure the job queue against its performance targets, and compare it with other queues.
 
@@ -11,6 +14,9 @@ parts (default: all):
   huey           throughput relative to huey and litequeue, with 1 and 8 processes
   threads        throughput relative to huey, with 8 threads in one process
   procrastinate  throughput relative to procrastinate on PostgreSQL, at concurrency 8
+  pgqueuer       asyncio's `add`, throughput and latency relative to pgqueuer
+  steps          an effect relative to a step of DBOS, and a fenced transaction to an unfenced one
+  idle           the load that idle workers put on PostgreSQL, beside that of pgqueuer
   latency        time from `add` to the start of the handler, and CPU usage of an idle worker
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
@@ -39,9 +45,11 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
+from benchmarks.queue_pgqueuer import compare_idle_load, compare_pgqueuer
 from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
 from benchmarks.queue_scaling import measure_backlog, measure_folder
 from benchmarks.queue_service import compare_services
+from benchmarks.queue_steps import compare_steps
 from benchmarks.queue_throughput import compare_processes, compare_procrastinate, compare_threads
 
 PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
@@ -49,6 +57,9 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "huey": compare_processes,
     "threads": compare_threads,
     "procrastinate": compare_procrastinate,
+    "pgqueuer": compare_pgqueuer,
+    "steps": compare_steps,
+    "idle": compare_idle_load,
     "latency": measure_latency,
     "folder": measure_folder,
     "backlog": measure_backlog,
@@ -65,6 +76,9 @@ FULL: Final = QueueSettings(
     backlog_sizes=(1_000, 1_000_000),
     history_rounds=15,
     history_sizes=(1_000, 1_000_000),
+    peer_rounds=11,
+    steps=100,
+    idle_load_seconds=30.0,  # pgqueuer's polling interval
 )
 QUICK: Final = QueueSettings(
     rounds=1,
@@ -76,6 +90,9 @@ QUICK: Final = QueueSettings(
     backlog_sizes=(100, 2_000),
     history_rounds=1,
     history_sizes=(100, 2_000),
+    peer_rounds=1,
+    steps=5,
+    idle_load_seconds=4.0,
 )
 
 

@@ -110,8 +110,8 @@ def sqlite_databases() -> Iterator[DatabaseFactory]:
 
 
 @contextmanager
-def postgres_databases() -> Iterator[DatabaseFactory]:
-    """Yield a factory of databases on a temporary server that syncs its commits."""
+def durable_postgres() -> Iterator[tuple[servers.Postgres, PostgresDatabase]]:
+    """Yield a temporary server that syncs its commits, and its first database."""
     require_package("psycopg")
     with ExitStack() as stack:
         try:
@@ -124,6 +124,14 @@ def postgres_databases() -> Iterator[DatabaseFactory]:
             ((value,),) = admin.execute(f"SHOW {setting}")
             if value != "on":
                 raise SystemExit(f"PostgreSQL must run with {setting} = on, not {value}")
+        yield server, admin
+
+
+@contextmanager
+def postgres_databases() -> Iterator[DatabaseFactory]:
+    """Yield a factory of databases on such a server."""
+    with durable_postgres() as (_, admin):
+        server_url = admin.address.rpartition("/")[0]
         numbers = itertools.count()
 
         def create_database() -> Database:

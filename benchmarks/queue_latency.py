@@ -72,20 +72,24 @@ class IdleWorker:
 
     def cpu_seconds(self) -> float:
         """Return the CPU time that the worker's threads have used so far."""
-        # /proc counts ticks of 10 ms, which is too coarse for a process that is nearly idle.
-        clock_id = ctypes.c_int()
-        has_exited = self._process.poll() is not None
-        if has_exited or ctypes.CDLL(None).clock_getcpuclockid(
-            self._process.pid, ctypes.byref(clock_id)
-        ):
+        if self._process.poll() is not None:
             raise SystemExit("an idle worker exited")
-        return time.clock_gettime(clock_id.value)
+        return process_cpu_seconds(self._process.pid)
 
     def _read_lines(self) -> None:
         with suppress(ValueError):  # the main thread closes the pipe when it stops the worker
             for line in self._process.stdout or ():
                 self._lines.put((line.strip(), time.monotonic()))
         self._lines.put(("", time.monotonic()))
+
+
+def process_cpu_seconds(pid: int) -> float:
+    """Return the CPU time that a process has used so far. This requires Linux."""
+    # /proc counts ticks of 10 ms, which is too coarse for a process that is nearly idle.
+    clock_id = ctypes.c_int()
+    if ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock_id)):
+        raise SystemExit(f"process {pid} exited during a measurement")
+    return time.clock_gettime(clock_id.value)
 
 
 def measure_latency(settings: QueueSettings) -> None:

@@ -23,6 +23,9 @@ class QueueSettings(NamedTuple):
     backlog_sizes: tuple[int, int]  # the baseline first
     history_rounds: int
     history_sizes: tuple[int, int]  # events; the baseline first
+    peer_rounds: int  # against pgqueuer and DBOS
+    steps: int  # effects, transactions or single adds in each of those rounds
+    idle_load_seconds: float
 
 
 class MissingRequirement(Exception):
@@ -70,3 +73,11 @@ def print_result(
     spread = f"({min(values):.{digits}f} to {max(values):.{digits}f})"
     line = f"  {label:42} {median:>7} {unit:6} {spread:20}"
     print(f"{line} target: {target}" if target else line.rstrip(), flush=True)
+
+
+def print_times(label: str, seconds: Mapping[str, Sequence[float]], *, target: str = "") -> None:
+    """Print the times of leasekit and of one peer, in that order, and the ratio of their rates."""
+    for name, values in seconds.items():
+        print_result(f"{label}, {name}", [each * 1e6 for each in values], "µs", digits=0)
+    ours, peer = seconds
+    print_result(f"  rate / {peer}", ratios(seconds[peer], seconds[ours]), target=target)

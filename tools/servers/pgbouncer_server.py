@@ -29,11 +29,13 @@ auth_file = users
 
 
 class PgBouncer(Server):
-    """A pooler for the database and the role in a server's `environment`."""
+    """A pooler for one database, and the role in a server's `environment`."""
 
     name = "pgbouncer"
 
-    def __init__(self, folder: Path, server: Postgres, settings: dict[str, str | int]) -> None:
+    def __init__(
+        self, folder: Path, server: Postgres, settings: dict[str, str | int], database: str = ""
+    ) -> None:
         super().__init__(folder)
         self._program = program("pgbouncer")
         if os.geteuid() == 0:  # PgBouncer refuses to run as root
@@ -44,13 +46,15 @@ class PgBouncer(Server):
         self._settings = settings
         address = {"PGHOST": LOOPBACK, "PGPORT": str(self._port)}
         self.environment = {**server.environment, **address, "PGSSLMODE": "disable"}
+        if database:
+            self.environment["PGDATABASE"] = database
         self.point_at(0)
 
     def point_at(self, member: int) -> None:
         """Send later transactions to one member of the server. Clients stay connected."""
         direct = self._server.environment
         configuration = CONFIGURATION.format(
-            database=direct["PGDATABASE"],
+            database=self.environment["PGDATABASE"],
             host=LOOPBACK,
             server_port=direct["PGPORT"].split(",")[member],
             port=self._port,
@@ -70,11 +74,12 @@ class PgBouncer(Server):
 
 
 @contextmanager
-def pgbouncer(server: Postgres, **settings: str | int) -> Iterator[PgBouncer]:
+def pgbouncer(server: Postgres, database: str = "", **settings: str | int) -> Iterator[PgBouncer]:
     """Run PgBouncer for the duration of a `with` block.
 
     Args:
         server: The PostgreSQL server. The pooler starts with its member 0.
+        database: The database to serve, instead of that in the server's `environment`.
         **settings: PgBouncer's settings. `pool_mode` defaults to `transaction`.
 
     Yields:
@@ -87,6 +92,6 @@ def pgbouncer(server: Postgres, **settings: str | int) -> Iterator[PgBouncer]:
     settings = {"pool_mode": "transaction", **settings}
     with (
         tempfile.TemporaryDirectory(prefix="leases-pgbouncer-") as directory,
-        running(PgBouncer(Path(directory), server, settings)) as pooler,
+        running(PgBouncer(Path(directory), server, settings, database)) as pooler,
     ):
         yield pooler
