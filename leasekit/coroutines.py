@@ -31,8 +31,11 @@ from itertools import count
 from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar
 
-from leasekit.backends.handle import DatabaseArgument
+from leasekit.backends.base import Session
+from leasekit.backends.handle import Database, DatabaseArgument
+from leasekit.backends.pool import PooledBackend
 from leasekit.backends.retry import RetryPolicy
+from leasekit.backends.urls import locate_pooled
 from leasekit.blocks.held import Held
 from leasekit.blocks.hold import hold as blocking_hold
 from leasekit.errors import Closed, Done, Taken
@@ -217,9 +220,7 @@ async def add(
     Returns:
         The number of jobs that were added.
     """
-    return await asyncio.to_thread(
-        api.add, *names, payload=payload, queue=queue, delay=delay, priority=priority, db=db
-    )
+    return await _add(db, partial(api.prepare_add, names, payload, queue, delay, priority))
 
 
 async def add_many(
@@ -244,9 +245,17 @@ async def add_many(
     Returns:
         The number of jobs that were added.
     """
-    return await asyncio.to_thread(
-        api.add_many, jobs, queue=queue, delay=delay, priority=priority, db=db
-    )
+    return await _add(db, partial(api.prepare_add_many, jobs, queue, delay, priority))
+
+
+async def _add(db: DatabaseArgument, prepare: Callable[[], Callable[[Session], int]]) -> int:
+    """Encode and add jobs on another thread: if possible, one that has a handle's connection."""
+    pool = locate_pooled(db) if isinstance(db, Database) else None
+    if isinstance(pool, PooledBackend) and (
+        future := pool.try_submit(lambda connection: connection.call(prepare()))
+    ):
+        return await asyncio.wrap_future(future)
+    return await asyncio.to_thread(lambda: locate_pooled(db).call(prepare()))
 
 
 async def result(name: str, *, wait: float | timedelta = 0.0, db: DatabaseArgument = None) -> Any:

@@ -8,6 +8,10 @@ that writes to it confirms all that came before.
 
 from typing import Final
 
+# This expression differs between a database and any standby or restored copy.
+DATABASE_IDENTITY: Final = (
+    "concat(extract(epoch FROM pg_postmaster_start_time()), '/', current_database())"
+)
 HAS_STANDBYS: Final = "current_setting('synchronous_standby_names') <> ''"
 # Two columns of a query. The second keeps the server from hiding a cancelled wait.
 REQUIRE_DURABLE_COMMIT: Final = """

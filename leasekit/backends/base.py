@@ -23,10 +23,6 @@ MAX_BATCH_BYTES: Final = 1024 * 1024  # of payloads or results; the one that rea
 MAX_CONFLICTS: Final = 50  # in a row; so many suggest a trigger rather than contention
 QUEUE_TABLE: Final = "leases_queue"
 OLD_QUEUE_TABLE: Final = "leases_job"  # see `leasekit.jobs.schema`
-# A PostgreSQL expression. Its value differs between a database and any standby or restored copy.
-DATABASE_IDENTITY: Final = (
-    "concat(extract(epoch FROM pg_postmaster_start_time()), '/', current_database())"
-)
 
 Parameters = Mapping[str, str | int | None]
 Values = tuple[str | int | None, ...]
@@ -97,7 +93,8 @@ class RowUpdate(NamedTuple):
     """A compare-and-swap in two forms, which take the same values for each row."""
 
     one: str  # for one row, with a `?` for each value
-    # For several rows on PostgreSQL, where each statement is costly. `{rows}` is a VALUES list.
+    # For several rows on PostgreSQL, where each statement is costly. `{rows}` is a query that
+    # returns them. Only a column of text can contain None.
     many: str = ""
 
 
@@ -154,8 +151,15 @@ class Session(Protocol):
     def read_replicated(self, query: Query) -> Snapshot:
         """Like `read`, for an answer that a synchronous failover must not contradict."""
 
-    def has_rows(self, template: str, parameters: Parameters) -> bool:
-        """Return whether a query has any rows. This is the cheapest way to poll."""
+    def poll(self, query: Query) -> list[Row]:
+        """Run a query that is repeated often, and that can find all its rows through indexes."""
+
+    def try_write(self, template: str, parameters: Parameters) -> bool:
+        """Commit one statement of PostgreSQL, which returns a row if it has changed anything.
+
+        This takes one round trip. After False, nothing has changed, and the caller continues with
+        an ordinary transaction. The parameter `sent_at` is the server's time at the call, or less.
+        """
 
     def transaction(self, *queries: Query) -> AbstractContextManager[Transaction]:
         """Begin a transaction and run `queries`. Commit it durably when the block ends.

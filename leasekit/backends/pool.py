@@ -106,9 +106,14 @@ class _Threads:
                 self._threads.remove(thread)
                 raise
         future: Future[_Result] = Future()
+        future.set_running_or_notify_cancel()  # so that no caller can cancel it
         self._unfinished.add(future)
         self._tasks.put(_Task(operation, copy_context(), future, time.monotonic()))
         return future
+
+    def are_busy(self) -> bool:
+        """Return whether another task would have to wait."""
+        return len(self._unfinished) >= MAX_THREADS
 
     def stop(self) -> None:
         """Let the threads end after the queued tasks. A finalizer can call this method."""
@@ -165,14 +170,26 @@ class _ProcessPool:
         """Call `operation` with the main thread's connection, or on a background thread."""
         if not self._can_use_main():
             with self.lock:
-                self._threads = self._threads or _Threads(self._backend, self._open_connections)
-                future = self._threads.submit(operation)
+                future = self._submit(operation)
             return future.result()
         try:
             self._is_main_busy = True
             return operation(self._main)
         finally:
             self._is_main_busy = False
+
+    def try_submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result] | None:
+        """Pass `operation` to a background thread, if one is free and `close` is not running."""
+        if not self.lock.acquire(blocking=False):
+            return None
+        try:
+            return None if self._threads and self._threads.are_busy() else self._submit(operation)
+        finally:
+            self.lock.release()
+
+    def _submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result]:
+        self._threads = self._threads or _Threads(self._backend, self._open_connections)
+        return self._threads.submit(operation)
 
     def close(self) -> None:
         """End the background threads and, on the main thread, close its connection too."""
@@ -224,6 +241,10 @@ class PooledBackend:
         """Call `operation` with a kept session, possibly on another thread."""
         return self._run(lambda connection: connection.call(operation))
 
+    def try_submit(self, operation: Callable[[KeptConnection], _Result]) -> Future[_Result] | None:
+        """Start `operation` on a background thread, or return None if it would have to wait."""
+        return None if self._must_close() else self._own_pool().try_submit(operation)
+
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""
         return self._run(lambda connection: connection.read(queries))
@@ -242,10 +263,16 @@ class PooledBackend:
             pool.close()
 
     def _run(self, operation: Callable[[KeptConnection], _Result]) -> _Result:
-        pid = os.getpid()
-        pool = self._pools.get(pid) or self._pools.setdefault(pid, _ProcessPool(self._plain))
+        pool = self._own_pool()
         try:
             return pool.run(operation)
         finally:
-            if not self.is_server and pool_hooks.will_fork_without_hooks():
+            if self._must_close():
                 pool.close()
+
+    def _own_pool(self) -> _ProcessPool:
+        pid = os.getpid()
+        return self._pools.get(pid) or self._pools.setdefault(pid, _ProcessPool(self._plain))
+
+    def _must_close(self) -> bool:
+        return not self.is_server and pool_hooks.will_fork_without_hooks()

@@ -191,9 +191,13 @@ class SQLiteSession:
         now = clock()
         return Snapshot(now, [self.leases.query(render_sql(template), {**parameters, "now": now})])
 
-    def has_rows(self, template: str, parameters: Parameters) -> bool:
-        """Return whether a query has any rows."""
-        return bool(self.read((template, parameters)).results[0])
+    def poll(self, query: Query) -> list[Row]:
+        """Run a query."""
+        return self.read(query).results[0]
+
+    def try_write(self, template: str, parameters: Parameters) -> bool:
+        """Return False, because SQLite has no round trips to save."""
+        return False
 
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[SQLiteTransaction]:

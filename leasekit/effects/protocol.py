@@ -76,7 +76,10 @@ def reused_step_error(step: str) -> ValueError:
 
 async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Any:
     """Return the step's result. Call `function` only after committing this call's own intent."""
-    effect = await _run_fenced(driver, call, partial(store.find, call=call))
+    effect = None
+    # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
+    if check or call.caller.epoch > 1:
+        effect = await _run_fenced(driver, call, partial(store.find, call=call))
     if effect and effect.state == "done":
         return _result_of(call, effect)
     if effect and effect.state == "open" and check:

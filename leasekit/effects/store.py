@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import binding, transitions
 from leasekit.effects.binding import Refusal
+from leasekit.effects.swap import expect_step, swap_step, to_parameters
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
 from leasekit.events.model import MAX_DETAIL_LENGTH, NewEvent, StepKind
@@ -45,13 +46,13 @@ def find(session: Session, call: Call) -> Effect | None:
 def begin(session: Session, call: Call) -> Effect:
     """Try to commit the intent of a call, and return the step's row."""
     transition = partial(transitions.begin, call=call)
-    return cast(Effect, update_step(session, call.caller.name, call.step, transition, call.caller))
+    return cast(Effect, _update_expected(session, call, None, transition))
 
 
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Try to record the result of an intent, and return a row with the result that stands."""
     transition = partial(transitions.record, key=intent.key, result=result, binding=intent.binding)
-    effect = update_step(session, call.caller.name, call.step, transition, call.caller)
+    effect = _update_expected(session, call, intent, transition)
     if effect and (effect.key, effect.state) == (intent.key, "done"):
         return effect
     return intent.with_result(result)  # the job was forgotten during the call
@@ -101,6 +102,22 @@ def read_step(session: Session, name: str, step: str) -> StepRecord:
     return _parse_step(name, row)
 
 
+def _update_expected(
+    session: Session, call: Call, expected: Effect | None, transition: StepTransition
+) -> Effect | None:
+    """Like `update_step`, but without a read if the step's row is the expected one."""
+    caller = call.caller
+    if session.backend.is_server and recorder_for(session).admit_own_insert():
+        old = expect_step(caller, expected)
+        new = transition(old, 0)  # only a change of the job would use the time
+        if new.effect and new.job is old.job:
+            event = _describe_change(call.step, old, new.effect, caller)
+            if swap_step(session, call.step, old, new.effect, event):
+                log_event(event)
+                return new.effect
+    return update_step(session, caller.name, call.step, transition, caller)
+
+
 def update_step(
     session: Session, name: str, step: str, transition: StepTransition, caller: Caller | None
 ) -> Effect | None:
@@ -118,7 +135,7 @@ def update_step(
         changes = Changes(transaction, recorder)
         events = []
         if new.effect and new.effect != old.effect:
-            transaction.execute(sql.SAVE_EFFECT, {**parameters, **_to_parameters(new.effect)})
+            transaction.execute(sql.SAVE_EFFECT, {**parameters, **to_parameters(new.effect)})
             events.append(_describe_change(step, old, new.effect, caller))
         if old.job and new.job:
             changes.replace_job(old.job._replace(open_intent=new.job.open_intent), new.job)
@@ -164,9 +181,3 @@ def parse_effect(columns: Sequence[Any]) -> Effect:
     effect = Effect(*columns)
     call_id, bound = binding.decode(effect.call_id)
     return effect._replace(call_id=call_id, binding=bound)
-
-
-def _to_parameters(effect: Effect) -> Parameters:
-    fields = effect._asdict()
-    fields["call_id"] = binding.encode(effect.call_id, fields.pop("binding"))
-    return {name: int(each) if isinstance(each, bool) else each for name, each in fields.items()}

@@ -37,6 +37,11 @@ class Recorder:
             transaction.execute(sql.INSERT_UNLESS_ENDED, parameters)
             self._prune_if_due(transaction, 1)
 
+    def admit_own_insert(self) -> bool:
+        """Count an event that the caller inserts itself. Return False if it must call `add`."""
+        self._unpruned_count += 1
+        return self.is_enabled and self._unpruned_count < PRUNING_INTERVAL
+
     def _prune_if_due(self, transaction: Transaction, added_count: int) -> None:
         self._unpruned_count += added_count
         if self._unpruned_count >= PRUNING_INTERVAL:

@@ -70,7 +70,7 @@ AND (length({name}) < {_PREFIX_LENGTH} OR {table}.name = {name})
 _HAS_NAME: Final = has_name("{name}")
 INSERT_EVENT: Final = "INSERT INTO leases_event (recorded_at, name, epoch, worker, kind, detail)"
 INSERT: Final = RowUpdate(
-    one=f"{INSERT_EVENT} VALUES (?, ?, ?, ?, ?, ?)", many=f"{INSERT_EVENT} VALUES {{rows}}"
+    one=f"{INSERT_EVENT} VALUES (?, ?, ?, ?, ?, ?)", many=f"{INSERT_EVENT} {{rows}}"
 )
 INSERT_UNLESS_ENDED: Final = f"""
 {INSERT_EVENT} SELECT {{recorded_at}}, {{name}}, {{epoch}}, {{worker}}, {{kind}}, {{detail}}

@@ -45,11 +45,12 @@ def read_scope(session: Session, name: str, *, replicated: bool = False) -> Oper
 
     Pass `replicated` if no commit comes between the creation of the queue and the use of an ID.
     """
-    schema.migrate(session)
-    query = sql.GET_OPERATION_SCOPE, {"name": name}
+    schema.migrate_once(session)
+    query = sql.GET_SCOPE_IF_SUPPORTED, {"name": name}
     read = session.read_replicated if replicated else session.read
-    if not (rows := read(query).results[0]):  # `leases salvage` can lose the row
-        with session.transaction() as transaction:
+    if not (rows := read(query).results[0]):
+        schema.read_version(session)
+        with session.transaction() as transaction:  # `leases salvage` can lose the row
             transaction.execute(schema.CREATE_INSTALLATION_ID, {"id": schema.random_id()})
         rows = session.read(query).results[0]
     ((installation, generation),) = rows

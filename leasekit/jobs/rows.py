@@ -15,7 +15,10 @@ from leasekit.jobs.outcomes import NO_RESULT, JobResult
 from leasekit.jobs.transitions import JobRecord
 from leases import LeaseRow, SinkRow
 
-_JOB_QUERIES: Final = sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK, sql.GET_OPEN_INTENT
+_JOB_QUERIES: Final = [
+    f"{{frequent}} {template}"
+    for template in (sql.LOCK_JOB, sql.GET_LEASE, sql.GET_SINK, sql.GET_OPEN_INTENT)
+]
 
 _Result = TypeVar("_Result")
 

@@ -23,6 +23,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection
 from typing import Final, Protocol, TypeVar
+from weakref import WeakSet
 
 from leasekit.backends.base import (
     OLD_QUEUE_TABLE,
@@ -153,6 +154,8 @@ SELECT {_OLD_COLUMNS}, '{DEFAULT_QUEUE}' AS queue, 0 AS priority, 0 AS ready_at,
 FROM leases_job
 )"""
 
+_migrated_sessions: Final[WeakSet[Session]] = WeakSet()
+
 _Result = TypeVar("_Result")
 
 
@@ -175,6 +178,13 @@ def migrate(session: Session) -> None:
             transaction.execute(CREATE_INSTALLATION_ID, {"id": random_id()})
             return
     read_version(session)  # that process may belong to a later release
+
+
+def migrate_once(session: Session) -> None:
+    """Like `migrate`, for a caller whose own statements notice a later version."""
+    if session not in _migrated_sessions:
+        migrate(session)
+        _migrated_sessions.add(session)
 
 
 def _list_statements(tables: Collection[str], *, is_server: bool) -> list[str]:

@@ -98,7 +98,7 @@ UPDATE_ATTEMPT: Final = RowUpdate(
     one=f"UPDATE leases_queue SET {_SET_ONE_ATTEMPT}",
     many=f"""
 UPDATE leases_queue AS job SET {_SET_ATTEMPTS}
-FROM (VALUES {{rows}}) AS new ({_ATTEMPT_COLUMNS}) {_WHERE_JOBS_MATCH}
+FROM ({{rows}}) AS new ({_ATTEMPT_COLUMNS}) {_WHERE_JOBS_MATCH}
 """,
 )
 UPDATE_JOB: Final = RowUpdate(
@@ -109,7 +109,7 @@ UPDATE leases_queue SET state = ?, due = ?, ready_at = ?, result = ?, result_err
     many=f"""
 UPDATE leases_queue AS job SET state = new.state, due = new.due, ready_at = new.ready_at,
 result = new.result, result_error = new.result_error, {_SET_ATTEMPTS}
-FROM (VALUES {{rows}}) AS new (state, due, ready_at, result, result_error, {_ATTEMPT_COLUMNS})
+FROM ({{rows}}) AS new (state, due, ready_at, result, result_error, {_ATTEMPT_COLUMNS})
 {_WHERE_JOBS_MATCH}
 """,
 )
@@ -127,7 +127,7 @@ UPDATE leases_queue AS job SET reason = reason WHERE name = ? AND {_LEASE_AND_IN
 """,
     many=f"""
 UPDATE leases_queue AS job SET reason = reason
-FROM (VALUES {{rows}}) AS old (name, old_epoch, old_deadline, open_intent)
+FROM ({{rows}}) AS old (name, old_epoch, old_deadline, open_intent)
 WHERE job.name = old.name AND {_LEASE_AND_INTENT} = (old_epoch, old_deadline, open_intent)
 """,
 )
@@ -141,7 +141,7 @@ AND (lease.epoch, lease.deadline) =
 SWAP_LEASE: Final = RowUpdate(
     one=f"INSERT INTO lease VALUES (?, ?, ?, ?, ?) {_OR_UPDATE_LEASE} (?, ?)",
     many=f"""
-WITH new (resource, owner, epoch, deadline, result, old_epoch, old_deadline) AS (VALUES {{rows}})
+WITH new (resource, owner, epoch, deadline, result, old_epoch, old_deadline) AS ({{rows}})
 INSERT INTO lease SELECT resource, owner, epoch, deadline, result FROM new {_OR_UPDATE_LEASE}
 (SELECT old_epoch, old_deadline FROM new WHERE new.resource = lease.resource)
 """,
@@ -154,7 +154,7 @@ WHERE (sink.fence, sink.epoch, sink.seq) =
 SWAP_SINK: Final = RowUpdate(
     one=f"INSERT INTO sink VALUES (?, ?, ?, ?, ?) {_OR_UPDATE_SINK} (?, ?, ?)",
     many=f"""
-WITH new (resource, fence, epoch, seq, value, old_fence, old_epoch, old_seq) AS (VALUES {{rows}})
+WITH new (resource, fence, epoch, seq, value, old_fence, old_epoch, old_seq) AS ({{rows}})
 INSERT INTO sink SELECT resource, fence, epoch, seq, value FROM new {_OR_UPDATE_SINK}
 (SELECT old_fence, old_epoch, old_seq FROM new WHERE new.resource = sink.resource)
 """,
@@ -182,9 +182,6 @@ _IS_ADMITTED: Final = f"""(attempts >= {{max_attempts}} OR attempts < CASE
     WHEN owner <> '{UNCOUNTED}' OR reason = '{WORKER_DIED_REASON}' THEN {{crashed_attempts_below}}
     ELSE {{attempts_below}}
 END)"""
-HAS_CLAIMABLE_JOB: Final = f"""
-SELECT 1 {_FROM_OPEN} AND due <= {{now}} AND {_IS_ADMITTED} AND {_IS_FREE} ORDER BY due DESC LIMIT 1
-"""
 PROMOTE: Final = f"""
 UPDATE leases_queue SET ready_at = due, due = 0 WHERE number IN (
     SELECT number {_FROM_OPEN} AND due BETWEEN 1 AND {{due_by}}
@@ -208,10 +205,17 @@ LEFT JOIN sink ON sink.resource = name
 """
 LIST_NEXT_JOBS: Final = LOCK_NEXT_JOBS.replace("{skip_locked}", "")
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
-HAS_OPEN_JOB: Final = f"""
-SELECT 1 {_FROM_OPEN} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
-ORDER BY due DESC LIMIT 1
-"""
+# Columns for POLL. EXISTS would discard the order, which keeps the planner on the index.
+_FROM_SERVED: Final = _FROM_OPEN.format(queue="served.column1")
+HAS_CLAIMABLE_JOB: Final = f"""max((
+    SELECT 1 {_FROM_SERVED} AND due <= {{now}} AND {_IS_FREE} ORDER BY due DESC LIMIT 1
+))"""
+HAS_ADMITTED_JOB: Final = HAS_CLAIMABLE_JOB.replace(_IS_FREE, f"{_IS_ADMITTED} AND {_IS_FREE}")
+HAS_OPEN_JOB: Final = f"""max((
+    SELECT 1 {_FROM_SERVED} AND (SELECT lease.result FROM lease WHERE resource = name) IS NULL
+    ORDER BY due DESC LIMIT 1
+))"""
+POLL: Final = "{{frequent}} SELECT {columns} FROM (VALUES {queues}) AS served"
 COUNT_OPEN_JOBS: Final = f"SELECT count(*) {_FROM_OPEN}"
 HAS_NAME_BETWEEN: Final = "SELECT 1 FROM leases_queue WHERE name > {low} AND name < {high} LIMIT 1"
 
@@ -330,6 +334,7 @@ GET_OPERATION_SCOPE: Final = """
 SELECT id, coalesce((SELECT generation FROM leases_generation WHERE name = {name}), '')
 FROM leases_installation
 """
+GET_SCOPE_IF_SUPPORTED: Final = f"{{frequent}} {GET_OPERATION_SCOPE} WHERE {_IS_SUPPORTED}"
 # The caller appends a parenthesized list of names.
 LIST_GENERATIONS: Final = """
 SELECT resource, coalesce(generation, ''), result IS NOT NULL
@@ -349,6 +354,7 @@ effect.epoch, call_id, effect.result_error, effect.result
 """
 # One row, even if the name is not a job or the step is new.
 GET_STEP: Final = f"""
+{{frequent}}
 SELECT job.name, job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
     {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}),
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}}),
@@ -359,11 +365,12 @@ LEFT JOIN lease ON lease.resource = {{name}}
 LEFT JOIN sink ON sink.resource = {{name}}
 LEFT JOIN leases_effect AS effect ON effect.name = {{name}} AND effect.step = {{step}}
 """
-SAVE_EFFECT: Final = """
-INSERT INTO leases_effect VALUES (
-    {name}, {step}, {key}, {state}, {attempt}, {first_open_attempt}, {may_repeat}, {was_reported},
-    {was_resolved}, {epoch}, {call_id}, {result_error}, {result}
-)
+_NEW_STEP: Final = """
+{key}, {state}, {attempt}, {first_open_attempt}, {may_repeat}, {was_reported}, {was_resolved},
+{epoch}, {call_id}, {result_error}, {result}
+"""
+SAVE_EFFECT: Final = f"""
+{{frequent}} INSERT INTO leases_effect VALUES ({{name}}, {{step}}, {_NEW_STEP})
 ON CONFLICT (name, step) DO UPDATE SET operation_id = excluded.operation_id,
 state = excluded.state, attempt = excluded.attempt, was_resolved = excluded.was_resolved,
 first_open_attempt = excluded.first_open_attempt, may_repeat = excluded.may_repeat,
@@ -387,6 +394,49 @@ UPDATE leases_effect AS effect SET state = 'cleared'
 WHERE name = {{name}} AND {_LACKS_RESULT} AND may_repeat = 1
 """
 COMPLETE_LEASE: Final = "UPDATE lease SET result = {result} WHERE resource = {name}"
+
+# ---- Changing a step in one statement of PostgreSQL; see `leasekit.effects.swap`
+
+# Less than the shortest response timeout. An intent that a pooler or the network has held up must
+# not be stored after its caller has given up, and has found nothing to withdraw.
+MAX_SWAP_DELAY_MS: Final = 1000
+
+# CASE takes the locks in the order of LOCK_NAME. After a wait, each query sees the latest row.
+_IS_AS_EXPECTED: Final = f"""(SELECT CASE
+    WHEN (
+        SELECT CASE owner WHEN {{owner}} THEN state ELSE '' END
+        FROM leases_queue WHERE name = {{name}} {{for_update}}
+    ) IS DISTINCT FROM {{job_state}} THEN FALSE
+    WHEN (
+        SELECT fence FROM sink WHERE resource = {{name}} {{for_update}}
+    ) IS DISTINCT FROM {{fence}} THEN FALSE
+    WHEN (
+        SELECT owner = {{owner}} AND deadline > 0 AND result IS NULL
+        FROM lease WHERE resource = {{name}} {{for_update}}
+    ) IS NOT TRUE THEN FALSE
+    ELSE {_IS_SUPPORTED}
+END)"""
+_STEP_COLUMNS: Final = """
+operation_id, state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved, epoch,
+call_id, result_error, result
+"""
+_OLD_STEP: Final = _NEW_STEP.replace("{", "{old_")
+_RECORD_EVENT: Final = f"""
+{INSERT_EVENT} SELECT {{clock}}, {{name}}, {{fence}}, {{owner}}, {{kind}}, {{detail}}
+FROM saved RETURNING 1
+"""
+INSERT_STEP: Final = f"""{{frequent}}
+WITH saved AS (
+    INSERT INTO leases_effect SELECT {{name}}, {{step}}, {_NEW_STEP}
+    WHERE CASE WHEN {_IS_AS_EXPECTED} THEN {{clock}} <= {{sent_at}} + {MAX_SWAP_DELAY_MS} END
+    ON CONFLICT (name, step) DO NOTHING RETURNING 1
+) {_RECORD_EVENT}"""
+REPLACE_STEP: Final = f"""{{frequent}}
+WITH saved AS (
+    UPDATE leases_effect SET ({_STEP_COLUMNS}) = ({_NEW_STEP})
+    WHERE name = {{name}} AND step = {{step}} AND {_IS_AS_EXPECTED}
+    AND ({_STEP_COLUMNS}) IS NOT DISTINCT FROM ({_OLD_STEP}) RETURNING 1
+) {_RECORD_EVENT}"""
 
 # ---- `status`
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial, reduce
-from typing import Final, NamedTuple
-from weakref import WeakSet
+from typing import NamedTuple
 
 from leasekit.backends.base import (
     BulkChange,
@@ -40,8 +39,6 @@ from leasekit.jobs.rows import Changes, job_queries, join_jobs, transact
 from leasekit.jobs.transitions import JobRecord, Transition
 from leases import LARGEST, LeaseRow, SinkRow
 
-_migrated_sessions: Final[WeakSet[Session]] = WeakSet()
-
 
 class JobUpdate(NamedTuple):
     """The result of `JobStore.update`."""
@@ -58,6 +55,13 @@ class QueueStep(NamedTuple):
     given_up: Sequence[JobRecord] = ()  # had no attempts left; some may be in the state unknown
     has_more: bool = False  # whether the next call may find jobs that this one did not reach
     expired: frozenset[LeaseRow] = frozenset()  # the leases that the next call may take over
+
+
+class QueueState(NamedTuple):
+    """The result of `JobStore.poll`."""
+
+    has_claimable_job: bool  # one that is due, admitted and not held
+    is_drained: bool  # whether no job is waiting or running; False unless that was checked
 
 
 class JobStore:
@@ -78,9 +82,7 @@ class JobStore:
         self._excluded_count = 0  # of the jobs that the previous step found
         self._refused: set[str] = set()  # the jobs for which the caller last made room
         self._expired: frozenset[LeaseRow] = frozenset()  # of the latest step that was committed
-        if session not in _migrated_sessions:
-            schema.migrate(session)
-            _migrated_sessions.add(session)
+        schema.migrate_once(session)
         self._recorder = recorder_for(session)
 
     def close(self) -> None:
@@ -338,18 +340,24 @@ class JobStore:
 
         transact(self.session, [], apply)
 
-    def has_claimable_job(self, request: ClaimRequest) -> bool:
-        """Return whether a job is due, admitted and not held. This takes no write lock."""
-        admission = self._make_room(request) or ADMIT_ALL
-        parameters = {"grace_ms": request.grace_ms, **admission._asdict()}
-        return any(
-            self.session.has_rows(sql.HAS_CLAIMABLE_JOB, {**parameters, "queue": queue})
-            for queue, _ in request.queues
-        )
+    def poll(self, request: ClaimRequest, *, checks_drained: bool = False) -> QueueState:
+        """Look at all the queues with one statement, which takes no write lock."""
+        names = {f"queue{turn}": queue for turn, (queue, _) in enumerate(request.queues)}
+        queues = ", ".join(f"({{{name}}})" for name in names)
 
-    def has_open_job(self, queue: str) -> bool:
-        """Return whether any job is waiting or running."""
-        return self.session.has_rows(sql.HAS_OPEN_JOB, {"queue": queue})
+        def select(*columns: str, **parameters: int) -> Row:
+            template = sql.POLL.format(columns=", ".join(columns), queues=queues)
+            (row,) = self.session.poll(
+                (template, {**names, **parameters, "grace_ms": request.grace_ms})
+            )
+            return row
+
+        has_claimable, has_open = select(
+            sql.HAS_CLAIMABLE_JOB, sql.HAS_OPEN_JOB if checks_drained else "1"
+        )
+        if has_claimable and (admission := self._make_room(request)):
+            (has_claimable,) = select(sql.HAS_ADMITTED_JOB, **admission._asdict())
+        return QueueState(bool(has_claimable), is_drained=not has_open)
 
     def count_open_jobs(self, queue: str) -> int:
         """Return the number of jobs that are waiting or running."""

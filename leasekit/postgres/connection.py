@@ -6,6 +6,9 @@ What happens when the connection is lost depends on when the loss is noticed:
 - During the transaction, psycopg's error propagates. Nothing has changed.
 - At COMMIT, `OutcomeUnknown` is raised, unless the server reports that it had already rolled back.
 
+`run_once` has no BEGIN of its own to find a lost connection, so any loss that the client has not
+yet been told of counts as one at COMMIT.
+
 The next transaction reconnects. Waiting for an unavailable server is left to the caller.
 
 A primary that was closed to writes counts as unavailable; see `read_only`. A commit returns only
@@ -19,7 +22,7 @@ import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final, TypeVar
 
 import psycopg
@@ -35,10 +38,9 @@ from leasekit.postgres.read_only import (
     READ_ONLY_SERVER,
     find_writable,
 )
+from leasekit.postgres.settings import SET_SEARCH_PATH, SET_TIMEOUTS, ServerState, apply_settings
 from leasekit.replication import (
     HAS_NOT_WRITTEN,
-    HAS_STANDBYS,
-    REQUIRE_DURABLE_COMMIT,
     WAIT_CANCELLED,
     WAIT_FUNCTION,
     WRITE_TO_LOG,
@@ -71,31 +73,18 @@ LARGE_MESSAGE_BYTES: Final = 50_000
 
 BEGIN: Final = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
 COMMIT: Final = "COMMIT"
-# Sent in every transaction, because user SQL can change the session's settings and a pooler can
-# switch sessions. Unless pg_temp comes last, a temporary table named `sink` hides the real one.
-SETTINGS: Final = f"""
-SET LOCAL search_path = {{schema}}, pg_temp;
-SET LOCAL client_encoding = 'UTF8';
-SELECT pg_backend_pid(), {{read_only_check}}, {HAS_STANDBYS}, {REQUIRE_DURABLE_COMMIT};
-"""
 # A server process keeps waiting for the standbys after its client has gone. With the lock, that
 # client's retries time out instead of using up the server's connections.
 COMMIT_WITH_STANDBYS: Final = f"""
 SELECT pg_advisory_xact_lock({{client_key}}) WHERE {HAS_NOT_WRITTEN};
 {"; ".join(WRITE_TO_LOG)}; {COMMIT}"""
-# lock_timeout applies to each lock separately, so statement_timeout limits their sum. The idle
-# timeout releases the locks of a client that is paused between two statements.
-TIMEOUTS: Final = """
-SET LOCAL lock_timeout = {lock_ms}; SET LOCAL statement_timeout = {statement_ms};
-SET LOCAL idle_in_transaction_session_timeout = {idle_ms}
-"""
 ALLOW_TRANSFER: Final = """
 SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}
 """
-# A connection exception, and a standby's response to BEGIN READ WRITE.
-RECONNECT_SQLSTATES: Final = ("08", "0A000")
 # A prepared statement is missing, or exists already.
 WRONG_SESSION_SQLSTATES: Final = ("26000", "42P05")
+# Those, a connection exception, and a standby's response to BEGIN READ WRITE.
+RECONNECT_SQLSTATES: Final = (*WRONG_SESSION_SQLSTATES, "08", "0A000")
 
 
 class ConnectionManager:
@@ -110,16 +99,15 @@ class ConnectionManager:
             adapt the timeouts to slow transactions.
 
     Attributes:
-        has_standbys: Whether the latest transaction found synchronous standbys configured.
-        writable_at: The monotonic time of that transaction, or None if its server was read-only.
+        server: What the latest transaction found.
     """
 
     def __init__(self, conninfo: str, schema: str, *, has_response_timeout: bool = False) -> None:
         self.conninfo = conninfo
         self.select_schema(schema)
         self.max_connect_seconds = math.inf
-        self.has_standbys = False
-        self.writable_at: float | None = None
+        self.server = ServerState()
+        self._server_seen_at = 0.0
         self._read_only_check = OBEY_ANY_DEFAULT
         self._next_search_at = 0.0  # when a read may look for a writable server again
         self._client_key = int.from_bytes(os.urandom(7), "big")
@@ -190,7 +178,6 @@ class ConnectionManager:
     def _adopt(self, connection: Connection) -> None:
         # Existing cursors are unaffected if user code changes the row factory or the adapters.
         self._cursor = connection.cursor()
-        self._binding_cursor = psycopg.ClientCursor(connection)
         self._escaping = Escaping(connection.pgconn)
         self._prepared = PreparedStatements()
         sources = self._notice_sources  # a reference to `self` would keep the connection open
@@ -246,15 +233,15 @@ class ConnectionManager:
         """
         begin = partial(self._begin_or_reconnect, begin_sql, timeout_seconds, queries)
         results = begin()
-        if self.writable_at is None and self._read_only_check == OBEY_ANY_DEFAULT:
+        if not self.server.is_writable and self._read_only_check == OBEY_ANY_DEFAULT:
             self._read_only_check = OBEY_SERVER_DEFAULT
             results = begin()
         may_search = needs_writable or time.monotonic() >= self._next_search_at
-        if self.writable_at is None and may_search:
+        if not self.server.is_writable and may_search:
             self.rollback()  # the search can outlast the idle timeout
             self._move_to_writable(timeout_seconds)
             results = begin()
-        if self.writable_at is None and needs_writable:
+        if not self.server.is_writable and needs_writable:
             self.rollback()
             self.disconnect()  # a proxy can send the next connection elsewhere
             raise psycopg.errors.ReadOnlySqlTransaction(READ_ONLY_SERVER)
@@ -275,6 +262,32 @@ class ConnectionManager:
                 self.disconnect()
         self.ensure_connected(timeout_seconds)
         return self._send_begin(begin_sql, timeout_seconds, queries)
+
+    def run_once(
+        self,
+        query: Statement,
+        timeout_seconds: float,
+        describe_error: Callable[[psycopg.Error], str],
+    ) -> list[TupleRow] | None:
+        """Send a query with its BEGIN and COMMIT, and return its rows.
+
+        Return None if nothing was done, and `begin` must first find a server. Raise OutcomeUnknown
+        as `commit` does. Unless the query writes, the commit does not wait for the standbys.
+        """
+        if not (self.is_connected() and self._is_idle()) or self.connection.has_input():
+            return None
+        try:
+            with self._detect_lost_commit(describe_error):
+                results = self._send_begin(BEGIN, timeout_seconds, [query, (COMMIT, {})])
+        except psycopg.Error as error:
+            if not self._is_connection_failure(error):
+                raise
+            return None
+        return results[0] if self.server.is_writable else None
+
+    def estimate_server_time(self) -> int:
+        """Return a time in milliseconds that the server's clock has reached."""
+        return self.server.now + int(1000 * (time.monotonic() - self._server_seen_at))
 
     def begin_for_user(self, timeout_seconds: float) -> None:
         """Begin a transaction for user SQL, by turning off autocommit so that psycopg sends BEGIN.
@@ -299,26 +312,40 @@ class ConnectionManager:
         self._server_timeout_seconds = timeout_seconds
         self._lock_deadline = time.monotonic() + timeout_seconds
 
-        settings = SETTINGS.format(schema=self.quoted_schema, read_only_check=self._read_only_check)
-        setup = [begin_sql + settings + _timeouts_sql(timeout_seconds, self._slow_factor)]
+        timeouts = _timeouts(timeout_seconds, self._slow_factor)
+        setup = [
+            begin_sql + SET_SEARCH_PATH.format(self.quoted_schema),
+            self.bind(apply_settings(self._read_only_check, reuses_plans=bool(queries)), timeouts),
+        ]
         if queries:
-            setup += self._prepared.start_maintenance()
+            setup += self._prepared.expire_plans(begin_sql)
         bound_queries = [self.bind(query, values) for query, values in queries]
         allowance = self._allow_transfer(sum(map(len, bound_queries)))
+        # The server keeps the whole message of a PREPARE, and copies it for each EXECUTE.
+        can_prepare = queries and not allowance and self._is_direct()
+        definitions = self._prepared.take_definitions() if can_prepare else []
         try:
-            cursor = self._send("; ".join([*setup, *allowance, *bound_queries]))
+            cursor = self._send("; ".join([*setup, *definitions, *allowance, *bound_queries]))
+        except psycopg.errors.UndefinedTable:
+            if not definitions:
+                raise
+            self.rollback()  # the queries themselves may not need that table
+            return self._send_begin(begin_sql, timeout_seconds, queries)
         except psycopg.errors.ReadOnlySqlTransaction:
             if not begin_sql.startswith(BEGIN):
                 raise
-            self.writable_at = None
+            self.server = self.server._replace(is_writable=False)
             return []
-        ((server_pid, is_read_only, self.has_standbys, *_),), *results = _result_sets(cursor)
-        self.writable_at = None if is_read_only else time.monotonic()
-        if queries:
+        (state,), *results = _result_sets(cursor)
+        self.server, self._server_seen_at = ServerState(*state[:-1]), time.monotonic()
+        if definitions:
             self._prepared.confirm()
-        # A pooler gives its clients a process ID of its own making.
-        self._may_prepare &= server_pid == connection.pgconn.backend_pid
+        self._may_prepare &= self._is_direct()
         return results
+
+    def _is_direct(self) -> bool:
+        """Compare the process IDs, because a pooler gives its clients one of its own making."""
+        return self.server.pid == self.connection.pgconn.backend_pid
 
     def _is_connection_failure(self, error: psycopg.Error) -> bool:
         """Return whether `error` was caused by the connection rather than by a query."""
@@ -338,12 +365,14 @@ class ConnectionManager:
         if may_be_prepared and (prepared := self._prepared.find(statement, values)):
             name, arguments = prepared
             return f"EXECUTE {name} ({', '.join(map(self._quote, arguments))})"
-        return self._binding_cursor.mogrify(statement, values)
+        if isinstance(values, tuple):
+            return statement % tuple(map(self._quote, values))
+        return statement % {name: self._quote(value) for name, value in values.items()}
 
     def _quote(self, value: str | int | None) -> str:
         """Return a literal. `mogrify` would take a tenth of a short job's time."""
         if not isinstance(value, str):
-            return "NULL" if value is None else f"{value:d}"
+            return "NULL" if value is None else f" {value:d}"  # "--" would begin a comment
         if "\0" in value:  # at which libpq would silently stop
             raise psycopg.DataError("PostgreSQL text cannot contain NUL")
         return str(self._escaping.escape_literal(value.encode()), "utf-8")  # can be a memoryview
@@ -397,7 +426,7 @@ class ConnectionManager:
         remaining = max(MIN_LOCK_TIMEOUT_SECONDS, self._lock_deadline - time.monotonic())
         if remaining < self._server_timeout_seconds * TIMEOUT_UPDATE_THRESHOLD:
             self._server_timeout_seconds = remaining
-            self._send(_timeouts_sql(remaining, self._slow_factor))
+            self._send(self.bind(SET_TIMEOUTS, _timeouts(remaining, self._slow_factor)))
 
     def _send(self, sql: str, values: Values = ()) -> psycopg.Cursor[TupleRow]:
         """Make one round trip."""
@@ -429,7 +458,7 @@ class ConnectionManager:
             self._send_batch([*statements, self._commit_sql()])
 
     def _commit_sql(self) -> str:
-        if self.has_standbys:
+        if self.server.has_standbys:
             return COMMIT_WITH_STANDBYS.format(client_key=self._client_key)
         return COMMIT
 
@@ -491,12 +520,12 @@ def _statement_timeout(lock_timeout_seconds: float, slow_factor: int = 1) -> flo
     return max(seconds, min(seconds * slow_factor, MAX_SLOW_STATEMENT_SECONDS))
 
 
-def _timeouts_sql(seconds: float, slow_factor: int) -> str:
-    return TIMEOUTS.format(
-        lock_ms=to_milliseconds(seconds),
-        statement_ms=to_milliseconds(_statement_timeout(seconds, slow_factor)),
-        idle_ms=to_milliseconds(_statement_timeout(seconds)) * slow_factor,
-    )
+@lru_cache(maxsize=16)
+def _timeouts(seconds: float, slow_factor: int) -> Values:
+    """Return the values for SET_TIMEOUTS."""
+    statement_ms = to_milliseconds(_statement_timeout(seconds, slow_factor))
+    idle_ms = to_milliseconds(_statement_timeout(seconds)) * slow_factor
+    return str(to_milliseconds(seconds)), str(statement_ms), str(idle_ms)
 
 
 def _result_sets(cursor: psycopg.Cursor[TupleRow]) -> Iterator[list[TupleRow]]:

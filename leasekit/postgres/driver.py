@@ -73,6 +73,7 @@ class Connection(psycopg.Connection[TupleRow]):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._pid = os.getpid()
+        self._selectors: dict[int, selectors.BaseSelector] = {}  # by event; they need no closing
         super().__init__(*args, **kwargs)
 
     def __del__(self, getpid: Callable[[], int] = os.getpid) -> None:  # `os` can be gone at exit
@@ -94,19 +95,30 @@ class Connection(psycopg.Connection[TupleRow]):
     def _with_timeout(
         self, operation: Generator[Any, Any, _Result]
     ) -> Generator[Any, Any, _Result]:
-        """Wrap a psycopg generator, which yields the socket events that it is waiting for."""
+        """Drive a psycopg generator, which yields the socket events that it is waiting for."""
+        yield from ()  # psycopg has nothing left to wait for, but cancels the query on Ctrl-C
         try:
             event = next(operation)
-            with Selector() as selector:
-                selector.register(self, event)
-                while selector.select(self.limit):
-                    event = operation.send((yield event))
-                    selector.modify(self, event)
+            while ready := self._poll(event, self.limit):
+                event = operation.send(ready)
             self.close()
             raise Unanswered(f"no response from the server within {self.limit:g} s")
         except StopIteration as stop:
             result: _Result = stop.value
             return result
+
+    def has_input(self) -> bool:
+        """Return whether the server has sent something unasked, as it does when it disconnects."""
+        return bool(self._poll(selectors.EVENT_READ, 0))
+
+    def _poll(self, event: int, timeout_seconds: float) -> int:
+        """Wait for the socket, and return the events that are ready."""
+        if event not in self._selectors:
+            selector = Selector()
+            selector.register(self.fileno(), event)
+            self._selectors[event] = selector
+        ready = self._selectors[event].select(timeout_seconds)
+        return ready[0][1] if ready else 0
 
     def commit(self) -> None:
         """Raise `psycopg.ProgrammingError`, and mark the enclosing block for rollback."""

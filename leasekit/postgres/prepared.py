@@ -14,10 +14,12 @@ from dataclasses import dataclass
 from typing import Final
 
 MARK: Final = "/* frequent */"  # in a statement that is worth preparing
-MIN_USES: Final = 10  # so that a connection for one call prepares nothing
-MAX_STATEMENTS: Final = 100  # that one connection keeps track of
+MIN_USES: Final = 3  # a statement that runs less often gains nothing
+MAX_STATEMENTS: Final = 200  # that one connection keeps track of
 # The server keeps a plan until the table is analyzed, even if it has since grown a thousandfold.
 MAX_PLAN_AGE_SECONDS: Final = 1.0
+# With these settings, a lookup has the same plan for a table of any size, so that plan can stay.
+USE_INDEXES: Final = "SET LOCAL enable_seqscan = off; SET LOCAL enable_sort = off;"
 
 Values = tuple[str | int | None, ...]
 NamedValues = Mapping[str, str | int | None]
@@ -46,7 +48,7 @@ class PreparedStatements:
         """Count a use of a statement. If it is prepared, return its name and its arguments."""
         names = () if isinstance(values, tuple) else tuple(values)
         ordered = values if isinstance(values, tuple) else tuple(values.values())
-        key = sql, names, *[None if value is None else isinstance(value, int) for value in ordered]
+        key = sql, names, *map(type, ordered)
         if key not in self._statements:
             if len(self._statements) == MAX_STATEMENTS:
                 return None
@@ -59,17 +61,21 @@ class PreparedStatements:
             self._wanted.append(statement)
         return None
 
-    def start_maintenance(self) -> list[str]:
-        """Return the statements to send after the next BEGIN. If all succeed, call `confirm`."""
+    def take_definitions(self) -> list[str]:
+        """Return the PREPARE statements that are due. If all succeed, call `confirm`."""
         self._sent, self._wanted = self._wanted, []  # after a failure, they stay unprepared
-        statements = [f"PREPARE {each.name} {each.definition}" for each in self._sent]
-        if self._planned_at and time.monotonic() > self._planned_at + MAX_PLAN_AGE_SECONDS:
-            self._planned_at = time.monotonic()
-            statements.append("DISCARD PLANS")
-        return statements
+        return [f"PREPARE {each.name} {each.definition}" for each in self._sent]
+
+    def expire_plans(self, begin_sql: str) -> list[str]:
+        """Return the statement that discards the plans, if they are too old for a transaction."""
+        are_old = self._planned_at and time.monotonic() > self._planned_at + MAX_PLAN_AGE_SECONDS
+        if not are_old or USE_INDEXES in begin_sql:
+            return []
+        self._planned_at = time.monotonic()
+        return ["DISCARD PLANS"]
 
     def confirm(self) -> None:
-        """Start using the statements that `start_maintenance` has prepared."""
+        """Start using the statements that `take_definitions` returned."""
         for statement in self._sent:
             statement.is_prepared = True
             self._planned_at = self._planned_at or time.monotonic()

@@ -9,7 +9,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from leasekit.backends.base import Backend, clock
+from leasekit.backends.base import Backend, Session, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.urls import locate_existing, locate_pooled
@@ -72,8 +72,7 @@ def add(
             levels deep, or contains NaN or infinity. No job is added.
         Unfit: PostgreSQL cannot store a name. No job is added.
     """
-    backend = locate_pooled(db)
-    return _add(backend, names, check_new_jobs(names, payload, queue, delay, priority))
+    return locate_pooled(db).call(prepare_add(names, payload, queue, delay, priority))
 
 
 def add_many(
@@ -98,21 +97,32 @@ def add_many(
     Returns:
         The number of jobs that were added.
     """
-    backend = locate_pooled(db)
+    return locate_pooled(db).call(prepare_add_many(jobs, queue, delay, priority))
+
+
+def prepare_add(
+    names: Sequence[str], payload: object, queue: str, delay: float | timedelta, priority: int
+) -> Callable[[Session], int]:
+    """Validate the arguments of `add`, and return the call that adds the jobs."""
+    return partial(_add, names, check_new_jobs(names, payload, queue, delay, priority), ())
+
+
+def prepare_add_many(
+    jobs: Mapping[str, object], queue: str, delay: float | timedelta, priority: int
+) -> Callable[[Session], int]:
+    """Validate the arguments of `add_many`, and return the call that adds the jobs."""
     if not isinstance(jobs, Mapping):
         raise TypeError(f"jobs must map names to payloads, and cannot be a {type(jobs).__name__}")
     names = list(jobs)
     options = check_new_jobs(names, None, queue, delay, priority)
     payloads = [values.encode(f"the payload of {quoted(name)}", jobs[name]) for name in names]
-    return _add(backend, names, options, payloads)
+    return partial(_add, names, options, payloads)
 
 
 def _add(
-    backend: Backend, names: Sequence[str], options: JobOptions, payloads: Sequence[str | None] = ()
+    names: Sequence[str], options: JobOptions, payloads: Sequence[str | None], session: Session
 ) -> int:
-    return backend.call(
-        lambda session: retry_briefly(lambda: JobStore(session).add(names, options, payloads))
-    )
+    return retry_briefly(lambda: JobStore(session).add(names, options, payloads))
 
 
 def cancel(name: str, *, db: DatabaseArgument = None) -> None:

@@ -8,25 +8,29 @@ missing privilege, the caller asks the lease database as usual.
 from __future__ import annotations
 
 import os
-from typing import Final
+from typing import Final, NamedTuple
 
-from leasekit.backends.base import DATABASE_IDENTITY, Parameters
+from leasekit.backends.base import Parameters, Row
 from leasekit.jobs.operations import OperationScope
 from leasekit.jobs.schema import GET_VERSION, VERSION
 from leasekit.jobs.sql import GET_OPERATION_SCOPE, IS_LATEST_ATTEMPT
 from leasekit.lease.write_gate import WriteGate
+from leasekit.replication import DATABASE_IDENTITY
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.state import state_of
+from leasekit.sql.statements import LOCK_FENCE
 
 HELD: Final = "held"
 
 # A DO block has neither parameters nor a result, so settings of the transaction carry both. The
 # schema is in hexadecimal, because another database may be unable to represent its name.
-SET_ARGUMENTS: Final = f"""
-SELECT {DATABASE_IDENTITY}, set_config('leases.schema', {{schema}}, true),
-    set_config('leases.name', {{name}}, true), set_config('leases.owner', {{owner}}, true),
-    set_config('leases.epoch', {{epoch}}, true), set_config('leases.attempt', {{attempt}}, true)
+_ARGUMENTS: Final = """
+set_config('leases.schema', {schema}, true), set_config('leases.name', {name}, true),
+set_config('leases.owner', {owner}, true), set_config('leases.epoch', {epoch}, true),
+set_config('leases.attempt', {attempt}, true)
 """
+SET_ARGUMENTS: Final = f"SELECT {_ARGUMENTS}"
+LOCK_WITH_ARGUMENTS: Final = f"{LOCK_FENCE['postgresql']}, {_ARGUMENTS}, {DATABASE_IDENTITY}"
 _IS_HELD: Final = """EXISTS (
     SELECT FROM lease WHERE resource = held_name AND owner = current_setting('leases.owner')
     AND epoch = current_setting('leases.epoch')::bigint AND result IS NULL
@@ -75,27 +79,47 @@ END $$
 GET_ANSWER: Final = "SELECT current_setting('leases.answer')"
 
 
-async def confirm_in_transaction(adapter: Adapter, gate: WriteGate) -> bool:
+class LockedFence(NamedTuple):
+    """The result of `lock_fence`."""
+
+    row: Row  # begins with the columns of LOCK_FENCE
+    arguments: Parameters | None  # that are set for CONFIRM; None in another database
+
+
+async def lock_fence(adapter: Adapter, gate: WriteGate) -> LockedFence:
+    """Run LOCK_FENCE, and prepare for `confirm_in_transaction` in the same statement."""
+    location = gate.session.backend.location
+    if location is None or adapter.engine != "postgresql":
+        name = gate.client.lease.resource
+        (row,) = await adapter.execute(LOCK_FENCE[adapter.engine], {"name": name})
+        return LockedFence(row, None)
+    arguments = {"schema": location.quoted_schema.encode().hex(), **_describe_lease(gate)}
+    (row,) = await adapter.execute(LOCK_WITH_ARGUMENTS, arguments)
+    # psycopg returns bytes if the client's encoding is SQL_ASCII.
+    return LockedFence(row, arguments if os.fsdecode(row[-1]) == location.database else None)
+
+
+def _describe_lease(gate: WriteGate) -> Parameters:
+    lease = gate.client.lease
+    return {
+        "name": lease.resource,
+        "owner": lease.owner,
+        "epoch": str(lease.epoch),
+        "attempt": str(gate.client.initial_epoch) if gate.may_have_been_forgotten() else "",
+    }
+
+
+async def confirm_in_transaction(adapter: Adapter, gate: WriteGate, locked: LockedFence) -> bool:
     """Return True if the application's own database shows that the lease is held now.
 
     If possible, also store the scope that `record_once` needs.
     """
-    location = gate.session.backend.location
-    if location is None or adapter.engine != "postgresql":
+    if locked.arguments is None:
         return False
     client = gate.client
-    lease = client.lease
-    arguments: Parameters = {
-        "schema": location.quoted_schema.encode().hex(),
-        "name": lease.resource,
-        "owner": lease.owner,
-        "epoch": str(lease.epoch),
-        "attempt": str(client.initial_epoch) if gate.may_have_been_forgotten() else "",
-    }
-    ((database, *_),) = await adapter.execute(SET_ARGUMENTS, arguments)
-    # psycopg returns bytes if the client's encoding is SQL_ASCII.
-    if os.fsdecode(database) != location.database:
-        return False
+    arguments = {**locked.arguments, **_describe_lease(gate)}
+    if arguments != locked.arguments:  # the lease was claimed again during the wait for the lock
+        await adapter.execute(SET_ARGUMENTS, arguments)
     await adapter.execute(CONFIRM, {})
     ((answer,),) = await adapter.execute(GET_ANSWER, {})
     verdict, *scope = os.fsdecode(answer).split(" ")
@@ -104,5 +128,5 @@ async def confirm_in_transaction(adapter: Adapter, gate: WriteGate) -> bool:
     if scope:
         installation, generation = scope
         state = state_of(gate)
-        state.scope = state.scope or OperationScope(installation, lease.resource, generation)
+        state.scope = state.scope or OperationScope(installation, client.lease.resource, generation)
     return True

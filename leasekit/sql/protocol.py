@@ -26,7 +26,7 @@ from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import durability, statements
 from leasekit.sql.adapters.base import Adapter
-from leasekit.sql.one_database import confirm_in_transaction
+from leasekit.sql.one_database import confirm_in_transaction, lock_fence
 from leasekit.sql.state import FencedTransaction, state_of
 from leases import LeaseLost, check_name
 
@@ -94,9 +94,8 @@ async def _admit(adapter: Adapter, gate: WriteGate) -> tuple[int, FencedTransact
     state = state_of(gate)
     name = gate.client.lease.resource
 
-    ((token, location, transaction_id, *settings),) = await adapter.execute(
-        statements.LOCK_FENCE[adapter.engine], {"name": name}
-    )
+    locked = await lock_fence(adapter, gate)
+    token, location, transaction_id, *settings = locked.row
     connection = await adapter.describe_connection()
     if not connection.is_in_transaction:
         raise ValueError("fence requires a transaction, but the connection is in autocommit mode")
@@ -107,7 +106,7 @@ async def _admit(adapter: Adapter, gate: WriteGate) -> tuple[int, FencedTransact
     first_token = state.first_tokens.setdefault(database, token)
 
     gate.check_is_running()  # again, because the wait for the lock can be long
-    if not await confirm_in_transaction(adapter, gate):
+    if not await confirm_in_transaction(adapter, gate, locked):
         await gate.call_database(partial(_confirm, gate), is_async=adapter.is_async)
 
     # A lease database that was restored or recreated can confirm a stale worker. Any other holder

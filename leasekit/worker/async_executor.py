@@ -30,6 +30,7 @@ class AsyncExecutor:
         self._context = copy_context()  # each task gets a copy
         self._tasks: set[asyncio.Task[None]] = set()
         self._running: set[Attempt] = set()
+        self._submitted: list[Attempt] = []  # that the loop has yet to receive
         self._timed_out: set[Attempt] = set()  # whose tasks were cancelled, and have not ended
         self._wakeup = Wakeup()
         self._is_stopping = False
@@ -73,6 +74,10 @@ class AsyncExecutor:
             self._wakeup.set()
             for task in self._tasks:
                 task.cancel()
+
+    def _start_tasks(self, attempts: list[Attempt]) -> None:
+        for attempt in attempts:
+            self._loop.call_soon(self._start_task, attempt)
 
     def _start_task(self, attempt: Attempt) -> None:
         if attempt.seconds_past_limit() >= 0:
@@ -147,14 +152,23 @@ class AsyncExecutor:
             self._loop.call_soon_threadsafe(has_ended.set)
 
     def submit(self, attempt: Attempt) -> None:
-        """Start a task for the attempt."""
+        """Start a task for the attempt, together with the others of its batch."""
         attempt.is_pending = True
         attempt.start_timer()
         self._running.add(attempt)
-        self._loop.call_soon_threadsafe(self._start_task, attempt, context=self._context)
+        self._submitted.append(attempt)
+        if attempt.claimed.staging_dir:  # setting up the next job's output can take long
+            self._hand_over()
+
+    def _hand_over(self) -> None:
+        """Wake the loop once, or the two threads would pass the GIL back and forth for each job."""
+        attempts, self._submitted = self._submitted, []
+        if attempts:
+            self._loop.call_soon_threadsafe(self._start_tasks, attempts, context=self._context)
 
     def wait(self, timeout_seconds: float) -> None:
         """Return when a handler has ended or `run` was cancelled, or after the timeout."""
+        self._hand_over()
         wait_for_batch(self._wakeup, self._running, timeout_seconds)
         if self._loop.is_closed():
             self._worker.stop()
@@ -170,6 +184,7 @@ class AsyncExecutor:
         """Cancel the running tasks."""
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._cancel)
+            self._hand_over()
 
     def is_busy(self) -> bool:
         """Return whether any task has yet to end."""

@@ -27,7 +27,7 @@ from leasekit.jobs.endings import Decision, Ending
 from leasekit.jobs.events import FINAL_KINDS, final_event
 from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import VerdictKind
-from leasekit.jobs.store import JobStore, QueueStep
+from leasekit.jobs.store import JobStore, QueueState, QueueStep
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.outage import OutageView
 from leasekit.lease.renewal import RenewalScheduler
@@ -36,15 +36,15 @@ from leasekit.worker.attempt import Attempt
 from leasekit.worker.data_loss import DataLossWatch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
+from leasekit.worker.polling import Poller
 from leasekit.worker.reporting import Reporter, describe_decision, describe_final, describe_start
 from leasekit.worker.settings import WorkerSettings
 from leases import LARGEST
 
-# Between checks for a new job while a slot is free. On a server, `add` itself takes longer.
+# Between the turns of a waiting worker; see `Poller`. On a server, `add` itself takes longer.
 FILE_POLL_SECONDS: Final = 0.05
 SERVER_POLL_SECONDS: Final = 0.04
-POLLS_PER_DRAIN_CHECK: Final = 4  # how often an idle worker checks whether it can exit
-MAX_BATCH_SIZE: Final = 16  # endings, and claims, per transaction
+MAX_BATCH_SIZE: Final = 32  # endings, and claims, per transaction
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
 MIN_STUCK_HANDLERS: Final = 8  # a worker tolerates this many, or as many as it has slots
@@ -111,6 +111,7 @@ class Worker:
         self._poll_seconds = (
             SERVER_POLL_SECONDS if settings.backend.is_server else FILE_POLL_SECONDS
         )
+        self._poller = Poller(is_server=settings.backend.is_server)
         self._id = worker_id()
         self._scheduler = RenewalScheduler(settings.backend, settings.ttl_ms, self.outage)
         self._shared_session = SharedSession(
@@ -158,22 +159,19 @@ class Worker:
             attempt.interrupt()
 
     def _run_jobs(self, executor: Executor) -> None:
-        idle_polls = 0
         while not self._is_stopping:
+            self._poller.start_turn()
             self._finish_ended()
             if self._running or self._stuck:
                 self._check_running()
                 self._detach_stuck(executor)
             has_more = self._start_jobs(executor)
             if self._running:
-                idle_polls = 0
                 is_full = len(self._running) == self._settings.concurrency
                 executor.wait(0 if has_more and not is_full else self._poll_seconds)
             elif not has_more:
-                must_check = not self._settings.forever and idle_polls % POLLS_PER_DRAIN_CHECK == 0
-                if self.is_draining() or (must_check and not self.retry.call(self._has_open_job)):
+                if self.is_draining() or not (self._settings.forever or self._has_open_job()):
                     return
-                idle_polls += 1
                 self.sleep(self._poll_seconds)
 
     def _finish_ended(self) -> None:
@@ -246,6 +244,7 @@ class Worker:
         step = self.retry.call(self._complete_and_claim)
         attempts = [self._new_attempt(store, claim) for claim in step.claims]
         store.pending = None  # only now, so that `close` finds the jobs after any interrupt
+        self._poller.note_activity()
         self._report(step.decisions)
         for claim in step.claims:
             self._loss_watch.note_claim(claim.job)
@@ -361,12 +360,15 @@ class Worker:
         return self._settings.concurrency - len(self._running)
 
     def _has_open_job(self) -> bool:
-        return any(map(self._open_store().has_open_job, self._queues))
+        return not self._poller.state(self._poll).is_drained
 
     def _can_claim(self) -> bool:
+        return self._count_free_slots() > 0 and self._poller.state(self._poll).has_claimable_job
+
+    def _poll(self) -> QueueState:
         store = self._open_store()
-        has_slot = self._count_free_slots() > 0
-        return has_slot and self.retry.call(lambda: store.has_claimable_job(self._request(1)))
+        may_exit = not (self._settings.forever or self._running)
+        return self.retry.call(lambda: store.poll(self._request(1), checks_drained=may_exit))
 
     def _request(self, slots: int) -> ClaimRequest:
         own = {attempt.name for attempt in (*self._running, *self._concluded)}

@@ -20,10 +20,10 @@ Attempt.seconds_past_limit = lambda self: 0 if os.path.exists(f"{self.name}.expi
 SLOW_POLL: Final = """
 import time
 from leasekit.jobs.store import JobStore
-def poll_slowly(store, request, poll=JobStore.has_claimable_job):
+def poll_slowly(store, request, poll=JobStore.poll, **options):
     time.sleep(2 if request.excluded else 0)
-    return poll(store, request)
-JobStore.has_claimable_job = poll_slowly"""
+    return poll(store, request, **options)
+JobStore.poll = poll_slowly"""
 # The worker receives a signal just after it has claimed its jobs. It prints each command it starts.
 SIGNAL_AFTER_CLAIM: Final = """
 import os

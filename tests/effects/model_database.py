@@ -109,6 +109,8 @@ class ModelSession:
         database: The rows after the transactions so far.
     """
 
+    backend = SimpleNamespace(is_server=False)
+
     def __init__(self, database: Database) -> None:
         self.database = database
 

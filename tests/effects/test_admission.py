@@ -76,7 +76,7 @@ class AdmissionTest(EffectTestCase):
 
         with self.assertRaises(Cancelled), self.hold() as held:
             with mock.patch.object(store, "find", find_and_stall):
-                held.effect("mail", self.send)
+                held.effect("mail", self.send, check=self.fail)  # with which it reads first
         self.assertEqual(self.calls, [])
 
     def test_result_between_the_read_and_the_intent_is_replayed(self):

@@ -54,6 +54,7 @@ class HistoryTestCase(EffectTestCase):
 
         with (
             mock.patch.object(session_type, "transaction", failing_transaction),
+            mock.patch.object(session_type, "try_write", return_value=False),
             mock.patch.multiple(Recorder, add=watch_add, add_ending=watch_add_ending),
         ):
             yield

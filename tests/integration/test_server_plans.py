@@ -13,6 +13,7 @@ from leasekit import sql
 from leasekit.backends.urls import locate
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
+from leasekit.postgres.prepared import MIN_USES
 from leases import Lease
 from tests.integration.test_server_hold import PostgresMixin
 from tests.support.holds import HoldTestCase
@@ -68,7 +69,8 @@ class PlanTest(PostgresMixin, HoldTestCase):
     def check_plans(self):
         self.execute(ADD_DONE, prefix="done/", count=PILE)
         self.execute(ADD_OPEN, prefix="open/", count=PILE)
-        for use in self.poll, self.run_one_slot, self.run_batches, self.manage, self.hold:
+        workers = self.run_one_slot, self.run_batches, self.run_prepared
+        for use in self.poll, *workers, self.manage, self.hold:
             with self.subTest(use.__name__):
                 before = self.count_reads()
                 use()
@@ -81,9 +83,9 @@ class PlanTest(PostgresMixin, HoldTestCase):
             for queue in "default", "empty":
                 request = ClaimRequest(lambda job, now: job, queues=[(queue, 0)])
                 narrowed = request._replace(admission=request.admission._replace(attempts_below=1))
-                store.has_claimable_job(request)
-                store.has_claimable_job(narrowed)
-                store.has_open_job(queue)
+                for _ in range(2 * MIN_USES):  # before and after it is prepared
+                    store.poll(request, checks_drained=True)
+                    store.poll(narrowed)
             leases = [Lease(f"done/{number}", "A", 1, 1) for number in range(4)]
             list(store.session.renew_unlocked(leases, 1000))
             store.session.reclaim_unlocked(leases, 1000)
@@ -94,6 +96,9 @@ class PlanTest(PostgresMixin, HoldTestCase):
     def run_batches(self):
         with mock.patch("leasekit.postgres.prepared.MIN_USES", 0):  # none, as behind a pooler
             self.run_jobs(16)
+
+    def run_prepared(self):
+        self.run_jobs(3)
 
     def run_jobs(self, concurrency):
         def handler(held):

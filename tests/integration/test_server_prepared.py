@@ -3,10 +3,13 @@
 python3 -m unittest tests.integration.test_server_prepared
 """
 
+import asyncio
+import json
 import math
+from itertools import permutations
 from unittest import mock
 
-from leasekit import Unfit, add, add_many, connect, result
+from leasekit import Unfit, add, add_many, connect, coroutines, history, result
 from leasekit.backends.urls import locate
 from leasekit.postgres.prepared import MIN_USES
 from tests.integration.postgres_support import server
@@ -34,6 +37,34 @@ class PreparedTest(PostgresQueueTestCase):
 
     def test_prepared_statements_store_every_kind_of_value(self):
         self.assertGreater(self.run_jobs(self.url), 5)
+
+    def test_batches_store_any_text(self):
+        async def handler(held):
+            return held.name
+
+        names = ["NULL", "null", "{}", "a,b", " a ", '"', "\\", '\\"', "'", "\n\t", "%s", "$1", "я"]
+        names += [first + second for first, second in permutations(names, 2)]
+        add(*names)
+        self.assertEqual(asyncio.run(coroutines.work(handler, attempts=1)), [])
+        stored = self.jobs("name, result, reason")
+        self.assertEqual(set(stored), {(name, json.dumps(name), None) for name in names})
+        self.assertEqual({event.name for event in history()}, set(names))
+
+    def test_statement_for_a_dropped_table_fails_no_other_call(self):
+        session = self.session()
+        self.execute("CREATE TABLE item (number integer)")
+        with session.transaction() as transaction:
+            for number in range(MIN_USES):
+                transaction.execute("{frequent} INSERT INTO item VALUES ({n})", {"n": number})
+            transaction.execute("DROP TABLE item", {})
+        self.assertEqual(session.read(("SELECT 1", {})).results, [[(1,)]])
+
+    def test_server_keeps_no_large_payload_with_a_statement(self):
+        with connect() as handle:
+            for number in range(2 * MIN_USES):
+                add(str(number), payload="x" * 500_000, db=handle)
+            longest = "SELECT max(length(statement)) FROM pg_prepared_statements", {}
+            self.assertLess(locate().read(longest).results[0][0][0], 100_000)
 
     def test_nul_is_refused_instead_of_cutting_a_value_short(self):
         session = self.session()

@@ -33,6 +33,7 @@ from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
+from leasekit.postgres.settings import apply_settings
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
 from tests.integration.test_server_hold import PostgresMixin
@@ -67,20 +68,23 @@ class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.frozen = ""
-        render_sql = dialect.render_sql
         clocks = [dialect.DIALECT[key] for key in ("now", "clock")]
 
-        def render_with_offset(statement: str) -> str:
+        def render_with_offset(render, *arguments, **options) -> str:
             """Add the fake clock's offset to each clock expression."""
-            rendered = render_sql(statement)
+            rendered = render(*arguments, **options)
             for expression in clocks:
                 rendered = rendered.replace(
                     expression, f"({self.frozen or expression} + {self.clock.offset_ns // 10**6})"
                 )
             return rendered
 
-        for module in "session", "server_clock":
-            patch = mock.patch(f"leasekit.backends.server.{module}.render_sql", render_with_offset)
+        for target, render in (
+            ("backends.server.session.render_sql", dialect.render_sql),
+            ("backends.server.server_clock.render_sql", dialect.render_sql),
+            ("postgres.connection.apply_settings", apply_settings),
+        ):
+            patch = mock.patch(f"leasekit.{target}", partial(render_with_offset, render))
             patch.start()
             self.addCleanup(patch.stop)
 
@@ -280,18 +284,16 @@ class PostgresQueueTest(PostgresQueueTestCase):
     def test_poll_reconnects_and_reports_a_locked_table(self) -> None:
         add("a", queue="ключ'%")
         with closing(JobStore(locate().session(0.1))) as store:
-            poll = partial(store.has_claimable_job, ClaimRequest(None, queues=[("ключ'%", 0)]))
-            with mock.patch.object(store.session, "read", side_effect=AssertionError("slow path")):
-                self.assertEqual(
-                    (poll(), store.has_claimable_job(ClaimRequest(None))), (True, False)
-                )
+
+            def poll(queue="ключ'%"):
+                return store.poll(ClaimRequest(None, queues=[(queue, 0)])).has_claimable_job
+
+            self.assertEqual((poll(), poll("default")), (True, False))
             self.query(TERMINATE_CLIENTS)
             self.assertTrue(poll())
             with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
                 connection.execute("LOCK TABLE leases_queue")
                 self.assertRaises(ServerBusy, poll)
-                with mock.patch("leasekit.backends.server.probe.RESPONSE_TIMEOUT_SECONDS", 0):
-                    self.assertRaises(ServerBusy, poll)
             self.assertTrue(poll())
 
     def test_single_add_does_not_wait_for_another(self) -> None:

@@ -227,7 +227,11 @@ class _ModelAdapter(Adapter):
             return [(self.transaction_id,)] if self._call("insert", parameters["id"]) else []
         if template == one_database.SET_ARGUMENTS:
             self._grant = parameters["owner"], int(parameters["epoch"])
-            return [(LOCATION.database,)]
+            return []
+        if template == one_database.LOCK_WITH_ARGUMENTS:
+            await self.execute(one_database.SET_ARGUMENTS, parameters)
+            (row,) = await self.execute(statements.LOCK_FENCE[ENGINE], parameters)
+            return [(*row, LOCATION.database)]
         if template == one_database.CONFIRM:
             installation = self._call("confirm_inside", self._grant)
             self._answer = f"{one_database.HELD} {installation} " if installation else ""
@@ -291,7 +295,7 @@ class _ModelLeaseSession:
 
     def read(self, query: Query) -> Snapshot:
         template, _ = query
-        if template == sql.GET_OPERATION_SCOPE:
+        if template == sql.GET_SCOPE_IF_SUPPORTED:
             return Snapshot(0, [[(self._call("read_installation"), "")]])
         constant_rows: dict[str, list[Row]] = {
             schema.LIST_TABLES: [(schema.VERSION_TABLE,), (schema.EFFECT_TABLE,)],

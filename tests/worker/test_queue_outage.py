@@ -82,23 +82,23 @@ class OutagePolicyTest(QueueTestCase):
                 return ClaimRequest(partial(claim, worker="B"), grace_ms=grace_ms)
 
             with mock.patch("time.monotonic", now):
-                self.assertFalse(store.has_claimable_job(request()))
+                self.assertFalse(store.poll(request()).has_claimable_job)
                 self.clock.sleep(40)
-                self.assertTrue(store.has_claimable_job(request()))
+                self.assertTrue(store.poll(request()).has_claimable_job)
                 errors = [LOCKED]
 
                 def poll():
                     if errors:
                         raise errors.pop()
                     now.return_value = 41
-                    return store.has_claimable_job(request())
+                    return store.poll(request()).has_claimable_job
 
                 self.assertFalse(policy.call(poll), "the 40 s outage must extend the lease")
                 # The grace period ends 5 s after the outage: a tenth of the TTL, plus 2 s.
                 for seconds, claimable in (45, False), (46, True):
                     now.return_value = seconds
                     self.assertEqual(
-                        store.has_claimable_job(request()),
+                        store.poll(request()).has_claimable_job,
                         claimable,
                     )
                     step = store.complete_and_claim([], request())
@@ -284,11 +284,10 @@ class BriefOutageTest(QueueTestCase):
 
         for cls, method in (
             (SQLiteBackend, "session"),
-            (JobStore, "has_claimable_job"),
+            (JobStore, "poll"),
             (JobStore, "complete_and_claim"),
             (LeaseClient, "confirm"),
             (StagedFile, "publish"),
-            (JobStore, "has_open_job"),
         ):
             add(method, f"bad {method}")
             with self.subTest(method), self.failing_every_other_call(cls, method):

@@ -144,10 +144,10 @@ asyncio.run(coroutines.work(coroutine, forever=True))
         program = """
 from leasekit import ServerBusy
 from leasekit.jobs.store import JobStore
-def fail(*arguments):
+def fail(*arguments, **options):
     signal.raise_signal(signal.SIGTERM)
     raise ServerBusy("restarting")
-JobStore.has_open_job = fail
+JobStore.poll = fail
 work(handler, grace=600, ttl=0.1)
 """
         self.assertEqual(self.end(self.start(program)), (143, []))

@@ -21,6 +21,14 @@ COUNT_CHANGES: Final = "WITH changed AS ({} RETURNING 1) SELECT count(*) FROM ch
 _TABLE_KEY: Final = f"'{QUEUE_TABLE}'::regclass::oid::integer"
 EXCLUDE_CHANGES: Final = f"SELECT pg_advisory_xact_lock(1818583411, {_TABLE_KEY})"
 SHARE_CHANGES: Final = f"SELECT pg_advisory_xact_lock_shared(1818583411, {_TABLE_KEY})"
+_FROM_ONE_NAME: Final = f"FROM ({SHARE_CHANGES}, {{name}} AS name, {{value}} AS value) AS added"
+
+
+def single_insert(change: BulkChange) -> Query:
+    """Return an insert of one job as a single statement, which also takes the lock."""
+    (template,), (name,), (value,) = change.statements, change.names, change.values or [None]
+    template = template.replace("{from_names}", _FROM_ONE_NAME) + "RETURNING 1"
+    return template, {**change.parameters, "name": name, "value": value}
 
 
 def split_names(change: BulkChange) -> list[slice]:

@@ -6,11 +6,11 @@ import re
 from functools import cache
 from typing import Final
 
-from leasekit.backends.base import DATABASE_IDENTITY, Dialect
+from leasekit.backends.base import Dialect
 from leasekit.postgres.base import LOCK_FOR_CREATE
 from leasekit.postgres.prepared import MARK
+from leasekit.postgres.settings import CLOCK, MILLISECONDS
 
-_MILLISECONDS: Final = "(extract(epoch FROM {}()) * 1000)::bigint"
 # Without the limit, the planner would expect 100 names, and read a whole table to find one.
 _NAMES: Final = """(
     SELECT * FROM ROWS FROM (
@@ -25,8 +25,8 @@ DIALECT: Final = Dialect(
     serial="bigint GENERATED ALWAYS AS IDENTITY",
     integer="bigint",
     text='text COLLATE "C"',  # job names are compared with the lease table's, which use "C"
-    now=_MILLISECONDS.format("statement_timestamp"),
-    clock=_MILLISECONDS.format("clock_timestamp"),
+    now=MILLISECONDS.format("statement_timestamp"),
+    clock=CLOCK,
     ascii_length="octet_length",  # which does not read the value
     tables=f'({_TABLES}) AS "all"',
     can_write=" AND ".join(
@@ -45,7 +45,6 @@ DIALECT: Final = Dialect(
     in_names=f"IN (SELECT added.name FROM {_NAMES})",
 )
 READ_CLOCK: Final = "SELECT {clock}"
-READ_CLOCK_AND_IDENTITY: Final = f"{READ_CLOCK}, {DATABASE_IDENTITY}"
 
 
 @cache

@@ -7,10 +7,14 @@ from typing import Final, TypeVar
 
 from leasekit.backends.base import clock
 from leasekit.backends.server.dialect import READ_CLOCK, render_sql
+from leasekit.postgres.connection import BEGIN, COMMIT, Statement
 from leasekit.postgres.tables import LeaseOperations
-from leases import Lease, LeaseRow
+from leases import Lease, LeaseRow, check_name
 
 JITTER_MS: Final = 100  # latency can make equal clocks appear to differ by this much
+GET_LEASE: Final = render_sql("""
+{frequent} SELECT resource, owner, epoch, deadline, result FROM lease WHERE resource = {resource}
+""")
 
 _HasDeadline = TypeVar("_HasDeadline", Lease, LeaseRow)
 
@@ -38,7 +42,7 @@ class ServerClockLeases(LeaseOperations):
 
         A claim would then be stored without a reply, and its holder would take it for a takeover.
         """
-        if self._manager.has_standbys:
+        if self._manager.server.has_standbys:
             self._transact(lambda: None)
 
     def renew(self, lease: Lease, *, now: int, ttl: int) -> Lease | None:
@@ -56,8 +60,15 @@ class ServerClockLeases(LeaseOperations):
 
     def get(self, resource: str) -> LeaseRow | None:
         """Return the resource's row, with its deadline by this machine's clock."""
-        row = super().get(resource)
-        return self._to_local(row) if row else None
+        check_name("resource", resource)
+        queries: list[Statement] = [(GET_LEASE, {"resource": resource}), (COMMIT, {})]
+        with self._translate_errors():
+            self._check_usable()
+            try:  # in one round trip, because `fence` calls this for each transaction
+                (rows,) = self._manager.begin(BEGIN, self._timeout_seconds, queries)
+            finally:
+                self._manager.rollback()
+        return self._to_local(LeaseRow(*rows[0])) if rows else None
 
     def rows(self) -> Iterator[LeaseRow]:
         """Iterate over all rows, with their deadlines by this machine's clock."""

@@ -11,9 +11,8 @@ import json
 import os
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import chain
 from typing import Final
 
 import psycopg
@@ -31,34 +30,28 @@ from leasekit.backends.base import (
     Values,
     clock,
 )
-from leasekit.backends.server import bulk
-from leasekit.backends.server.dialect import READ_CLOCK_AND_IDENTITY, remove_index_hints, render_sql
+from leasekit.backends.retry import retry_briefly
+from leasekit.backends.server import batches, bulk
+from leasekit.backends.server.dialect import render_sql
 from leasekit.backends.server.errors import describe_error, translate_errors
-from leasekit.backends.server.probe import Probe
 from leasekit.backends.server.server_clock import ServerClockLeases
 from leasekit.backends.spool import RowSpool
-from leasekit.errors import TransactionConflict
+from leasekit.errors import ServerError, TransactionConflict
 from leasekit.postgres.connection import BEGIN, COMMIT, ConnectionManager, Statement
-from leasekit.postgres.prepared import MARK
+from leasekit.postgres.driver import Unanswered
+from leasekit.postgres.prepared import USE_INDEXES
 from leasekit.postgres.tables import SinkOperations
-from leases import Lease, next_epoch
+from leases import Lease, OutcomeUnknown, next_epoch
 
 # Without statistics for a new table, the planner would sort all jobs to find the first.
 BEGIN_WRITE: Final = BEGIN + "SET LOCAL enable_sort = off;"
 BEGIN_SNAPSHOT: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;"
+BEGIN_POLL: Final = BEGIN_SNAPSHOT + USE_INDEXES
 # The statement timeout includes the time to send the rows, whose size is not known in advance. The
 # response timeout still ends a read during which the server is silent.
 ALLOW_SLOW_LINK: Final[Query] = "SET LOCAL statement_timeout = '60s'", {}
 SCAN_TIMEOUT_SECONDS: Final = 600.0  # to produce each page of rows
 PLAN_FOR_ALL_ROWS: Final[Query] = "SET LOCAL cursor_tuple_fraction = 1", {}
-
-# If a compare-and-swap misses a row, a division by zero aborts the transaction before the COMMIT
-# in the same round trip.
-REQUIRE_CHANGES: Final = """
-WITH changed AS ({} RETURNING 1) SELECT 1 / (count(*) = {})::integer FROM changed
-"""
-# One job's end and the next one's start. Larger batches have too many different forms.
-MAX_PREPARED_ROWS: Final = 2
 
 # One statement for all leases, because threads that compute delay each call into the driver.
 # The limit tells the planner how few they are.
@@ -88,7 +81,6 @@ class PostgresSession:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
         self._manager = manager
-        self._probe = Probe(manager)
         self._owner = os.getpid(), threading.get_ident()
         self.leases = ServerClockLeases(manager, timeout_seconds, translate_errors)
         try:
@@ -112,17 +104,30 @@ class PostgresSession:
 
     def read_replicated(self, query: Query) -> Snapshot:
         """Run a query, and wait until the synchronous standbys have what it has read."""
-        if not self._manager.has_standbys:
+        if not self._manager.server.has_standbys:
             snapshot = self.read(query)
-            if not self._manager.has_standbys:  # which the read has just updated
+            if not self._manager.server.has_standbys:  # which the read has just updated
                 return snapshot
         with self.transaction(query) as transaction:
             return Snapshot(transaction.now, transaction.results)
 
-    def has_rows(self, template: str, parameters: Parameters) -> bool:
-        """Return whether a query has any rows, without locking them."""
-        found = self._probe.has_rows(render_sql(template), parameters)
-        return bool(self.read((template, parameters)).results[0]) if found is None else found
+    def poll(self, query: Query) -> list[Row]:
+        """Run a query, without locking any row."""
+        snapshot = _run_and_commit(
+            self.backend, self._manager, BEGIN_POLL, [query], self.busy_timeout_seconds
+        )
+        return snapshot.results[0]
+
+    def try_write(self, template: str, parameters: Parameters) -> bool:
+        """Run a statement and commit, in one round trip. Return whether it changed a row."""
+        manager = self._manager
+        arguments = {**parameters, "sent_at": manager.estimate_server_time()}
+        with translate_errors():
+            try:
+                statement = render_sql(template), arguments
+                return bool(manager.run_once(statement, self.busy_timeout_seconds, describe_error))
+            finally:
+                manager.rollback()
 
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[PostgresTransaction]:
@@ -164,7 +169,29 @@ class PostgresSession:
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
+        if not (change.numbered_insert and len(change.names) == 1):
+            return self._execute_in_pieces(change)
+        try:
+            if self.try_write(*bulk.single_insert(change)):
+                return [1]
+        except OutcomeUnknown as error:
+            # A proxy can drop an idle connection without notice. If the name is still new, the
+            # first insert was lost. Otherwise, either this call or another one has added it.
+            if not (self._manager.is_connected() or isinstance(error.__cause__, Unanswered)):
+                insert = partial(self._execute_in_pieces, change)
+                with suppress(ServerError):
+                    if retry_briefly(insert, self.busy_timeout_seconds) == [1]:
+                        return [1]
+            raise
+        if change.check:
+            template, check_rows = change.check
+            (query,) = bulk.piece_queries(change, [template], slice(1))
+            with suppress(TransactionConflict):  # the name has no job
+                check_rows(self.read_replicated(query).results[0])
+                return [0]
+        return self._execute_in_pieces(change)
 
+    def _execute_in_pieces(self, change: BulkChange) -> list[int]:
         def select(queries: list[Query]) -> list[list[Row]]:
             return self._manager.select(_render(queries))
 
@@ -197,7 +224,7 @@ class PostgresTransaction:
     def __init__(self, manager: ConnectionManager, snapshot: Snapshot) -> None:
         self.now = snapshot.now
         self.results = snapshot.results
-        self.has_standbys = manager.has_standbys
+        self.has_standbys = manager.server.has_standbys
         self.queries_changed_rows = False  # if so, a commit is needed even without updates
         self._manager = manager
         self._pending: list[str] = []
@@ -218,15 +245,7 @@ class PostgresTransaction:
 
     def update_rows(self, update: RowUpdate, rows: Sequence[Values]) -> None:
         """Run a statement at the commit, which fails unless it changes all the rows."""
-        if len(rows) > 1:
-            row = f"({', '.join(['%s'] * len(rows[0]))})"
-            statement = update.many.format(rows=", ".join([row] * len(rows)))
-        else:
-            statement = update.one.replace("?", "%s")
-        checked = REQUIRE_CHANGES.format(remove_index_hints(statement), len(rows))
-        if len(rows) <= MAX_PREPARED_ROWS:
-            checked = MARK + checked
-        self._pending.append(self._manager.bind(checked, tuple(chain.from_iterable(rows))))
+        self._pending.append(self._manager.bind(*batches.to_statement(update, rows)))
 
     def make_storable(self, text: str) -> str:
         """Escape `text` to ASCII, unless the database can store any character."""
@@ -320,13 +339,12 @@ def _begin(
     needs_writable: bool = True,
 ) -> Snapshot:
     """Begin a transaction, read the server's clock and run `queries`, in one round trip."""
-    statements = _render([(READ_CLOCK_AND_IDENTITY, {}), *queries])
-    ((now, database),), *results = manager.begin(
-        begin_sql, timeout_seconds, statements, needs_writable=needs_writable
+    results = manager.begin(
+        begin_sql, timeout_seconds, _render(queries), needs_writable=needs_writable
     )
     # Each transaction updates it, because a pooler hides restarts and failovers.
-    backend.location = ServerLocation(database, manager.quoted_schema)
-    return Snapshot(now, results)
+    backend.location = ServerLocation(manager.server.database, manager.quoted_schema)
+    return Snapshot(manager.server.now, results)
 
 
 def _render(queries: Iterable[Query]) -> list[Statement]:
