@@ -157,8 +157,9 @@ class Session(Protocol):
     def try_write(self, template: str, parameters: Parameters) -> bool:
         """Commit one statement of PostgreSQL, which returns a row if it has changed anything.
 
-        This takes one round trip. After False, nothing has changed, and the caller continues with
-        an ordinary transaction. The parameter `sent_at` is the server's time at the call, or less.
+        This takes one round trip. After False, the caller continues with an ordinary transaction,
+        which can find the change if the connection was lost. The parameter `sent_at` is the
+        server's time at the call, or less.
         """
 
     def transaction(self, *queries: Query) -> AbstractContextManager[Transaction]:

@@ -6,9 +6,7 @@ What happens when the connection is lost depends on when the loss is noticed:
 - During the transaction, psycopg's error propagates. Nothing has changed.
 - At COMMIT, `OutcomeUnknown` is raised, unless the server reports that it had already rolled back.
 
-`run_once` has no BEGIN of its own to find a lost connection, so any loss that the client has not
-yet been told of counts as one at COMMIT.
-
+`run_once` sends BEGIN and COMMIT together, so any loss that it notices afterwards is one at COMMIT.
 The next transaction reconnects. Waiting for an unavailable server is left to the caller.
 
 A primary that was closed to writes counts as unavailable; see `read_only`. A commit returns only

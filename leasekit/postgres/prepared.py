@@ -48,7 +48,7 @@ class PreparedStatements:
         """Count a use of a statement. If it is prepared, return its name and its arguments."""
         names = () if isinstance(values, tuple) else tuple(values)
         ordered = values if isinstance(values, tuple) else tuple(values.values())
-        key = sql, names, *map(type, ordered)
+        key = sql, names, *[None if value is None else isinstance(value, int) for value in ordered]
         if key not in self._statements:
             if len(self._statements) == MAX_STATEMENTS:
                 return None

@@ -16,7 +16,7 @@ IDLE_POLL_SECONDS: Final = 0.2
 class Poller:
     """Polls at most once in each turn of the main loop, and skips turns to spare an idle server.
 
-    The turns themselves keep their pace, so an idle worker notices a stop signal as soon as any.
+    The turns themselves keep their pace, so this does not delay the response to a stop signal.
     """
 
     def __init__(self, *, is_server: bool) -> None:

@@ -148,6 +148,24 @@ class HandleTest(HandleTestCase):
         self.assertLessEqual(sessions.call_count, 4)
         self.assertEqual(len(self.names()), 44)
 
+    def test_cancelled_tasks_do_not_end_the_handles_threads(self):
+        async def add_and_cancel():
+            tasks = [asyncio.create_task(coroutines.add(name, db=self.handle)) for name in "abcd"]
+            await asyncio.sleep(0)
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            may_continue.set()
+
+        may_continue = threading.Event()
+        with (
+            mock.patch("leasekit.queue.api._add", lambda *_: may_continue.wait(TIMEOUT_SECONDS)),
+            mock.patch("threading.excepthook") as thread_died,
+        ):
+            asyncio.run(add_and_cancel())
+            self.handle.close()
+        thread_died.assert_not_called()
+
     def test_reading_creates_nothing(self):
         for call in on_this_thread, on_other_thread:
             self.assertRaises(FileNotFoundError, call, result, "job", db=self.handle)

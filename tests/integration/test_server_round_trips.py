@@ -91,6 +91,13 @@ LIST_STORED = (
 )
 
 
+def drop_unnoticed(connection):
+    """Replace `Connection.has_input`."""
+    with socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
+        duplicate.shutdown(socket.SHUT_RDWR)
+    return False
+
+
 class RoundTripTestCase(PostgresQueueTestCase, EffectTestCase):
     def setUp(self):
         super().setUp()
@@ -151,13 +158,8 @@ class AddTest(RoundTripTestCase):
         self.assertEqual(self.add("job"), 0)
 
     def test_connection_that_was_dropped_without_notice(self):
-        def drop(connection):
-            with socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
-                duplicate.shutdown(socket.SHUT_RDWR)
-            return False
-
         self.add()
-        with mock.patch.object(Connection, "has_input", drop):
+        with mock.patch.object(Connection, "has_input", drop_unnoticed):
             self.assertEqual(self.add("job"), 1)
         self.assertEqual(self.jobs(), [("job", "open", 0)])
 
@@ -240,6 +242,14 @@ class EffectTest(RoundTripTestCase):
             self.assertFalse(lose_reply.is_set())
         kinds = [event.event for event in history() if "mail" in event.detail]
         self.assertEqual(kinds, ["effect_started", "effect_done"])
+
+    def test_result_needs_no_retry_after_the_connection_was_dropped_during_the_call(self):
+        call = self.start_attempt()
+        with self.open_session() as session:
+            intent = store.begin(session, call)
+            with mock.patch.object(Connection, "has_input", drop_unnoticed):
+                store.record(session, call, intent, JobResult("7"))
+        self.assertEqual(self.query("SELECT result FROM leases_effect"), [("7",)])
 
     def test_intent_is_not_stored_without_its_event(self):
         self.admin.execute("ALTER TABLE leases_event ADD CHECK (kind <> 'effect_started')")

@@ -15,15 +15,22 @@ from leasekit.postgres.prepared import MARK
 REQUIRE_CHANGES: Final = f"""{MARK}
 WITH changed AS ({{}} RETURNING 1) SELECT 1 / (count(*) = %s)::integer FROM changed
 """
+# An array escapes its text a second time, which for so much text costs more than it saves.
+MAX_ARRAY_CHARACTERS: Final = 100_000
 
 
-def to_statement(update: RowUpdate, rows: Sequence[Values]) -> tuple[str, Values]:
-    """Return a statement that fails unless it changes all the rows, and its values."""
-    if len(rows) == 1:
-        return _for_one_row(update.one), (*rows[0], 1)
+def to_statements(update: RowUpdate, rows: Sequence[Values]) -> list[tuple[str, Values]]:
+    """Return statements that fail unless they change all the rows, with their values."""
+    columns = list(zip(*rows, strict=True))
+    if len(rows) == 1 or any(map(_is_too_long, columns)):
+        return [(_for_one_row(update.one), (*row, 1)) for row in rows]
     types = tuple("bigint" if isinstance(value, int) else "text" for value in rows[0])
-    arrays = map(_to_array, zip(*rows, strict=True))
-    return _for_arrays(update.many, types), (*arrays, len(rows))
+    return [(_for_arrays(update.many, types), (*map(_to_array, columns), len(rows)))]
+
+
+def _is_too_long(column: Sequence[Any]) -> bool:
+    is_text = not isinstance(column[0], int)
+    return is_text and sum(map(len, filter(None, column))) > MAX_ARRAY_CHARACTERS
 
 
 @cache

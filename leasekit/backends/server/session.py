@@ -2,7 +2,7 @@
 
 A transaction takes two round trips: BEGIN with all its queries, then all its updates with COMMIT.
 If a worker is paused in between, the server ends the transaction after the session's timeout and
-releases its locks. Reads and renewals take one round trip.
+releases its locks. Reads, renewals and writes of a single statement take one round trip.
 """
 
 from __future__ import annotations
@@ -119,15 +119,27 @@ class PostgresSession:
         return snapshot.results[0]
 
     def try_write(self, template: str, parameters: Parameters) -> bool:
-        """Run a statement and commit, in one round trip. Return whether it changed a row."""
-        manager = self._manager
-        arguments = {**parameters, "sent_at": manager.estimate_server_time()}
+        """Run a statement and commit. Return whether it is known to have changed a row."""
+        sent_at = self._manager.estimate_server_time()
+        try:
+            return self._write_once(template, {**parameters, "sent_at": sent_at})
+        except OutcomeUnknown as error:
+            if not self._was_dropped(error):
+                raise
+            return False
+
+    def _write_once(self, template: str, parameters: Parameters) -> bool:
+        statement = render_sql(template), parameters
         with translate_errors():
             try:
-                statement = render_sql(template), arguments
-                return bool(manager.run_once(statement, self.busy_timeout_seconds, describe_error))
+                rows = self._manager.run_once(statement, self.busy_timeout_seconds, describe_error)
+                return bool(rows)
             finally:
-                manager.rollback()
+                self._manager.rollback()
+
+    def _was_dropped(self, error: OutcomeUnknown) -> bool:
+        """Return whether the cause can be a proxy that dropped an idle connection in silence."""
+        return not (self._manager.is_connected() or isinstance(error.__cause__, Unanswered))
 
     @contextmanager
     def transaction(self, *queries: Query) -> Iterator[PostgresTransaction]:
@@ -169,15 +181,18 @@ class PostgresSession:
 
     def execute_for_names(self, change: BulkChange) -> list[int]:
         """Run statements for many names in one transaction; return each one's changed row count."""
-        if not (change.numbered_insert and len(change.names) == 1):
-            return self._execute_in_pieces(change)
+        is_one_job = change.numbered_insert and len(change.names) == 1
+        return self._insert_one(change) if is_one_job else self._execute_in_pieces(change)
+
+    def _insert_one(self, change: BulkChange) -> list[int]:
+        """Commit without waiting for the check, because a skipped name leaves nothing to undo."""
         try:
-            if self.try_write(*bulk.single_insert(change)):
+            if self._write_once(*bulk.single_insert(change)):
                 return [1]
         except OutcomeUnknown as error:
-            # A proxy can drop an idle connection without notice. If the name is still new, the
-            # first insert was lost. Otherwise, either this call or another one has added it.
-            if not (self._manager.is_connected() or isinstance(error.__cause__, Unanswered)):
+            # If the name is still new, the insert was lost. Otherwise, nothing shows whether this
+            # call or another one has added it.
+            if self._was_dropped(error):
                 insert = partial(self._execute_in_pieces, change)
                 with suppress(ServerError):
                     if retry_briefly(insert, self.busy_timeout_seconds) == [1]:
@@ -245,7 +260,8 @@ class PostgresTransaction:
 
     def update_rows(self, update: RowUpdate, rows: Sequence[Values]) -> None:
         """Run a statement at the commit, which fails unless it changes all the rows."""
-        self._pending.append(self._manager.bind(*batches.to_statement(update, rows)))
+        for statement, values in batches.to_statements(update, rows):
+            self._pending.append(self._manager.bind(statement, values))
 
     def make_storable(self, text: str) -> str:
         """Escape `text` to ASCII, unless the database can store any character."""
