@@ -91,7 +91,7 @@ async def open_queues(route: Route) -> AsyncIterator[dict[str, AsyncQueue]]:
 
 @asynccontextmanager
 async def _connect_pgqueuer(url: str) -> AsyncIterator[Queries]:
-    import asyncpg  # optional
+    import asyncpg  # type: ignore[import-untyped]  # optional
     from pgqueuer import AsyncpgDriver, Queries
 
     connection = await asyncpg.connect(url)

@@ -184,7 +184,6 @@ class AsyncExecutor:
         """Cancel the running tasks."""
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._cancel)
-            self._hand_over()
 
     def is_busy(self) -> bool:
         """Return whether any task has yet to end."""

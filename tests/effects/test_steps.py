@@ -118,6 +118,11 @@ class ReplayTest(EffectTestCase):
 
 
 class OpenIntentTest(EffectTestCase):
+    def test_check_confirms_an_earlier_call_of_the_same_holder(self):
+        with self.hold() as held:
+            self.assertRaises(TimeoutError, held.effect, "mail", self.send_and_time_out)
+            self.assertEqual(held.effect("mail", self.send, check=lambda key: "found"), "found")
+
     def test_exception_leaves_the_outcome_unknown(self):
         self.leave_intent()
         with self.failing_hold() as held, self.assertRaises(EffectUnknown) as raised:

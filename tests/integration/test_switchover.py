@@ -15,6 +15,8 @@ import leasekit
 from leasekit import JobUnfinished, Taken, add, hold, result
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerBusy
+from leasekit.jobs.new_jobs import JobOptions
+from leasekit.jobs.store import JobStore
 from leasekit.postgres import FencedSink, LeaseTable
 from tests.integration.failover_support import ClusterTestCase
 from tests.support.holds import ROOT, run_empty_block
@@ -96,6 +98,12 @@ class OneServerTest(ClusterTestCase):
 
         self.configure("default_transaction_read_only", "off")
         self.assertEqual(session.leases.get("held").epoch, 1)
+
+    def test_open_connection_adds_no_job_to_a_read_only_server(self):
+        store = self.stack.enter_context(closing(JobStore(locate().session(1))))
+        self.configure("default_transaction_read_only", "on")
+        self.assertRaises(ServerBusy, store.add, ["job"], JobOptions("default", 0, 0, None))
+        self.assertEqual(self.ask("SELECT name FROM leases_queue"), [])
 
     def test_read_outlasts_the_search_of_a_host_that_does_not_answer(self):
         add()

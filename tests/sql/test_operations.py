@@ -4,7 +4,7 @@ import shutil
 from datetime import timedelta
 from unittest import mock
 
-from leasekit import LeaseLost, add, cancel, forget, retry
+from leasekit import LeaseLost, SchemaTooNew, add, cancel, forget, retry
 from leasekit.jobs.operations import OperationScope
 from leasekit.sql import statements
 from tests.sql.support import SqlTestCase
@@ -35,6 +35,17 @@ class OperationIdTest(OperationTestCase):
         # printf 'i\0n\0g\0s' | sha256sum
         operation_id = OperationScope("i", "n", "g").operation_id("s")
         self.assertEqual(operation_id, "5d2d54fb50f403936fa87c3962ac7784")
+
+    def test_worker_notices_a_later_migration_before_it_records_a_step(self):
+        def handler(held):
+            self.execute("UPDATE leases_schema SET version = version + 1")
+            try:
+                self.assertRaises(SchemaTooNew, self.app.write_once, held, "step")
+            finally:
+                self.execute("UPDATE leases_schema SET version = version - 1")
+
+        add("job")
+        self.assertEqual(self.work(handler, attempts=1), [])
 
     def test_name_and_step_are_not_confused(self):
         for name, step in ("a", "b/c"), ("a/b", "c"), ("a/", "b/c"), ("ab", "/c"):

@@ -13,6 +13,7 @@ from leasekit.blocks.hold import HoldContextManager
 from leasekit.coroutines import hold, work
 from leasekit.jobs.store import JobStore
 from leasekit.queue.api import add, cancel
+from leasekit.worker.attempt import Attempt
 from leasekit.worker.settings import MAX_CONCURRENCY
 from tests.support.holds import TIMEOUT_SECONDS, write_output
 from tests.support.queues import QueueTestCase
@@ -62,6 +63,31 @@ class ConcurrencyTest(AsyncWorkerTestCase):
         self.assertEqual(max(concurrency), 2)
         self.assertEqual(self.jobs(), [(name, "done", 1) for name in "abcde"])
         self.assertEqual([(self.folder / f"{name}.md").read_text() for name in "abcde"], [*"abcde"])
+
+    def test_job_does_not_wait_for_the_output_setup_of_the_next(self):
+        def start_slowly(attempt, start=Attempt.start):
+            self.assertTrue(attempt.name == "a" or has_run.wait(TIMEOUT_SECONDS))
+            start(attempt)
+
+        async def handler(held):
+            has_run.set()
+            write_output(held, "")
+
+        add("a", "b")
+        has_run = threading.Event()
+        with mock.patch.object(Attempt, "start", start_slowly):
+            self.assertEqual(self.run_worker(handler, output=self.folder / "{name}.md"), [])
+
+    def test_error_in_the_middle_of_a_batch_requeues_all_its_jobs(self):
+        def start_first(attempt, start=Attempt.start):
+            if attempt.name == "b":
+                raise MemoryError
+            start(attempt)
+
+        add("a", "b")
+        with mock.patch.object(Attempt, "start", start_first):
+            self.assertRaises(MemoryError, self.run_worker, succeed)
+        self.assertEqual(self.jobs(), [("a", "open", 0), ("b", "open", 0)])
 
     def test_jobs_start_in_the_order_they_were_added(self):
         add(*"abcdefghij")
