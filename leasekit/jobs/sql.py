@@ -205,7 +205,7 @@ LEFT JOIN sink ON sink.resource = name
 """
 LIST_NEXT_JOBS: Final = LOCK_NEXT_JOBS.replace("{skip_locked}", "")
 LIST_PAYLOADS: Final = "SELECT name, payload FROM leases_queue WHERE name IN"  # and a list
-# Columns for POLL. EXISTS would discard the order, which keeps the planner on the index.
+# Columns for POLL. The order keeps the planner on the index, and EXISTS would discard it.
 _FROM_SERVED: Final = _FROM_OPEN.format(queue="served.column1")
 HAS_CLAIMABLE_JOB: Final = f"""max((
     SELECT 1 {_FROM_SERVED} AND due <= {{now}} AND {_IS_FREE} ORDER BY due DESC LIMIT 1

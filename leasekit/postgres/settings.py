@@ -26,7 +26,7 @@ set_config('idle_in_transaction_session_timeout', %s, true)
 """
 SET_TIMEOUTS: Final = f"SELECT {_TIMEOUTS}"
 _USE_UTF8: Final = "set_config('client_encoding', 'UTF8', true)"
-# The server would plan a prepared statement anew whenever it expects the values to matter.
+# The server would plan a prepared statement again whenever it expects the values to matter.
 _REUSE_PLANS: Final = "set_config('plan_cache_mode', 'force_generic_plan', true)"
 
 

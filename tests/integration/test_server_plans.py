@@ -80,8 +80,8 @@ class PlanTest(PostgresMixin, HoldTestCase):
 
     def poll(self):
         with closing(JobStore(locate().session(5))) as store:
-            for queue in "default", "empty":
-                request = ClaimRequest(lambda job, now: job, queues=[(queue, 0)])
+            for queues in ["default"], ["empty"], ["empty", "default", "other"]:
+                request = ClaimRequest(lambda job, now: job, queues=[(name, 0) for name in queues])
                 narrowed = request._replace(admission=request.admission._replace(attempts_below=1))
                 for _ in range(2 * MIN_USES):  # before and after it is prepared
                     store.poll(request, checks_drained=True)
