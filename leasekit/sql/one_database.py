@@ -95,6 +95,7 @@ async def lock_fence(adapter: Adapter, gate: WriteGate) -> LockedFence:
         return LockedFence(row, None)
     arguments = {"schema": location.quoted_schema.encode().hex(), **_describe_lease(gate)}
     (row,) = await adapter.execute(LOCK_WITH_ARGUMENTS, arguments)
+    location = gate.session.backend.location or location  # the wait can outlast a switchover
     # psycopg returns bytes if the client's encoding is SQL_ASCII.
     return LockedFence(row, arguments if os.fsdecode(row[-1]) == location.database else None)
 

@@ -36,6 +36,7 @@ from leasekit.events.recorder import PRUNING_INTERVAL, record_separately
 from leasekit.jobs.outcomes import JobResult
 from leasekit.postgres.driver import Connection
 from leasekit.sql import protocol
+from leasekit.sql.adapters.for_psycopg import PsycopgAdapter
 from tests.effects.support import EffectTestCase
 from tests.integration.postgres_support import commit_reply_proxy
 from tests.integration.test_server_queue import (
@@ -291,6 +292,21 @@ class FenceTest(RoundTripTestCase):
             with mock.patch.multiple(protocol, lock_fence=lock_slowly, _confirm=confirm):
                 sql.seal(self.admin, held)
         confirm.assert_not_called()
+
+    def test_server_that_the_leases_leave_during_the_lock_does_not_confirm(self):
+        async def execute_and_move(*arguments, execute=PsycopgAdapter.execute):
+            backend = held._gate.session.backend
+            backend.location = backend.location._replace(database="the new primary")
+            return await execute(*arguments)
+
+        sql.create_tables(self.admin)
+        with (
+            self.hold() as held,
+            mock.patch.object(PsycopgAdapter, "execute", execute_and_move),
+            mock.patch.object(protocol, "_confirm") as ask_lease_database,
+        ):
+            sql.seal(self.admin, held)
+        ask_lease_database.assert_called_once()
 
 
 class IdleWorkerTest(RoundTripTestCase):
