@@ -217,14 +217,17 @@ class LimitTest(QueueTestCase):
         self.work(lambda held: signal.getsignal(signal.SIGURG).__name__, limit=TIMEOUT_SECONDS)
         self.assertEqual(result("a"), "default_int_handler")
 
-    def test_coroutine_is_cancelled(self):
+    @mock.patch("leasekit.worker.loop.STOP_SECONDS", TIMEOUT_SECONDS)
+    def test_cancelled_coroutine_keeps_its_slot_while_it_cleans_up(self):
         cancelled = []
 
         async def handler(held):
             try:
                 await asyncio.sleep(TIMEOUT_SECONDS if held.name == "hang" else 0)
             except asyncio.CancelledError:
-                cancelled.append((held.lost.is_set(), self.events("sound")))
+                was_lost = held.lost.is_set()
+                await asyncio.sleep(0.2)  # several turns of the worker
+                cancelled.append((was_lost, self.events("sound")))
                 raise
 
         add("hang", "sound")
