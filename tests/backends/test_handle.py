@@ -148,23 +148,35 @@ class HandleTest(HandleTestCase):
         self.assertLessEqual(sessions.call_count, 4)
         self.assertEqual(len(self.names()), 44)
 
-    def test_cancelled_tasks_do_not_end_the_handles_threads(self):
+    def cancel_blocked_adds(self, count):
+        """Cancel tasks while the database is slow. Return how many of their calls reach it."""
+
+        def add_slowly(*arguments):
+            calls.append(may_continue.wait(TIMEOUT_SECONDS))
+
         async def add_and_cancel():
-            tasks = [asyncio.create_task(coroutines.add(name, db=self.handle)) for name in "abcd"]
+            adds = [coroutines.add(str(number), db=self.handle) for number in range(count)]
+            tasks = list(map(asyncio.create_task, adds))
             await asyncio.sleep(0)
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
             may_continue.set()
 
-        may_continue = threading.Event()
-        with (
-            mock.patch("leasekit.queue.api._add", lambda *_: may_continue.wait(TIMEOUT_SECONDS)),
-            mock.patch("threading.excepthook") as thread_died,
-        ):
+        calls, may_continue = [], threading.Event()
+        with mock.patch("leasekit.queue.api._add", add_slowly):
             asyncio.run(add_and_cancel())
             self.handle.close()
+        return len(calls)
+
+    def test_cancelled_tasks_do_not_end_the_handles_threads(self):
+        with mock.patch("threading.excepthook") as thread_died:
+            self.cancel_blocked_adds(4)
         thread_died.assert_not_called()
+
+    def test_cancelled_tasks_leave_no_backlog_of_calls(self):
+        threads = 4 + 32  # the handle's, and the most that asyncio's default executor has
+        self.assertLessEqual(self.cancel_blocked_adds(100), threads)
 
     def test_reading_creates_nothing(self):
         for call in on_this_thread, on_other_thread:

@@ -9,6 +9,8 @@ import math
 from itertools import permutations
 from unittest import mock
 
+import psycopg
+
 from leasekit import Unfit, add, add_many, connect, coroutines, history, result
 from leasekit.backends.urls import locate
 from leasekit.postgres.prepared import MIN_USES
@@ -49,6 +51,22 @@ class PreparedTest(PostgresQueueTestCase):
         stored = self.jobs("name, result, reason")
         self.assertEqual(set(stored), {(name, json.dumps(name), None) for name in names})
         self.assertEqual({event.name for event in history()}, set(names))
+
+    def test_batch_of_long_results_is_not_enlarged_by_escaping(self):
+        async def handler(held):
+            return value
+
+        def count_sent(cursor, message, *arguments, execute=psycopg.Cursor.execute, **options):
+            sizes.append(len(message))
+            return execute(cursor, message, *arguments, **options)
+
+        names, value, sizes = "abcdefgh", [""] * 30_000, []
+        add(*names)
+        with mock.patch.object(psycopg.Cursor, "execute", count_sent):
+            self.assertEqual(asyncio.run(coroutines.work(handler, attempts=1)), [])
+        stored = [text for (text,) in self.jobs("result")]
+        self.assertEqual(list(map(json.loads, stored)), [value] * len(names))
+        self.assertAlmostEqual(sum(sizes) / sum(map(len, stored)), 1, delta=0.2)
 
     def test_statement_for_a_dropped_table_fails_no_other_call(self):
         session = self.session()
