@@ -28,6 +28,7 @@ from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect
 from leases import OutcomeUnknown
+from tests.integration.sql_process_control import wait_until
 from tests.support.holds import SHORT_TTL_SECONDS, TIMEOUT_SECONDS, run_empty_block
 from tools import servers
 
@@ -81,7 +82,8 @@ class ServerTestCase(unittest.TestCase):
             finally:
                 yield
             self.assertGreater(future.result(TIMEOUT_SECONDS).epoch, 0)
-            self.assertEqual(self.admin_query(COUNT_CONNECTIONS), 0)
+            # The server lists a closed connection until its process has exited.
+            wait_until(lambda: self.admin_query(COUNT_CONNECTIONS) == 0, "no connection remains")
 
     def connection_error(self, **variables: str) -> Exception:
         """Connect once with these environment variables and return the error."""
