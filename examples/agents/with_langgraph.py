@@ -34,7 +34,9 @@ def answer_ticket(held: Held, *, file: str, is_fenced: bool) -> None:
 
     def ask_model(key: str) -> str:
         if held.epoch == 1:
-            signal.raise_signal(signal.SIGSTOP)  # worker A stalls, and its lease expires
+            # LangGraph writes in the background, and a pause inside a write would block B.
+            with saver.lock:
+                signal.raise_signal(signal.SIGSTOP)  # worker A stalls, and its lease expires
         return "drafted"
 
     @held.tool(once_per=[])
