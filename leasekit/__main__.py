@@ -11,14 +11,14 @@ from importlib import import_module
 from typing import Final
 
 from leasekit.backends.suspension import defer_suspension
+from leasekit.cli.display.messages import describe_error, print_message
+from leasekit.cli.display.verbose import printing_events
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, exit_by_signal
-from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import ENVIRONMENT_HELP
-from leasekit.cli.verbose import printing_events
 from leases import LeasesError, __version__
 
 EXIT_BROKEN_PIPE: Final = 141  # 128 + SIGPIPE, which Windows does not define
-# Subcommand NAME is the function `leasekit.cli.NAME.NAME`. Its module is imported on demand.
+# Subcommand NAME is the function `leasekit.cli.commands.NAME.NAME`, imported on demand.
 SUBCOMMANDS: Final = {
     "run": "run a command while holding a lease",
     "edit": "change a shared file without overwriting concurrent changes",
@@ -115,7 +115,7 @@ def _dispatch(argv: Sequence[str]) -> int:
         raise CommandError(
             ExitStatus.USAGE, f"unknown subcommand {subcommand!r} (choose from {choices})"
         )
-    module = import_module(f"leasekit.cli.{subcommand}")
+    module = import_module(f"leasekit.cli.commands.{subcommand}")
     function: Callable[[Sequence[str]], int] = getattr(module, subcommand)
     return function(argv[1:])
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from enum import IntEnum
 from typing import Final
 
-from leasekit.cli.messages import describe_error, print_message
+from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.errors import Done
 
 SIGNAL_STATUS_BASE: Final = 128  # shells report death by signal N as 128 + N

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Final, NoReturn
 
 from leasekit.backends.urls import DB_VARIABLE, check_command_line
+from leasekit.cli.display.messages import print_message
+from leasekit.cli.display.verbose import add_verbose_option
 from leasekit.cli.exits import usage_errors
-from leasekit.cli.messages import print_message
-from leasekit.cli.verbose import add_verbose_option
 from leasekit.redaction import redact_message
 
 ENVIRONMENT_HELP: Final = """\

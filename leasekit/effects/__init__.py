@@ -3,7 +3,7 @@
 transitions   the rules, as pure functions
 store         the transactions that apply them
 protocol      the order of those transactions and the call
-functions     `Held.effect`, for Python functions; `leasekit.cli.effect` serves commands
+functions     `Held.effect`, for Python functions; `leasekit.cli.commands.effect` serves commands
 tools         `Held.tool`: the wrapper that a framework sees
 tool_call     what a tool's call adds to an effect
 arguments     derives a tool's step from its arguments

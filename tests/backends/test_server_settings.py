@@ -9,7 +9,7 @@ from unittest import mock
 
 from leasekit import etcd
 from leasekit.backends.retry import is_transient
-from leasekit.cli.integrity import NoLeaseTables
+from leasekit.cli.recovery.integrity import NoLeaseTables
 from leasekit.errors import ServerBusy, ServerError, Unfit
 from leases import LeasesError, heartbeat
 from tests.support.core import DatabaseTest, FakeTime, patch_time

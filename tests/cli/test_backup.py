@@ -73,7 +73,7 @@ class BackupTest(CommandTest):
     @slow
     def test_stale_backup_does_not_replace_a_newer_one(self) -> None:
         pause_after_copy = """
-from leasekit.cli import backup
+from leasekit.cli.commands import backup
 def copy_then_pause(database, file, copy=backup._copy):
     copy(database, file)
     print("copied", flush=True)

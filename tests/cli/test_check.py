@@ -8,7 +8,8 @@ import sys
 from contextlib import closing
 from unittest import mock
 
-from leasekit.cli import backup, integrity
+from leasekit.cli.commands import backup
+from leasekit.cli.recovery import integrity
 from leases import LARGEST, FencedSink, LeaseTable, take_over
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
 from tests.support.slow import slow

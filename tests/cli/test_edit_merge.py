@@ -121,7 +121,8 @@ class BeginEndTest(EditCommandTestCase):
     def test_merge_error_keeps_its_status_and_message(self) -> None:
         for status, message in (3, ""), (76, "it was cancelled"):
             with mock.patch(
-                "leasekit.cli.edit.run_under_lease", side_effect=CommandError(status, message)
+                "leasekit.cli.commands.edit.run_under_lease",
+                side_effect=CommandError(status, message),
             ):
                 self.edit("--end", "mine.md", status=status, message=message)
 
@@ -206,7 +207,7 @@ class BeginEndTest(EditCommandTestCase):
             self.copy.write_text(f"{OLD}four\n")
             clock = mock.Mock(wraps=time, sleep=mock.Mock())
             with mock.patch.object(swap, "exchange", write_then_exchange):
-                with mock.patch("leasekit.cli.edit.time", clock):
+                with mock.patch("leasekit.cli.commands.edit.time", clock):
                     self.assertEqual(
                         self.run_in_process("edit", "plan.md", "--end", str(copy))[0], 0
                     )

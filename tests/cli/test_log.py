@@ -114,7 +114,7 @@ class LogTest(LogTestCase):
     def test_reconcile_succeeds_if_only_its_events_cannot_be_recorded(self):
         run_empty_block(hold("a", db=self.location))
         error = sqlite3.OperationalError("database is locked")
-        with mock.patch("leasekit.cli.reconcile.record_separately", side_effect=error):
+        with mock.patch("leasekit.cli.commands.reconcile.record_separately", side_effect=error):
             status, _, stderr = self.run_in_process("reconcile")
         self.assertEqual((status, "history" in stderr), (0, True))
 

@@ -11,7 +11,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit import add, work
-from leasekit.cli.execution import supervise_command
+from leasekit.cli.process.execution import supervise_command
 from tests.cli.test_work import QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
@@ -218,7 +218,7 @@ class CommandFilesTest(JobTestCase):
                 raise OSError(errno.EIO, "Input/output error")
             return supervise(options, held, *arguments, **keywords)
 
-        with mock.patch("leasekit.cli.command_executor.supervise_command", supervise):
+        with mock.patch("leasekit.cli.process.command_executor.supervise_command", supervise):
             self.assertEqual(self.work("true", "--attempts", "1")[0], 123)
         states = self.query("SELECT state FROM leases_queue ORDER BY name")
         self.assertEqual(states, [("given up",), ("done",)])

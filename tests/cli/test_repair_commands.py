@@ -12,7 +12,7 @@ from datetime import date
 from unittest import mock
 
 from leasekit import GiveUp, Retry, add, cancel, history, retry, status, work
-from leasekit.cli.shell import format_command
+from leasekit.cli.display.shell import format_command
 from tests.support.commands import LEASES, CommandTest
 from tests.support.slow import slow
 

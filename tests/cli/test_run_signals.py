@@ -9,7 +9,7 @@ from typing import Final
 from unittest import mock
 
 from leasekit.cli.exits import Interrupted
-from leasekit.cli.signals import Signals
+from leasekit.cli.process.signals import Signals
 from tests.cli.processes import ScriptTestCase
 from tests.support.commands import (
     LEASES,

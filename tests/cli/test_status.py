@@ -15,7 +15,7 @@ from unittest import mock
 
 from leasekit import Held, add, cancel, hold, status, work
 from leasekit.backends import sqlite
-from leasekit.cli.columns import width_of
+from leasekit.cli.display.columns import width_of
 from leasekit.queue.status import STATES
 from tests.support.commands import CommandTest
 from tests.support.holds import write_output
@@ -231,7 +231,7 @@ class TableTest(CommandTest):
         add(*names, db=self.db)
         cancel(names[3], db=self.db)
         with mock.patch("leasekit.backends.spool.PAGE_ROWS", 2):
-            with mock.patch("leasekit.cli.status.PAGE_ROWS", 2):
+            with mock.patch("leasekit.cli.commands.status.PAGE_ROWS", 2):
                 listed = json.loads(self.run_in_process("status", "--json")[1])["jobs"]
             table = self.run_in_process("status")[1]
             with mock.patch("tempfile.TemporaryFile", side_effect=FileNotFoundError):

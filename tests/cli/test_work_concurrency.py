@@ -37,7 +37,7 @@ def report_then_spawn(*arguments, spawn=os.posix_spawnp, **options):
     return spawn(*arguments, **options)
 JobStore.complete_and_claim = claim_then_signal
 os.posix_spawnp = report_then_spawn"""
-FAST_PROGRESS: Final = "from leasekit.cli import progress; progress.INTERVAL_SECONDS = 0"
+FAST_PROGRESS: Final = "from leasekit.cli.display import progress; progress.INTERVAL_SECONDS = 0"
 
 
 @slow

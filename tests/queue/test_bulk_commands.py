@@ -5,7 +5,7 @@ from functools import partial
 from unittest import mock
 
 from leasekit import GiveUp, add, cancel, forget, retry
-from leasekit.cli import retry as retry_command
+from leasekit.cli.commands import retry as retry_command
 from leasekit.jobs import transitions
 from leasekit.jobs.store import JobStore
 from tests.support.queues import QueueTestCase

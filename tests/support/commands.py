@@ -27,7 +27,8 @@ LEASES: Final = (sys.executable, "-m", "leasekit")
 # A `python -c` program that runs `leases` after the patch that is substituted for {}.
 PATCHED_MAIN: Final = """
 import sys; from leasekit import __main__
-from leasekit.cli import child, execution, run; {}
+from leasekit.cli.process import child, execution
+from leasekit.cli.commands import run; {}
 sys.exit(__main__.main(sys.argv[1:]))"""
 # For PATCHED_MAIN: --limit expires only once COMMAND has created `begun`, however slowly it starts.
 LIMIT_AFTER_START: Final = """

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from leasekit.backends.pool import connect
-from leasekit.cli.causes import CauseKey, list_causes
+from leasekit.cli.display.causes import CauseKey, list_causes
 from leasekit.cli.exits import for_each_name, usage_errors
 from leasekit.cli.name_lists import NameListOptions, parse_with_stdin_option, read_names
 from leasekit.cli.options import create_parser

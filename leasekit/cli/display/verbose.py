@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from leasekit.cli.messages import print_message
+from leasekit.cli.display.messages import print_message
 from leasekit.events.logger import redirect_events
 from leasekit.events.model import NewEvent
 

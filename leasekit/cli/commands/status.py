@@ -15,14 +15,14 @@ from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 from leasekit.backends.spool import PAGE_ROWS
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate
+from leasekit.cli.commands.log import to_json_object
+from leasekit.cli.display.health import describe_problem, format_metrics, list_problems
+from leasekit.cli.display.job_details import format_job
+from leasekit.cli.display.messages import print_message
+from leasekit.cli.display.overview import format_overview
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, usage_errors
-from leasekit.cli.health import describe_problem, format_metrics, list_problems
-from leasekit.cli.job_details import format_job
-from leasekit.cli.log import to_json_object
-from leasekit.cli.messages import print_message
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.cli.overview import format_overview
 from leasekit.errors import ServerError
 from leasekit.events.reader import HistoryReader
 from leasekit.jobs.schema import DEFAULT_QUEUE

@@ -11,8 +11,8 @@ import time
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from leasekit.cli.child import Child, FileAction, spawn_command
-from leasekit.cli.signals import SIGNAL_POLL_SECONDS, Signals
+from leasekit.cli.process.child import Child, FileAction, spawn_command
+from leasekit.cli.process.signals import SIGNAL_POLL_SECONDS, Signals
 
 READ_SIZE: Final = 1024 * 1024  # bytes; the most that a pipe can hold by default
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from typing import Final
 
-from leasekit.cli.causes import Cause, find_causes, format_suggestions, suggest_repair
-from leasekit.cli.columns import (
+from leasekit.cli.display.causes import Cause, find_causes, format_suggestions, suggest_repair
+from leasekit.cli.display.columns import (
     MIN_COLUMNS,
     elide_middle,
     format_duration,

@@ -13,8 +13,12 @@ from typing import Final
 
 from leasekit.backends.retry import POLL_SECONDS
 from leasekit.blocks.held import Held
-from leasekit.cli.child import run_to_end, supervise_child
-from leasekit.cli.execution import (
+from leasekit.cli.commands.run import RunOptions, parse_name_and_command, run_under_lease
+from leasekit.cli.display.messages import describe_error, print_message
+from leasekit.cli.display.shell import format_command
+from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
+from leasekit.cli.process.child import run_to_end, supervise_child
+from leasekit.cli.process.execution import (
     SPAWN_STATUS_HELP,
     SYNTAX_HELP,
     CommandFailed,
@@ -22,11 +26,7 @@ from leasekit.cli.execution import (
     raise_for_status,
     run_command,
 )
-from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
-from leasekit.cli.messages import describe_error, print_message
-from leasekit.cli.run import RunOptions, parse_name_and_command, run_under_lease
-from leasekit.cli.shell import format_command
-from leasekit.cli.signals import FORWARDED_SIGNALS, Signals
+from leasekit.cli.process.signals import FORWARDED_SIGNALS, Signals
 from leasekit.errors import Changed
 from leasekit.files import copies
 from leasekit.files.edit import EditContextManager

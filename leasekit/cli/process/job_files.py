@@ -9,7 +9,7 @@ import tempfile
 from contextlib import suppress
 
 from leasekit.backends.base import Backend
-from leasekit.cli.effect_context import fallback_directories
+from leasekit.cli.process.effect_context import fallback_directories
 from leasekit.jobs import values
 from leasekit.jobs.outcomes import NO_RESULT, JobResult
 

@@ -14,10 +14,6 @@ from typing import Final, TypeVar
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Session
 from leasekit.backends.retry import RetryPolicy, retry_briefly
 from leasekit.backends.urls import locate, require_existing
-from leasekit.cli.capture import capture_output
-from leasekit.cli.child import KILL_GRACE_SECONDS
-from leasekit.cli.effect_context import CONTEXT_VARIABLE, DATABASE_VARIABLE, mark_wait, read_context
-from leasekit.cli.execution import SPAWN_STATUS_HELP, raise_for_status
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
 from leasekit.cli.options import (
     Options,
@@ -26,7 +22,16 @@ from leasekit.cli.options import (
     parse_leading_name,
     parse_leading_options,
 )
-from leasekit.cli.signals import Signals
+from leasekit.cli.process.capture import capture_output
+from leasekit.cli.process.child import KILL_GRACE_SECONDS
+from leasekit.cli.process.effect_context import (
+    CONTEXT_VARIABLE,
+    DATABASE_VARIABLE,
+    mark_wait,
+    read_context,
+)
+from leasekit.cli.process.execution import SPAWN_STATUS_HELP, raise_for_status
+from leasekit.cli.process.signals import Signals
 from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller

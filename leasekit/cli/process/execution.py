@@ -9,13 +9,13 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from leasekit.blocks.held import Held
-from leasekit.cli.child import Streams, Supervision, run_to_end, supervise_child
 from leasekit.cli.durations import parse_duration
-from leasekit.cli.effect_context import provide_context
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
 from leasekit.cli.options import Options, add_remainder, create_parser, parse_leading_options
-from leasekit.cli.placeholders import literal_placeholder_warning, substitute
-from leasekit.cli.signals import Signals
+from leasekit.cli.process.child import Streams, Supervision, run_to_end, supervise_child
+from leasekit.cli.process.effect_context import provide_context
+from leasekit.cli.process.placeholders import literal_placeholder_warning, substitute
+from leasekit.cli.process.signals import Signals
 
 COMMAND_ENVIRONMENT_HELP: Final = """\
 environment passed to COMMAND:

@@ -21,9 +21,9 @@ from typing import Final, NamedTuple, TypeVar
 
 from leasekit.backends.suspension import allow_suspension
 from leasekit.blocks.held import Held
+from leasekit.cli.display.shell import quote
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted
-from leasekit.cli.shell import quote
-from leasekit.cli.signals import Signals, has_terminal
+from leasekit.cli.process.signals import Signals, has_terminal
 
 KILL_GRACE_SECONDS: Final = 10.0  # from SIGTERM to SIGKILL
 # How long background processes may outlive a successful COMMAND, with and without an output file.
@@ -223,7 +223,7 @@ def _wait_for_writers(
     A process that outlasts the wait and shows no sign of writing, such as an SSH tunnel, does not
     fail the run.
     """
-    from leasekit.cli.writers import OutputMonitor  # slow to import
+    from leasekit.cli.process.writers import OutputMonitor  # slow to import
 
     output = OutputMonitor(held.output)
 

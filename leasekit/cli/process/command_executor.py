@@ -11,14 +11,14 @@ from contextlib import closing
 from typing import Final
 
 from leasekit.blocks.held import Held
-from leasekit.cli.attempt_logs import AttemptLogs, log_dir_error
-from leasekit.cli.child import InvalidArguments, Supervision
-from leasekit.cli.execution import CommandOptions, supervise_command
+from leasekit.cli.display.messages import describe_error
+from leasekit.cli.display.progress import Progress
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
-from leasekit.cli.job_files import JobFiles
-from leasekit.cli.messages import describe_error
-from leasekit.cli.progress import Progress
-from leasekit.cli.signals import Signals
+from leasekit.cli.process.attempt_logs import AttemptLogs, log_dir_error
+from leasekit.cli.process.child import InvalidArguments, Supervision
+from leasekit.cli.process.execution import CommandOptions, supervise_command
+from leasekit.cli.process.job_files import JobFiles
+from leasekit.cli.process.signals import Signals
 from leasekit.jobs.names import NAME_PLACEHOLDER
 from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.worker import exits

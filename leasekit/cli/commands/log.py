@@ -15,11 +15,11 @@ from typing import Final, NoReturn
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS, POLL_SECONDS, RetryPolicy
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate_existing
+from leasekit.cli.display.messages import describe_error
+from leasekit.cli.display.verbose import format_event
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
-from leasekit.cli.messages import describe_error
 from leasekit.cli.options import NameOptions, create_parser
-from leasekit.cli.verbose import format_event
 from leasekit.events.model import is_problem
 from leasekit.events.reader import Event, HistoryReader
 from leasekit.text import escape_unprintable

@@ -6,11 +6,15 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
-from leasekit.cli.causes import format_suggestions, has_failed_without_result, suggest_resolve
-from leasekit.cli.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
-from leasekit.cli.log import format_time
-from leasekit.cli.shell import format_command
-from leasekit.cli.verbose import format_event
+from leasekit.cli.commands.log import format_time
+from leasekit.cli.display.causes import (
+    format_suggestions,
+    has_failed_without_result,
+    suggest_resolve,
+)
+from leasekit.cli.display.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
+from leasekit.cli.display.shell import format_command
+from leasekit.cli.display.verbose import format_event
 from leasekit.errors import CONFLICT_PREFIX
 from leasekit.events.reader import Event
 from leasekit.queue.details import Details, StepStatus

@@ -17,11 +17,11 @@ from leasekit.backends.base import (
 )
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly, retrying_tables
 from leasekit.backends.urls import locate_existing
+from leasekit.cli.display.messages import describe_error, print_message
+from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
-from leasekit.cli.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
-from leasekit.cli.messages import describe_error, print_message
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.shell import format_command
+from leasekit.cli.recovery.integrity import DEFAULT_MARGIN, NoLeaseTables, check_file, lost_attempts
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, WHOLE_DATABASE, NewEvent
 from leasekit.events.recorder import record_separately

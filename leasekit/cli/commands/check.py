@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from leasekit.backends.urls import locate_existing
+from leasekit.cli.display.shell import format_command, quote
 from leasekit.cli.exits import usage_errors
-from leasekit.cli.integrity import Problem, check_database
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.shell import format_command, quote
+from leasekit.cli.recovery.integrity import Problem, check_database
 from leasekit.text import escape_unprintable
 
 EXIT_DAMAGED: Final = 1

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from leasekit.cli.shell import format_command, quote
+from leasekit.cli.display.shell import format_command, quote
 from leasekit.errors import CONFLICT_PREFIX
 from leasekit.jobs.values import REPR_SEPARATOR
 from leasekit.queue.status import Job, Report

@@ -10,8 +10,11 @@ from typing import Final
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS
 from leasekit.blocks.held import Held
 from leasekit.blocks.hold import HoldContextManager, hold
+from leasekit.cli.display.messages import describe_error, print_message
 from leasekit.cli.durations import parse_duration_or_forever
-from leasekit.cli.execution import (
+from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
+from leasekit.cli.options import parse_leading_name
+from leasekit.cli.process.execution import (
     COMMAND_ENVIRONMENT_HELP,
     SPAWN_STATUS_HELP,
     SYNTAX_HELP,
@@ -21,10 +24,7 @@ from leasekit.cli.execution import (
     parse_command,
     run_command,
 )
-from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, usage_errors
-from leasekit.cli.messages import describe_error, print_message
-from leasekit.cli.options import parse_leading_name
-from leasekit.cli.signals import Signals
+from leasekit.cli.process.signals import Signals
 from leasekit.errors import Cancelled, Done, EffectUnknown, Taken
 from leasekit.events.exceptions import describe_exception
 from leases import LeaseLost

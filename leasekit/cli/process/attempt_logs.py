@@ -14,8 +14,8 @@ from contextlib import ExitStack, suppress
 from typing import Final
 from urllib.parse import quote
 
+from leasekit.cli.display.messages import describe_error
 from leasekit.cli.exits import CommandError, ExitStatus
-from leasekit.cli.messages import describe_error
 from leasekit.text import storable_text
 
 MAX_STEM_LENGTH: Final = 200  # leaves room for the epoch and the suffix in 255 bytes

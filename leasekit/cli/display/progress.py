@@ -7,7 +7,7 @@ import time
 from typing import Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
-from leasekit.cli.messages import print_message
+from leasekit.cli.display.messages import print_message
 from leasekit.worker.loop import Worker
 
 INTERVAL_SECONDS: Final = 1.0

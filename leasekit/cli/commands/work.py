@@ -6,10 +6,12 @@ import signal
 from collections.abc import Sequence
 from typing import Final
 
-from leasekit.cli.attempt_logs import log_dir_error, prepare_directory
-from leasekit.cli.command_executor import CommandExecutor
+from leasekit.cli.display.messages import print_message
 from leasekit.cli.durations import parse_duration
-from leasekit.cli.execution import (
+from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
+from leasekit.cli.process.attempt_logs import log_dir_error, prepare_directory
+from leasekit.cli.process.command_executor import CommandExecutor
+from leasekit.cli.process.execution import (
     COMMAND_ENVIRONMENT_HELP,
     SPAWN_STATUS_HELP,
     SYNTAX_HELP,
@@ -17,9 +19,7 @@ from leasekit.cli.execution import (
     create_command_parser,
     parse_command,
 )
-from leasekit.cli.exits import ExitStatus, Interrupted, usage_errors
-from leasekit.cli.messages import print_message
-from leasekit.cli.signals import Signals
+from leasekit.cli.process.signals import Signals
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_RESULT_DETAIL, NewEvent
 from leasekit.jobs.schema import DEFAULT_QUEUE

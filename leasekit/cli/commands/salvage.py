@@ -18,12 +18,12 @@ from typing import Any, Final
 from leasekit.backends.base import OLD_QUEUE_TABLE, QUEUE_TABLE
 from leasekit.backends.sqlite import connect, database_files
 from leasekit.backends.urls import locate, locate_existing
+from leasekit.cli.display.messages import print_message
+from leasekit.cli.display.shell import format_command
 from leasekit.cli.exits import CommandError, ExitStatus, usage_errors
-from leasekit.cli.integrity import is_corruption
-from leasekit.cli.messages import print_message
 from leasekit.cli.options import Options, create_parser
-from leasekit.cli.shell import format_command
-from leasekit.cli.sqlite_pages import PageReader
+from leasekit.cli.recovery.integrity import is_corruption
+from leasekit.cli.recovery.sqlite_pages import PageReader
 from leasekit.jobs.schema import EFFECT_TABLE, GET_VERSION, check_version
 from leasekit.jobs.sql import EFFECT_VERSION, LIST_DONE_WITHOUT_JOB, MARK_LOST_RESULTS, ROW_VERSION
 from leasekit.output.permissions import copy_permissions

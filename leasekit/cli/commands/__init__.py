@@ -1,0 +1,1 @@
+"""The subcommands of `leases`, one per module."""

@@ -1,0 +1,1 @@
+"""Run COMMAND as a child process, and supervise it."""

@@ -1,0 +1,1 @@
+"""Check a database's integrity, and read damaged SQLite files."""
