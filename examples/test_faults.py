@@ -5,7 +5,7 @@
 # ///
 """Run the server fault-injection tests: python3 examples/test_faults.py [--majority]
 
-The tests in tests/integration/ start their own PostgreSQL and etcd servers, kill them while
+The tests in tests/integration/etcd/ start their own PostgreSQL and etcd servers, kill them while
 workers compete for leases, and restore old backups. With --majority, they also kill a majority of
 an etcd cluster. Other options are passed to unittest.
 """
@@ -24,5 +24,5 @@ if __name__ == "__main__":
         options.remove("--majority")
         os.environ["LEASES_MAJORITY"] = "1"
     os.chdir(Path(__file__).resolve().parent.parent)
-    names = [f"tests.integration.{test}" for test in TESTS]
+    names = [f"tests.integration.etcd.{test}" for test in TESTS]
     os.execv(sys.executable, [sys.executable, "-m", "unittest", *options, *names])

@@ -1,4 +1,4 @@
-"""The events of holds and edits. `tests.integration.test_server_history` repeats them."""
+"""The events of holds and edits. `tests.integration.postgres.test_history` repeats them."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""The events of jobs and operators. `tests.integration.test_server_history` repeats them."""
+"""The events of jobs and operators. `tests.integration.postgres.test_history` repeats them."""
 
 from contextlib import suppress
 from unittest import mock

@@ -1,4 +1,4 @@
-"""Selecting and following events. `tests.integration.test_server_history` repeats the tests."""
+"""Selecting and following events. `tests.integration.postgres.test_history` repeats the tests."""
 
 import time
 from datetime import datetime, timedelta, timezone

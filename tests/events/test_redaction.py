@@ -1,6 +1,6 @@
 """A stored error loses its secrets, and nothing else.
 
-`tests.integration.test_http_errors` checks the exceptions of real HTTP clients.
+`tests.integration.drivers.test_http_errors` checks the exceptions of real HTTP clients.
 """
 
 import unittest

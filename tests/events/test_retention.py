@@ -1,4 +1,4 @@
-"""Pruning the history. `tests.integration.test_server_history` repeats the tests."""
+"""Pruning the history. `tests.integration.postgres.test_history` repeats the tests."""
 
 import math
 from datetime import timedelta

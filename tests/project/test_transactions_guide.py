@@ -1,6 +1,6 @@
 """Run the `sqlite3` programs of the transactions guide, and check its table of operation IDs.
 
-tests/integration/test_sql_guide.py runs the blocks that need a driver or a server.
+tests/integration/drivers/test_sql_guide.py runs the blocks that need a driver or a server.
 """
 
 import sqlite3

@@ -8,7 +8,7 @@ from unittest import mock
 
 import psycopg
 
-from tests.integration.postgres_support import commit_reply_proxy
+from tests.integration.support.postgres import commit_reply_proxy
 from tools import servers
 
 CUT_CONNECTIONS = """

@@ -1,6 +1,6 @@
 """Combine a handler's ending with `limit`, an outage and a shutdown, in real worker processes.
 
-Each row of SCENARIOS runs every ending on every executor. `tests.integration.test_server_outcomes`
+Each row of SCENARIOS runs every ending on every executor. `tests.integration.postgres.test_outcomes`
 repeats the table on PostgreSQL.
 """
 

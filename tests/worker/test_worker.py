@@ -1,6 +1,6 @@
 """Adding, running, retrying and cancelling jobs through the Python API.
 
-`tests.integration.test_server_queue` runs these classes again on PostgreSQL. It skips the tests
+`tests.integration.postgres.test_queue` runs these classes again on PostgreSQL. It skips the tests
 whose own source mentions `self.db`.
 """
 

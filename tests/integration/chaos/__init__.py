@@ -1,0 +1,1 @@
+"""Tests that require minutes: they disrupt real workers and their database many times."""

@@ -1,0 +1,1 @@
+"""Tests that require other drivers, frameworks or HTTP clients, as well as PostgreSQL."""

@@ -1,0 +1,115 @@
+"""Test that a worker cleans up Django's connections between jobs.
+
+python3 -m unittest tests.integration.drivers.test_django_worker
+"""
+
+import asyncio
+import threading
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+
+from leasekit import add, coroutines, result, sql
+from tests.integration.support.applications import DjangoApplication, PostgresApplicationMixin
+from tests.sql.support import SqlTestCase
+from tests.support.holds import TIMEOUT_SECONDS
+
+NAMES = "a", "b", "c"
+
+
+class DjangoWorkerTest(PostgresApplicationMixin, SqlTestCase):
+    def configure(self, options=(), **settings):
+        """Add a database to Django's settings, and some jobs to the queue."""
+        self.django = DjangoApplication(
+            ENGINE="django.db.backends.postgresql",
+            NAME="postgres",
+            OPTIONS={"options": self.options, "application_name": self.app_schema, **dict(options)},
+            **settings,
+        )
+        self.addCleanup(self.django.connection.close)
+        self.clients = f"FROM pg_stat_activity WHERE application_name = '{self.app_schema}'"
+        add(*NAMES)
+
+    def get_pid(self, held=None):
+        with connections[self.django.alias].cursor() as cursor:
+            cursor.execute("SELECT pg_backend_pid()")
+            return cursor.fetchone()[0]
+
+    def query_and_lose_connection(self, held=None):
+        self.committed(f"SELECT pg_terminate_backend({self.get_pid()}, 5000)")
+
+    def assert_no_connection_remains(self):
+        self.wait_until(lambda: not self.committed(f"SELECT 1 {self.clients}"))
+
+    def test_dropped_connection_fails_no_later_job(self):
+        self.configure(CONN_MAX_AGE=None)
+        self.query_and_lose_connection()
+        self.assertEqual(self.work(self.query_and_lose_connection, attempts=1), [])
+
+    def test_dropped_connection_fails_no_later_coroutine(self):
+        async def handler(held):
+            await sync_to_async(self.query_and_lose_connection)()
+
+        self.configure()
+        self.assertEqual(asyncio.run(coroutines.work(handler, attempts=1, concurrency=1)), [])
+
+    def test_coroutine_without_queries_does_not_wait_for_djangos_thread(self):
+        async def handler(held):
+            if held.name == "a":
+                return await sync_to_async(last_job_ran.wait)(TIMEOUT_SECONDS)
+            if held.name == "c":
+                last_job_ran.set()
+            return await asyncio.sleep(0.1)
+
+        last_job_ran = threading.Event()
+        self.configure()
+        asyncio.run(coroutines.work(handler, concurrency=2))
+        self.assertIs(result("a"), True)
+
+    def test_connection_is_closed_after_each_job_by_default(self):
+        self.configure()
+        self.work(self.get_pid)
+        self.assertEqual(len(set(map(result, NAMES))), 3)
+        self.assert_no_connection_remains()
+
+    def test_persistent_connection_is_reused_and_closed_with_its_thread(self):
+        def handler(held):
+            wrappers.append(connections[self.django.alias])  # so that only a close can end it
+            return self.get_pid()
+
+        wrappers = []
+        self.configure(CONN_MAX_AGE=None)
+        self.work(handler, concurrency=2)
+        self.assertLessEqual(len(set(map(result, NAMES))), 2)
+        self.assert_no_connection_remains()
+
+    def test_pool_that_is_smaller_than_the_concurrency_serves_all_jobs(self):
+        self.configure({"pool": {"min_size": 1, "max_size": 1, "timeout": 10}})
+        self.addCleanup(self.django.connection.close_pool)
+        self.assertEqual(self.work(self.get_pid, concurrency=3, attempts=1), [])
+
+    def test_callers_connection_stays_open(self):
+        self.configure()
+        pid = self.get_pid()
+        self.work(self.get_pid)
+        self.assertEqual({self.get_pid(), *map(result, NAMES)}, {pid})
+
+    def test_callers_atomic_block_survives_as_in_a_test_case(self):
+        self.configure()
+        with self.django.begin():
+            self.work(lambda held: self.django.insert(held.name))
+        self.assertEqual(self.items(), [*NAMES])
+
+    def test_writes_without_autocommit_wait_for_the_callers_commit(self):
+        self.configure(AUTOCOMMIT=False)
+        self.work(lambda held: self.django.insert(held.name))
+        self.django.connection.commit()
+        self.assertEqual(self.items(), [*NAMES])
+
+    def test_fenced_transaction_that_is_left_open_still_fails_its_job(self):
+        def handler(held):
+            self.django.execute("BEGIN")
+            sql.fence(self.django.connection, held)
+
+        self.configure()
+        self.assertEqual(self.work(handler, attempts=1), [*NAMES])

@@ -1,0 +1,266 @@
+"""Run the contract of `leasekit.sql` with each driver and framework, on SQLite and PostgreSQL.
+
+python3 -m unittest tests.integration.drivers.test_sql_drivers
+"""
+
+import asyncio
+import unittest
+from unittest import mock
+
+import django.db
+import django.test
+import psycopg
+import sqlalchemy
+from psycopg.rows import dict_row
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+from leasekit import add, coroutines, sql
+from leasekit.sql import coroutines as async_sql
+from tests.integration.support.applications import (
+    AsyncApplication,
+    DjangoApplication,
+    ImplicitPsycopgApplication,
+    PostgresApplicationMixin,
+    SQLAlchemyApplication,
+)
+from tests.sql import test_contract
+from tests.sql.support import SqlTestCase
+
+# ---- psycopg
+
+
+class PsycopgTest(PostgresApplicationMixin, test_contract.ContractTest):
+    def connect_in_autocommit_mode(self):
+        return self.connect(autocommit=True)
+
+
+class PsycopgBlockInAutocommitModeTest(PsycopgTest):
+    def connect(self, **options):
+        return super().connect(autocommit=True)
+
+    def test_record_once_is_refused_after_the_block(self):
+        with self.hold(once=True) as held:
+            self.app.call("seal", held)
+            self.assertRaises(ValueError, self.app.call, "record_once", held, "step")
+        self.assertEqual(self.committed("SELECT * FROM leases_operation"), [])
+
+
+class ImplicitPsycopgTest(PsycopgTest):
+    def connect(self, **options):
+        factories = {"row_factory": dict_row, "cursor_factory": psycopg.RawCursor}
+        return ImplicitPsycopgApplication(self.connect_psycopg(**factories, **options))
+
+    def test_fenced_transaction_that_has_failed_counts_as_open(self):
+        with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+            self.app.call("fence", held)
+            self.assertRaises(psycopg.Error, self.app.execute, "SELECT 1 / 0")
+
+    def test_pipeline_mode_is_refused(self):
+        with self.hold() as held, self.app.connection.pipeline():
+            self.assertRaisesRegex(ValueError, "pipeline", self.app.call, "fence", held)
+
+
+class EventLoopMixin:
+    def setUp(self):
+        self.loop = asyncio.new_event_loop()
+        self.addCleanup(self.loop.close)
+        super().setUp()
+
+    def close_later(self, close):
+        self.addCleanup(lambda: self.loop.run_until_complete(close()))
+
+    def test_synchronous_function_is_refused(self):
+        self.assertRaisesRegex(TypeError, "coroutines", sql.create_tables, self.app.connection)
+
+
+class AsyncPsycopgTest(EventLoopMixin, PsycopgTest):
+    def connect(self, **options):
+        connecting = psycopg.AsyncConnection.connect(options=self.options, **options)
+        connection = self.loop.run_until_complete(connecting)
+        self.close_later(connection.close)
+        return AsyncApplication(connection, self.loop)
+
+    def test_open_transaction_fails_its_job_and_is_not_committed_by_the_next(self):
+        connection = self.app.connection
+
+        async def handler(held):
+            await async_sql.fence(connection, held)
+            await connection.execute("INSERT INTO item VALUES (%s)", [held.name])
+            if held.name == "commits":
+                await connection.commit()
+
+        add("returns", "commits")
+        given_up = self.app.run(coroutines.work(handler, attempts=1, concurrency=1))
+        self.assertEqual((given_up, self.items()), (["returns"], ["commits"]))
+
+
+# ---- SQLAlchemy
+
+
+class SessionOnSQLiteTest(test_contract.ContractTest):
+    scheme = "sqlite"
+
+    def engine_arguments(self):
+        return {"url": f"{self.scheme}:///{self.app_file}"}
+
+    def wrap(self, engine):
+        return Session(engine)
+
+    def connect(self, **options):
+        engine = sqlalchemy.create_engine(**self.engine_arguments(), **options)
+        self.addCleanup(engine.dispose)
+        connection = self.wrap(engine)
+        self.addCleanup(connection.close)
+        return SQLAlchemyApplication(connection)
+
+    def connect_in_autocommit_mode(self):
+        return self.connect(isolation_level="AUTOCOMMIT")
+
+
+class JoinedSessionTest(SqlTestCase):
+    def test_seal_refuses_the_transaction_of_the_sessions_connection(self):
+        engine = sqlalchemy.create_engine(f"sqlite:///{self.app_file}")
+        self.addCleanup(engine.dispose)
+        with engine.connect() as connection, self.hold() as held:
+            for mode in "conditional_savepoint", "create_savepoint":
+                with connection.begin(), Session(connection, join_transaction_mode=mode) as session:
+                    self.assertRaisesRegex(ValueError, "open", sql.seal, session, held)
+            with Session(connection) as session:
+                sql.seal(session, held)
+            self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
+
+
+class ScopedSessionOnSQLiteTest(SessionOnSQLiteTest):
+    def wrap(self, engine):
+        return scoped_session(sessionmaker(engine))
+
+
+class SessionOnPostgresTest(PostgresApplicationMixin, SessionOnSQLiteTest):
+    scheme = "postgresql+psycopg"
+    connect = SessionOnSQLiteTest.connect
+
+    def engine_arguments(self):
+        return {"url": f"{self.scheme}://", "connect_args": {"options": self.options}}
+
+
+class ConnectionOnPsycopg2Test(SessionOnPostgresTest):
+    scheme = "postgresql+psycopg2"
+
+    def wrap(self, engine):
+        return engine.connect()
+
+
+class AsyncSQLAlchemyMixin(EventLoopMixin):
+    def wrap(self, engine):
+        return AsyncSession(engine)
+
+    def connect(self, **options):
+        engine = create_async_engine(**self.engine_arguments(), **options)
+        self.close_later(engine.dispose)
+        connection = self.wrap(engine)
+        self.close_later(connection.close)
+        return AsyncApplication(connection, self.loop)
+
+
+class AsyncSessionOnSQLiteTest(AsyncSQLAlchemyMixin, SessionOnSQLiteTest):
+    scheme = "sqlite+aiosqlite"
+
+
+class AsyncConnectionOnPsycopgTest(AsyncSQLAlchemyMixin, SessionOnPostgresTest):
+    def wrap(self, engine):
+        return self.loop.run_until_complete(engine.connect().start())
+
+
+class AsyncSessionOnAsyncpgTest(AsyncSQLAlchemyMixin, SessionOnPostgresTest):
+    def engine_arguments(self):
+        arguments = {"server_settings": {"search_path": self.app_schema}}
+        return {"url": "postgresql+asyncpg://", "connect_args": arguments}
+
+
+# ---- Django
+
+
+class DjangoOnSQLiteTest(test_contract.ContractTest):
+    def database(self):
+        return {"ENGINE": "django.db.backends.sqlite3", "NAME": self.app_file}
+
+    def connect(self):
+        app = DjangoApplication(**self.database())
+        self.addCleanup(app.connection.close)
+        return app
+
+    def connect_in_autocommit_mode(self):
+        return self.connect()  # outside `atomic`
+
+    def test_default_connection_is_accepted(self):
+        with mock.patch.object(django.db.connections._connections, "default", create=True):
+            django.db.connections["default"] = self.app.connection
+            with self.hold() as held:
+                sql.seal(django.db.connection, held)
+        self.assertEqual(self.committed("SELECT name FROM leases_fence"), [("job",)])
+
+    def test_seal_commits_with_autocommit_turned_off(self):
+        self.app.connection.set_autocommit(False)
+        self.test_seal_commits()
+        self.test_rejected_seal_leaves_no_transaction()
+
+    def test_open_transaction_is_noticed_with_autocommit_turned_off(self):
+        self.app.connection.set_autocommit(False)
+        with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+            self.app.call("fence", held)
+        self.app.connection.rollback()
+        with self.hold(once=True) as held:
+            self.app.call("fence", held)
+            self.app.connection.commit()
+            self.app.insert("begins a later transaction")
+
+    def test_transaction_of_a_django_test_case_does_not_count_as_open(self):
+        class Case(django.test.TestCase):
+            databases = frozenset([self.app.alias])
+
+            def test(_):
+                with self.hold(once=True) as held:
+                    self.app.write(held, "rolled back after the test")
+
+        outcome = unittest.TestResult()
+        unittest.TestSuite([Case("test")]).run(outcome)
+        self.assertEqual((outcome.testsRun, outcome.errors, self.items()), (1, [], []))
+
+    # Django begins a transaction on SQLite with SQL.
+    test_seal_does_not_replace_fence = (
+        test_contract.ManualTransactionTest.test_seal_does_not_replace_fence
+    )
+
+
+class DjangoOnPostgresTest(PostgresApplicationMixin, DjangoOnSQLiteTest):
+    connect = DjangoOnSQLiteTest.connect
+
+    def database(self):
+        engine = "django.db.backends.postgresql"
+        return {"ENGINE": engine, "NAME": "postgres", "OPTIONS": {"options": self.options}}
+
+    def test_atomic_block_does_not_end_the_transaction_with_autocommit_turned_off(self):
+        self.app.connection.set_autocommit(False)
+        with self.assertRaisesRegex(RuntimeError, "still open"), self.hold(once=True) as held:
+            self.app.write(held, "uncommitted")
+
+
+class UnsupportedTest(SqlTestCase):
+    """Each is refused before it connects, so the drivers need not be installed."""
+
+    def test_other_engines_and_drivers_are_refused(self):
+        for scheme, expected in ("mysql+pymysql", "mysql"), ("postgresql+pg8000", "pg8000"):
+            driver = mock.Mock(paramstyle="format", __version__="99.0")
+            engine = sqlalchemy.create_engine(f"{scheme}://", module=driver)
+            with self.hold() as held, self.assertRaisesRegex(ValueError, expected):
+                sql.fence(Session(engine), held)
+            driver.connect.assert_not_called()
+
+    def test_other_django_engine_is_refused(self):
+        app = DjangoApplication(ENGINE="django.db.backends.dummy")
+        self.assertRaisesRegex(ValueError, "only SQLite and PostgreSQL", app.call, "create_tables")
+
+    def test_sqlalchemy_engine_is_refused(self):
+        engine = sqlalchemy.create_engine("sqlite://")
+        self.assertRaisesRegex(TypeError, "Connection or Session", sql.create_tables, engine)

@@ -1,0 +1,1 @@
+"""Tests that require etcd, as well as PostgreSQL."""

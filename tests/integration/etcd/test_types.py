@@ -1,0 +1,59 @@
+"""Check that mypy --strict accepts each store in take_over, heartbeat and reconcile.
+
+The stores are imported through their aliases in examples/. This module uses no Any and no casts, so
+mypy compares each class with its protocol.
+"""
+
+from __future__ import annotations
+
+import os
+import unittest
+from collections.abc import Callable
+from functools import partial
+from unittest import mock
+
+from leases import Lease, Leases, Sink, heartbeat, reconcile, take_over
+from tests.integration.etcd import support as etcd_support
+from tests.integration.support import postgres as postgres_support
+
+import etcd_leases  # isort: skip  # tests.integration adds examples/ to sys.path
+import mixed_leases  # isort: skip
+import postgres_leases  # isort: skip
+
+
+class TypesTest(unittest.TestCase):
+    """Call the three functions on each store, with a fixed clock."""
+
+    def setUp(self) -> None:
+        servers = (postgres_support.server(), etcd_support.server())
+        for server in servers:
+            patch = mock.patch.dict(os.environ, server.environment)
+            patch.start()
+            self.addCleanup(patch.stop)
+
+    def exercise(self, open_leases: Callable[[], Leases], leases: Leases, sink: Sink) -> None:
+        lease = take_over(leases, sink, "r", "A", now=0, ttl=9)
+        if lease is None:
+            raise self.failureException("the first takeover was refused")
+        self.assertEqual(lease, Lease("r", "A", 1, 9))
+        with heartbeat(open_leases, lease, ttl=9, clock=lambda: 3) as beat:
+            self.assertIs(beat.held(), True)
+        self.assertEqual(reconcile(leases, sink), [])
+
+    def test_postgres_stores_fit_the_protocols(self) -> None:
+        with postgres_leases.fresh() as (lease_location, sink_location):
+            open_leases = partial(postgres_leases.LeaseTable, lease_location)
+            with open_leases() as leases, postgres_leases.FencedSink(sink_location) as sink:
+                self.exercise(open_leases, leases, sink)
+
+    def test_etcd_stores_fit_the_protocols(self) -> None:
+        with etcd_leases.fresh() as (lease_location, sink_location):
+            open_leases = partial(etcd_leases.LeaseTable, lease_location)
+            with open_leases() as leases, etcd_leases.FencedSink(sink_location) as sink:
+                self.exercise(open_leases, leases, sink)
+
+    def test_mixed_stores_fit_the_protocols(self) -> None:
+        with mixed_leases.fresh() as (lease_location, sink_location):
+            open_leases = partial(mixed_leases.LeaseTable, lease_location)
+            with open_leases() as leases, mixed_leases.FencedSink(sink_location) as sink:
+                self.exercise(open_leases, leases, sink)

@@ -1,0 +1,1 @@
+"""Tests that require PostgreSQL, PgBouncer and psycopg."""

@@ -1,0 +1,131 @@
+"""Test the handle that `connect` returns on PostgreSQL.
+
+python3 -m unittest tests.integration.postgres.test_handle
+"""
+
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import psycopg
+
+from leasekit import JobUnfinished, ServerError, add, add_many, connect, result, status
+from tests.backends import test_handle
+from tests.backends.test_handle import on_other_thread, on_this_thread
+from tests.integration.postgres.test_queue import PostgresQueueTestCase
+from tests.testing import test_reset
+
+# As uWSGI does, this forks without Python's hooks.
+RAW_FORK = """
+import ctypes, os, threading, leasekit
+from leasekit.backends.urls import locate_pooled
+db = leasekit.connect()
+
+def use_handle(process):
+    def add_job(name):
+        leasekit.add(name, db=db)
+        print(name, flush=True)
+        server_pids.update(locate_pooled(db).read(("SELECT pg_backend_pid()", {})).results[0])
+
+    server_pids = set()
+    add_job(f"{process}/main")
+    thread = threading.Thread(target=add_job, args=[f"{process}/thread"])
+    thread.start()
+    thread.join()
+    return server_pids
+
+parents = use_handle("before")
+for ending in "pass", "db.close()", "del db":
+    if ctypes.PyDLL(None).fork() == 0:
+        assert not use_handle(os.getpid()) & parents
+        exec(ending)
+        raise SystemExit
+    assert os.wait()[1] == 0
+assert use_handle("after") == parents
+"""
+UVLOOP = """
+import asyncio, os, psycopg, uvloop, leasekit
+from leasekit import coroutines, sql
+
+async def main():
+    with leasekit.connect() as db, psycopg.connect(os.environ["LEASES_DB"]) as connection:
+        sql.add(connection, "job")
+        call = asyncio.create_task(coroutines.add("job", db=db))
+        while not connection.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchall():
+            await asyncio.sleep(0.01)
+        await (await asyncio.create_subprocess_exec("true")).wait()
+        connection.commit()
+        assert await call == 0
+
+leasekit.add()
+uvloop.run(main())
+print("job")
+"""
+
+
+class HandleTest(test_handle.HandleTest, PostgresQueueTestCase):
+    def test_child_neither_uses_nor_closes_the_connections_of_its_parent(self):
+        self.check_program(RAW_FORK)
+
+    def test_child_exits_without_a_warning_about_those_connections(self):
+        self.check_program(
+            "import os, leasekit; db = leasekit.connect(); leasekit.add(db=db)\n"
+            "if os.fork(): os.wait()"
+        )
+
+    def test_subprocess_under_uvloop_does_not_wait_for_a_call(self):
+        self.check_program(UVLOOP)
+
+
+class ResetTest(test_reset.ResetTest, PostgresQueueTestCase):
+    pass
+
+
+class ConnectionTest(PostgresQueueTestCase):
+    def setUp(self):
+        super().setUp()
+        self.handle = connect(f"{self.url}&application_name={self.schema}")
+        self.addCleanup(self.handle.close)
+        self.clients = f"FROM pg_stat_activity WHERE application_name = '{self.schema}'"
+
+    def pids(self):
+        return {pid for (pid,) in self.query(f"SELECT pid {self.clients}")}
+
+    def test_connections_are_few_and_stay_open_until_the_handle_is_closed(self):
+        def serve_request(number):
+            add(str(number), db=self.handle)
+            self.assertRaises(JobUnfinished, result, str(number), db=self.handle)
+            status(db=self.handle)
+
+        self.assertEqual(self.pids(), set())
+        serve_request(0)
+        first = self.pids()
+        with ThreadPoolExecutor(16) as threads:
+            list(threads.map(serve_request, range(48)))
+        self.assertLess(first, self.pids())
+        self.assertLessEqual(len(self.pids()), 5)
+        self.handle.close()
+        self.wait_until(lambda: not self.pids())
+
+    def test_connection_that_the_server_closed_is_replaced(self):
+        for number, call in enumerate([on_this_thread, on_other_thread] * 2):
+            self.assertEqual(call(add, str(number), db=self.handle), 1)
+            self.query(f"SELECT pg_terminate_backend(pid, 5000) {self.clients}")
+            self.assertRaises(JobUnfinished, call, result, str(number), db=self.handle)
+            self.query(f"SELECT pg_terminate_backend(pid, 5000) {self.clients}")
+
+    def test_handle_recovers_after_its_tables_were_dropped(self):
+        add("old", db=self.handle)
+        with psycopg.connect() as admin:
+            admin.execute(f"DROP SCHEMA {self.schema} CASCADE; CREATE SCHEMA {self.schema}")
+        self.assertRaises(FileNotFoundError, result, "old", db=self.handle)
+        self.assertRaises(ServerError, add, "new", db=self.handle)
+        self.assertEqual(add("new", db=self.handle), 1)
+
+    def test_payloads_stay_with_their_names_across_pieces(self):
+        jobs = {str(number): number for number in range(7)}
+        with mock.patch("leasekit.backends.server.bulk.MAX_PIECE_NAMES", 3):
+            add_many(jobs, db=self.handle)
+        self.assertEqual(self.jobs("name, payload"), [(name, name) for name in jobs])
+
+    def test_repr_hides_the_password(self):
+        self.assertNotIn("s3cret", repr(connect("postgresql://app:s3cret@localhost/jobs")))

@@ -1,0 +1,158 @@
+"""Whatever the planner's statistics say, no frequent statement reads a whole table.
+
+python3 -m unittest tests.integration.postgres.test_plans
+"""
+
+from contextlib import closing, suppress
+from unittest import mock
+
+import psycopg
+
+import leasekit
+from leasekit import sql
+from leasekit.backends.urls import locate
+from leasekit.jobs.claims import ClaimRequest
+from leasekit.jobs.store import JobStore
+from leasekit.postgres.prepared import MIN_USES
+from leases import Lease
+from tests.integration.postgres.test_hold import PostgresMixin
+from tests.support.holds import HoldTestCase
+
+PILE = 8000
+JOBS = 24
+NAMES = "(SELECT '{prefix}' || n AS name, n FROM generate_series(1, {count}) AS n) AS names"
+ADD_OPEN = f"""
+INSERT INTO leases_queue (name, state, due, ready_at) SELECT name, 'open', 0, n FROM {NAMES}
+"""
+ADD_DONE = f"""
+INSERT INTO leases_queue (name, state, due, attempts, epoch, ready_at)
+SELECT name, 'done', 0, 1, 1, n FROM {NAMES};
+INSERT INTO lease SELECT name, 'A', 1, 1, 'done' FROM {NAMES};
+INSERT INTO sink SELECT name, 1, 1, 0, 'done' FROM {NAMES};
+INSERT INTO leases_generation SELECT name, 'old' FROM {NAMES};
+INSERT INTO leases_fence SELECT name, 1 FROM {NAMES};
+INSERT INTO leases_effect SELECT name, 'step', name, 'done', 1, 1, 0, 0, 0, 1, '' FROM {NAMES};
+INSERT INTO leases_event (recorded_at, name, epoch, worker, kind, detail)
+SELECT 9e12, name, 1, 'A', 'succeeded', '' FROM {NAMES}
+"""
+COUNT_READS = """
+SELECT relname, seq_tup_read + coalesce(
+    (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE relid = tables.relid), 0
+)::bigint
+FROM pg_stat_user_tables AS tables WHERE schemaname = current_schema()
+"""
+LIST_OTHER_CLIENTS = """
+SELECT 1 FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+"""
+
+
+class PlanTest(PostgresMixin, HoldTestCase):
+    def setUp(self):
+        super().setUp()
+        leasekit.add()
+        with psycopg.connect(self.url) as connection:
+            sql.create_tables(connection)
+            for table in sql.TABLES:
+                connection.execute(f"ALTER TABLE IF EXISTS {table} SET (autovacuum_enabled = off)")
+
+    def execute(self, statement, **fields):
+        with psycopg.connect(self.url, autocommit=True) as connection:
+            connection.execute(statement.format(**fields))
+
+    def analyze(self):
+        self.execute(f"VACUUM ANALYZE {', '.join(dict(self.query(COUNT_READS)))}")
+
+    def count_reads(self):
+        self.wait_until(lambda: not self.query(LIST_OTHER_CLIENTS))  # each reports as it exits
+        return dict(self.query(COUNT_READS))
+
+    def check_plans(self):
+        self.execute(ADD_DONE, prefix="done/", count=PILE)
+        self.execute(ADD_OPEN, prefix="open/", count=PILE)
+        workers = self.run_one_slot, self.run_batches, self.run_prepared
+        for use in self.poll, *workers, self.manage, self.hold:
+            with self.subTest(use.__name__):
+                before = self.count_reads()
+                use()
+                reads = {name: count - before[name] for name, count in self.count_reads().items()}
+                self.assertGreater(max(reads.values()), 0)
+                self.assertEqual({name: n for name, n in reads.items() if n > 0.9 * PILE}, {})
+
+    def poll(self):
+        with closing(JobStore(locate().session(5))) as store:
+            for queues in ["default"], ["empty"], ["empty", "default", "other"]:
+                request = ClaimRequest(lambda job, now: job, queues=[(name, 0) for name in queues])
+                narrowed = request._replace(admission=request.admission._replace(attempts_below=1))
+                for _ in range(2 * MIN_USES):  # before and after it is prepared
+                    store.poll(request, checks_drained=True)
+                    store.poll(narrowed)
+            leases = [Lease(f"done/{number}", "A", 1, 1) for number in range(4)]
+            list(store.session.renew_unlocked(leases, 1000))
+            store.session.reclaim_unlocked(leases, 1000)
+
+    def run_one_slot(self):
+        self.run_jobs(1)
+
+    def run_batches(self):
+        with mock.patch("leasekit.postgres.prepared.MIN_USES", 0):  # none, as behind a pooler
+            self.run_jobs(16)
+
+    def run_prepared(self):
+        self.run_jobs(3)
+
+    def run_jobs(self, concurrency):
+        def handler(held):
+            number = next(numbers, None)
+            if number is None:
+                raise KeyboardInterrupt
+            if number % 8 == 0:
+                held.effect("step", str)
+            if number % 8 == 1:
+                raise leasekit.Retry(after=0.001)
+            if number % 8 in (2, 3):
+                raise leasekit.GiveUp("no")
+
+        numbers = iter(range(JOBS))
+        with suppress(KeyboardInterrupt):
+            leasekit.work(handler, concurrency=concurrency)
+
+    def manage(self):
+        with leasekit.connect() as db:
+            leasekit.add("new/2", "new/1", "open/999", db=db)
+            leasekit.add("done/1", db=db)
+            leasekit.result("done/1", db=db)
+            for function in leasekit.cancel, leasekit.retry, leasekit.wake, leasekit.history:
+                function("open/999", db=db)
+            leasekit.status("open/999", db=db)
+            leasekit.forget("done/1", db=db)
+
+    def hold(self):
+        with leasekit.hold("once", once=True) as held, psycopg.connect(self.url) as connection:
+            held.effect("step", str)
+            sql.fence(connection, held)
+            sql.record_once(connection, held, "rows")
+            sql.add(connection, "new/3", "done/2")
+
+    def test_without_statistics(self):
+        self.check_plans()
+
+    def test_analyzed_while_empty(self):
+        self.analyze()
+        self.check_plans()
+
+    def test_analyzed_with_one_job(self):
+        self.execute(ADD_DONE, prefix="first/", count=1)
+        self.analyze()
+        self.check_plans()
+
+    def test_analyzed_while_all_jobs_were_done(self):
+        self.execute(ADD_DONE, prefix="first/", count=PILE)
+        self.analyze()
+        self.check_plans()
+
+    def test_analyzed_while_all_jobs_were_open(self):
+        self.execute(ADD_OPEN, prefix="first/", count=PILE)
+        self.analyze()
+        self.execute("UPDATE leases_queue SET state = 'done'")
+        self.execute("VACUUM leases_queue")
+        self.check_plans()

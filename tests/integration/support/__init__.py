@@ -1,0 +1,1 @@
+"""Fixtures that several directories of integration tests share."""

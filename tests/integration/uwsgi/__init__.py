@@ -1,0 +1,1 @@
+"""Tests that require uWSGI, as well as PostgreSQL."""
