@@ -89,7 +89,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--process",
         metavar="COMMAND",
         type=process.command,
-        help="test a program that implements the protocol in docs/reference/json-protocol.md",
+        help="test a program that implements the protocol in docs/guides/custom-stores.md",
     )
     group.add_argument(
         "--patience",

@@ -1,6 +1,6 @@
 """The client side of the JSON protocol: start a program, send requests and validate responses.
 
-See docs/reference/json-protocol.md.
+See docs/guides/custom-stores.md.
 """
 
 from __future__ import annotations

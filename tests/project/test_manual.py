@@ -56,7 +56,7 @@ class PythonExamplesTest(ExampleTest):
 
     @slow
     def test_hold_guide(self):
-        self.check_page("docs/guides/python.md")
+        self.check_page("docs/guides/hold.md")
         self.assertEqual(self.query("SELECT * FROM total"), [("2026-12-02", 42)])
 
     def test_sink_in_the_lease_database_rejects_a_cancelled_holder(self):
@@ -68,7 +68,7 @@ class PythonExamplesTest(ExampleTest):
     @slow
     def test_history_and_logging_pages(self):
         self.check_page("docs/operations/history.md")
-        self.check_page("docs/operations/logging.md")
+        self.check_page("docs/operations/monitoring.md")
 
     @slow
     def test_agents_guide(self):

@@ -42,7 +42,7 @@ To recover:
   4. Raise the epochs above any that were lost, and check again:
        leases reconcile --db {file} && leases check --db {file}
   5. Make a new backup, add any missing jobs, and restart the workers.
-Work whose completion was lost can run again. See docs/operations/recovery.md."""
+Work whose completion was lost can run again. See docs/operations/backup-and-restore.md."""
 RECONCILE_STEPS: Final = """
 To recover:
   1. Stop all workers, including suspended ones. On SQLite, upgrade any that
@@ -50,7 +50,7 @@ To recover:
   2. Raise the epochs, and check again:
        {reconcile} && {check}
   3. Make a new backup and restart the workers.
-Work whose completion was lost can run again. See docs/operations/recovery.md."""
+Work whose completion was lost can run again. See docs/operations/backup-and-restore.md."""
 
 
 def check(argv: Sequence[str]) -> int:
