@@ -88,7 +88,7 @@ SCHEMA_ERROR: Final = "no such (column|index)|has no column|column .* does not e
 class SchemaTestCase(CommandTest):
     """Base class for tests that use several releases on one database, one release at a time."""
 
-    release = "9ff756d"
+    release = "0.7.0"
 
     @property
     def address(self) -> str:
@@ -245,14 +245,14 @@ class ReleaseTest(SchemaTestCase):
 
 @slow
 class EarlierReleaseTest(ReleaseTest):
-    release = "9fd2f36"
+    release = "third"
 
 
 @slow
 class SecondVersionTest(SchemaTestCase):
     """Release 0.12.0 wrote version 2 of the queue, which has no operation IDs."""
 
-    release = "1c0f020"
+    release = "0.12.0"
 
     def test_every_row_survives_and_the_old_release_is_refused(self) -> None:
         self.write_old_queue()
@@ -290,7 +290,7 @@ class SecondVersionTest(SchemaTestCase):
 class ThirdVersionTest(SecondVersionTest):
     """Release 0.13.0 wrote version 3 of the queue, which has no effects."""
 
-    release = "c7e096a"
+    release = "0.13.0"
 
     def test_operation_ids_stay_the_same(self) -> None:
         self.write_old_queue()

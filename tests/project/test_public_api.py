@@ -16,10 +16,9 @@ from tests.project.exports import describe
 from tests.support.commands import CommandTest
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
-from tests.support.releases import LATEST_RELEASE, PREVIOUS_RELEASE, extract_release
+from tests.support.releases import LATEST_RELEASE, RELEASES, extract_release
 from tests.support.slow import slow
 
-RELEASES = "f1da54a", "7e46e8c", "9fd2f36", "9ff756d", PREVIOUS_RELEASE, LATEST_RELEASE
 POSITIONAL = "POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"
 KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
 
@@ -79,15 +78,15 @@ class ReleasedExportsTest(unittest.TestCase):
     def test_every_release_is_compatible(self):
         current = exports(ROOT)
         problems = []
-        for revision in RELEASES:
-            old = exports(extract_release(revision))
+        for version in RELEASES:
+            old = exports(extract_release(version))
             self.assertIn("leases:LeaseTable.claim", old)
             for name, parameters in old.items():
                 if name not in current:
-                    problems.append(f"{revision} {name} is missing")
+                    problems.append(f"{version} {name} is missing")
                 elif parameters is not None:
                     found = incompatibilities(parameters, current[name] or [])
-                    problems += [f"{revision} {name}: {problem}" for problem in found]
+                    problems += [f"{version} {name}: {problem}" for problem in found]
         self.assertEqual(problems, [])
         self.assertLessEqual({"leasekit.sql:fence", "leasekit.sql.coroutines:fence"}, set(old))
 

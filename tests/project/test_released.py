@@ -16,13 +16,12 @@ from typing import Any
 from leases import FencedSink, Lease, LeaseTable, reconcile
 from tests.project.documentation import ExampleTest, code_blocks, requires_leasekit_sql
 from tests.support.core import PROJECT_ROOT, DatabaseTest
-from tests.support.releases import LATEST_RELEASE, PREVIOUS_RELEASE, extract_release
+from tests.support.releases import RELEASES, extract_release
 from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
-RELEASES = ("7e46e8c", "9fd2f36")
 # This release corrupts SQLite files under contention, so it must never race against another.
-UNSAFE_RELEASE = "9ff756d"
+UNSAFE_RELEASE = "0.7.0"
 
 # A worker that runs on every release and competes with others for 60 jobs. It opens two
 # connections to the database, and exercises renewal, release and guarded transactions.
@@ -150,8 +149,9 @@ class MixedReleasesTest(DatabaseTest):
     def test_workers_of_all_releases_do_each_job_once(self) -> None:
         libraries = [
             *(
-                extract_release(revision)
-                for revision in (*RELEASES, PREVIOUS_RELEASE, LATEST_RELEASE)
+                extract_release(version)
+                for version in RELEASES
+                if version not in ("first", UNSAFE_RELEASE)
             ),
             PROJECT_ROOT,
             PROJECT_ROOT,
@@ -193,10 +193,10 @@ class MixedReleasesTest(DatabaseTest):
 
 
 class ReleasedProgramsTest(DatabaseTest):
-    """The functions in the first release's README work with the current library."""
+    """The functions in the second release's README work with the current library."""
 
     def test_first_readme_functions_return_the_same_results(self) -> None:
-        manual = extract_release(RELEASES[0]) / "README.md"
+        manual = extract_release("second") / "README.md"
         blocks = code_blocks(manual, "python")
         self.addCleanup(os.chdir, Path.cwd())
         os.chdir(self.folder)
@@ -227,9 +227,9 @@ class ReleasedManualTest(ExampleTest):
     """The examples in the released manuals still work."""
 
     def manuals(self):
-        for revision in RELEASES[1], UNSAFE_RELEASE:
+        for version in "third", UNSAFE_RELEASE:
             self.setUp()  # each manual starts with an empty directory and database
-            yield extract_release(revision)
+            yield extract_release(version)
 
     @unittest.skipUnless(os.name == "posix", "it requires a POSIX shell")
     def test_shell_examples(self):
@@ -255,11 +255,11 @@ class ReleasedManualTest(ExampleTest):
         guides = "docs/guides/python.md", "docs/guides/queue.md"
         # An example in the README of 0.20.0 kills its own process.
         pages = (
-            (PREVIOUS_RELEASE, "README.md"),
-            *product((PREVIOUS_RELEASE, LATEST_RELEASE), guides),
+            ("0.15.0", "README.md"),
+            *product(("0.15.0", "0.20.0"), guides),
         )
-        for revision, page in pages:
-            root = extract_release(revision)
+        for version, page in pages:
+            root = extract_release(version)
             self.setUp()
             self.check_program("".join(code_blocks(page, "python", root)))
             if page == "README.md":  # its last example uses leasekit.sql

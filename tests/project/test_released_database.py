@@ -9,7 +9,6 @@ import leasekit
 from leasekit.sql import fence, record_once
 from tests.jobs.test_migration import SchemaTestCase
 from tests.project.documentation import requires_leasekit_sql
-from tests.support.releases import LATEST_RELEASE, PREVIOUS_RELEASE
 from tests.support.slow import slow
 
 # Leaves one job done, one unknown, one given up after its recorded steps, and one waiting.
@@ -55,7 +54,7 @@ TIME_DEPENDENT_KEYS = {"due_seconds"}
 @slow
 @requires_leasekit_sql
 class ReleasedDatabaseTest(SchemaTestCase):
-    release = LATEST_RELEASE
+    release = "0.20.0"
 
     def assert_includes(self, new, old):
         """Assert that two JSON values are equal, except that objects may have gained keys."""
@@ -121,4 +120,4 @@ class ReleasedDatabaseTest(SchemaTestCase):
 
 
 class PreviousReleaseDatabaseTest(ReleasedDatabaseTest):
-    release = PREVIOUS_RELEASE
+    release = "0.15.0"

@@ -1,4 +1,4 @@
-"""What every driver must do. `tests.integration.drivers.test_sql_drivers` repeats it for the others."""
+"""What every driver must do. `tests.integration.drivers` repeats it for the others."""
 
 import asyncio
 import sqlite3

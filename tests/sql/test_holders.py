@@ -1,4 +1,4 @@
-"""Which holders `fence` admits. `tests.integration.drivers.test_sql_postgres` repeats it on a server."""
+"""Which holders `fence` admits. `tests.integration.drivers` repeats it on a server."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Operation IDs and pruning. `tests.integration.drivers.test_sql_postgres` repeats it on a server."""
+"""Operation IDs and pruning. `tests.integration.drivers` repeats it on a server."""
 
 import shutil
 from datetime import timedelta

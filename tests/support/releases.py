@@ -1,4 +1,4 @@
-"""The files of earlier releases, from the Git history."""
+"""The list of released commits, and their files from the Git history."""
 
 import io
 import subprocess
@@ -11,15 +11,26 @@ from tests.support.core import PROJECT_ROOT
 from tests.support.lifetime import shared_directory
 from tests.support.spawned import TIMEOUT_SECONDS
 
-PREVIOUS_RELEASE = "0576934"  # version 0.15.0
-LATEST_RELEASE = "65c3b32"  # version 0.20.0
+# The commit of every release, oldest first. The first three have no version number.
+RELEASES = {
+    "first": "f1da54a",
+    "second": "7e46e8c",
+    "third": "9fd2f36",
+    "0.7.0": "9ff756d",
+    "0.15.0": "0576934",
+    "0.20.0": "65c3b32",
+}
+LATEST_RELEASE = list(RELEASES)[-1]
+# These versions were not released, but their formats of the queue must still migrate.
+COMMITS = RELEASES | {"0.12.0": "1c0f020", "0.13.0": "c7e096a"}
 
 
-def extract_release(revision):
-    """Extract a release into a temporary directory, and return its path.
+def extract_release(version):
+    """Extract a version in `COMMITS` into a temporary directory, and return its path.
 
     All tests share the directory and its bytecode, so they must not change its files.
     """
+    revision = COMMITS[version]
     release = shared_directory() / revision
     if release.exists():
         return release

@@ -1,6 +1,6 @@
 """Combine a handler's ending with `limit`, an outage and a shutdown, in real worker processes.
 
-Each row of SCENARIOS runs every ending on every executor. `tests.integration.postgres.test_outcomes`
+Each row of SCENARIOS runs every ending on every executor. `tests.integration.postgres`
 repeats the table on PostgreSQL.
 """
 

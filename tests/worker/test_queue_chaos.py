@@ -10,7 +10,6 @@ import time
 import unittest
 
 from leasekit import add, status
-from tests.project.test_released import RELEASES
 from tests.stress.config import SERVICE_ROLES, RoundConfig
 from tests.stress.rounds import StressFailure, run_rounds
 from tests.stress.tally import Tally
@@ -82,7 +81,7 @@ class ChaosTest(HoldTestCase):
         self.run_scenario(ROOT)
 
     def test_all_jobs_complete_after_an_upgrade_from_an_earlier_release(self):
-        self.run_scenario(extract_release(RELEASES[1]))
+        self.run_scenario(extract_release("third"))
 
     def run_scenario(self, first_library):
         """Run and disrupt workers, on a queue that `first_library` has created and half filled."""
