@@ -4,7 +4,7 @@ import os
 
 from leasekit import result
 from tests.integration.agents import scenarios, workers
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase
 
 

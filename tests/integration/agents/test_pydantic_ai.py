@@ -1,7 +1,7 @@
 """A pydantic-ai agent sends each email once, and reports what it sent."""
 
 from tests.integration.agents import scenarios, workers
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase
 
 

@@ -25,7 +25,7 @@ from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
 from leasekit import LeaseLost, Retry, add, cancel, coroutines, history, hold, result, sql, work
 from leasekit.langgraph import fenced
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase
 
 

@@ -7,7 +7,7 @@ import re
 import sys
 
 from leasekit import status
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.commands import CommandTest
 
 # The handler fails once after each of its steps.

@@ -17,8 +17,8 @@ from leasekit.errors import SchemaTooNew, ServerError
 from leasekit.lease.shared_session import SharedSession
 from leasekit.sql import fence, record_once
 from tests.integration.drivers import test_sql_drivers, test_sql_postgres
-from tests.integration.postgres.test_hold import PostgresMixin
 from tests.integration.support.applications import PostgresApplicationMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import server
 from tests.sql.support import SqlTestCase
 from tests.support.holds import run_empty_block

@@ -16,8 +16,8 @@ from psycopg.errors import SerializationFailure
 from leasekit import LeaseLost, add, coroutines, forget, retry
 from leasekit.lease.client import LeaseClient
 from leasekit.sql import coroutines as async_sql
-from tests.integration.postgres.test_hold import PostgresMixin
 from tests.integration.support.applications import PostgresApplicationMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import BLOCKED, TIMEOUT_SECONDS
 from tests.sql import test_holders, test_operations
 from tools import servers

@@ -18,7 +18,7 @@ from tests.cli import (
     test_work_concurrency,
 )
 from tests.cli.workers import EXIT_ON_SIGTERM, WorkerTestCase
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 
 
 class PostgresWorkerTestCase(PostgresMixin, WorkerTestCase):

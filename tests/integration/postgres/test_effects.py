@@ -27,8 +27,12 @@ from tests.effects import (
     test_tools,
 )
 from tests.effects.support import EffectTestCase
-from tests.integration.postgres.test_hold import SECRET, PostgresMixin
-from tests.integration.postgres.test_queue import COUNT_LOCK_WAITERS, PostgresQueueTestCase
+from tests.integration.support.backend import (
+    COUNT_LOCK_WAITERS,
+    SECRET,
+    PostgresMixin,
+    PostgresQueueTestCase,
+)
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.worker import test_retry_and_give_up
 

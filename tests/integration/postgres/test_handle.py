@@ -11,7 +11,7 @@ import psycopg
 from leasekit import JobUnfinished, ServerError, add, add_many, connect, result, status
 from tests.backends import test_handle
 from tests.backends.test_handle import on_other_thread, on_this_thread
-from tests.integration.postgres.test_queue import PostgresQueueTestCase
+from tests.integration.support.backend import PostgresQueueTestCase
 from tests.testing import test_reset
 
 # As uWSGI does, this forks without Python's hooks.

@@ -20,8 +20,7 @@ from leasekit.postgres.connection import ConnectionManager
 from tests.cli import test_health, test_log
 from tests.events import test_holds, test_jobs, test_reading, test_retention, test_steps
 from tests.events.support import HistoryTestCase, succeed
-from tests.integration.postgres.test_hold import PostgresMixin
-from tests.integration.postgres.test_queue import PostgresQueueTestCase
+from tests.integration.support.backend import PostgresMixin, PostgresQueueTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 
 

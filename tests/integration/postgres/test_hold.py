@@ -6,14 +6,11 @@ python3 -m unittest tests.integration.postgres.test_hold
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
-import re
 import socket
 import subprocess
 import sys
-import unittest
-from contextlib import ExitStack, closing
+from contextlib import closing
 from typing import Any
 from unittest import mock
 from urllib.parse import quote
@@ -27,15 +24,14 @@ from leasekit.backends.server import PostgresBackend
 from leasekit.backends.server.errors import to_server_error
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
-from leasekit.postgres import fresh
 from leasekit.postgres.driver import Connection, connect
 from leases import LeaseLost, reconcile
 from tests.cli import test_run
-from tests.integration.support.postgres import TIMEOUT_SECONDS, server
+from tests.integration.support.backend import CONNECTIONS, SECRET, PostgresMixin
+from tests.integration.support.postgres import TIMEOUT_SECONDS
 from tests.support.commands import ROOT, CommandTest
 from tests.support.holds import HoldTestCase, clock_ahead, run_empty_block, write_output
 
-SECRET = "s3cret"
 # (message, is transient) for errors from servers in several locales and from a pooler.
 CONNECTION_ERRORS = (
     ('FATAL:  password authentication failed for user "app"', False),
@@ -82,32 +78,6 @@ SEARCH_PATH_OPTIONS = (
     r'-c search_path="a\ ""b"""',
     "-c search_path=Über",
 )
-SQLITE_ONLY = re.compile(r"LEASES_DB|self\.db\b")  # matches the source of tests that need a file
-CONNECTIONS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'leases'"
-
-
-class PostgresMixin(unittest.TestCase):
-    """Points LEASES_DB at a new schema on the shared server.
-
-    Tests whose source matches SQLITE_ONLY are skipped.
-    """
-
-    def setUp(self) -> None:
-        if SQLITE_ONLY.search(inspect.getsource(getattr(self, self._testMethodName))):
-            self.skipTest("applies only to SQLite")
-        stack = ExitStack()
-        self.addCleanup(stack.close)
-        stack.enter_context(mock.patch.dict(os.environ, server().environment))
-        self.schema, _ = stack.enter_context(fresh())
-        self.url = f"postgresql:///postgres?options=-csearch_path%3D{self.schema}"
-        super().setUp()
-        stack.enter_context(mock.patch.dict(os.environ, LEASES_DB=self.url))
-        self.environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-
-    def query(self, sql: str) -> list[tuple[Any, ...]]:
-        """Run a query on a separate connection."""
-        with psycopg.connect(options=f"-csearch_path={self.schema}") as connection:
-            return connection.execute(sql.encode()).fetchall()
 
 
 class InvocationTest(PostgresMixin, test_run.InvocationTest):

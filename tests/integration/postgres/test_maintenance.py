@@ -10,7 +10,7 @@ from unittest import mock
 import psycopg
 
 from tests.cli.test_check import OK
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.commands import CommandTest
 
 

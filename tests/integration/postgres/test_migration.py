@@ -10,7 +10,7 @@ from unittest import mock
 
 import psycopg
 
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import server
 from tests.jobs import test_migration
 from tests.jobs.test_migration import SchemaTestCase

@@ -11,7 +11,7 @@ import psycopg
 
 from leasekit import add, coroutines, work
 from leasekit.sql import create_tables, fence
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 from tests.worker import test_outcomes
 

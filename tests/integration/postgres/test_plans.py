@@ -15,7 +15,7 @@ from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
 from leasekit.postgres.prepared import MIN_USES
 from leases import Lease
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase
 
 PILE = 8000

@@ -14,7 +14,7 @@ import psycopg
 from leasekit import Unfit, add, add_many, connect, coroutines, history, result
 from leasekit.backends.urls import locate
 from leasekit.postgres.prepared import MIN_USES
-from tests.integration.postgres.test_queue import PostgresQueueTestCase
+from tests.integration.support.backend import PostgresQueueTestCase
 from tests.integration.support.postgres import server
 from tests.queue.test_payloads import VALUES, echo
 from tools import servers

@@ -8,7 +8,6 @@ from __future__ import annotations
 import errno
 import socket
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -33,15 +32,18 @@ from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
-from leasekit.postgres.settings import apply_settings
 from leases import OutcomeUnknown
 from tests.cli import test_status, test_work
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import (
+    COUNT_LOCK_WAITERS,
+    TERMINATE_CLIENTS,
+    PostgresMixin,
+    PostgresQueueTestCase,
+)
 from tests.jobs import test_reference_rules
 from tests.queue import test_bulk_commands, test_job_names, test_order, test_payloads
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
-from tests.support.queues import QueueTestCase
 from tests.worker import (
     test_async_worker,
     test_concurrency,
@@ -57,45 +59,6 @@ INSERT_MANY_JOBS: Final = """
 INSERT INTO leases_queue (name, state, due)
 SELECT i::text, 'open', 0 FROM generate_series(1, 3000) i
 """
-FROM_CLIENTS: Final = "FROM pg_stat_activity WHERE application_name = 'leases'"
-COUNT_LOCK_WAITERS: Final = f"SELECT count(*) {FROM_CLIENTS} AND wait_event_type = 'Lock'"
-TERMINATE_CLIENTS: Final = f"SELECT pg_terminate_backend(pid) {FROM_CLIENTS}"
-
-
-class PostgresQueueTestCase(PostgresMixin, QueueTestCase):
-    """Runs a queue test on PostgreSQL, and fast-forwards the server's clock too."""
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.frozen = ""
-        clocks = [dialect.DIALECT[key] for key in ("now", "clock")]
-
-        def render_with_offset(render, *arguments, **options) -> str:
-            """Add the fake clock's offset to each clock expression."""
-            rendered = render(*arguments, **options)
-            for expression in clocks:
-                rendered = rendered.replace(
-                    expression, f"({self.frozen or expression} + {self.clock.offset_ns // 10**6})"
-                )
-            return rendered
-
-        for target, render in (
-            ("backends.server.session.render_sql", dialect.render_sql),
-            ("backends.server.server_clock.render_sql", dialect.render_sql),
-            ("postgres.connection.apply_settings", apply_settings),
-        ):
-            patch = mock.patch(f"leasekit.{target}", partial(render_with_offset, render))
-            patch.start()
-            self.addCleanup(patch.stop)
-
-    def freeze(self) -> None:
-        """Stop the server's clock, except when it is fast-forwarded."""
-        self.frozen = str(time.time_ns() // 1_000_000)
-
-    def rows(self, sql: str, *values: str) -> list[tuple[Any, ...]]:
-        for value in values:
-            sql = sql.replace("?", f"'{value}'", 1)
-        return self.query(sql)
 
 
 class AddTest(PostgresQueueTestCase, test_worker.AddTest):

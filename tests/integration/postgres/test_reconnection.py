@@ -18,7 +18,7 @@ from leasekit.lease.client import LeaseClient
 from leasekit.postgres import FencedSink
 from leasekit.postgres.connection import ConnectionManager
 from leases import OutcomeUnknown
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import GONE, TERMINATE, commit_reply_proxy, server
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 

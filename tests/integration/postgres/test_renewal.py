@@ -13,7 +13,7 @@ from leasekit import add, coroutines, hold, result, work
 from leasekit.backends.base import clock
 from leasekit.backends.urls import locate
 from leasekit.postgres.connection import ConnectionManager
-from tests.integration.postgres.test_hold import CONNECTIONS, PostgresMixin
+from tests.integration.support.backend import CONNECTIONS, PostgresMixin
 from tests.lease import test_renewal
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 

@@ -38,7 +38,7 @@ from leasekit.postgres.driver import Connection
 from leasekit.sql import protocol
 from leasekit.sql.adapters.for_psycopg import PsycopgAdapter
 from tests.effects.support import EffectTestCase
-from tests.integration.postgres.test_queue import (
+from tests.integration.support.backend import (
     COUNT_LOCK_WAITERS,
     TERMINATE_CLIENTS,
     PostgresQueueTestCase,

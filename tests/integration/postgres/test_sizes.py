@@ -15,7 +15,7 @@ from leasekit.backends.server import bulk
 from leasekit.errors import ServerError
 from leasekit.postgres.connection import CONNECT_TIMEOUT_SECONDS
 from leasekit.postgres.driver import connect
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
 

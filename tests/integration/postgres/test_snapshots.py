@@ -14,7 +14,7 @@ from leasekit.backends.server.session import PostgresTransaction
 from leasekit.jobs import sql, transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
-from tests.integration.postgres.test_queue import COUNT_LOCK_WAITERS, PostgresQueueTestCase
+from tests.integration.support.backend import COUNT_LOCK_WAITERS, PostgresQueueTestCase
 
 HOUR_MS = 3_600_000
 # This waits for a lock after the statement has taken its snapshot, and before it locks any job.

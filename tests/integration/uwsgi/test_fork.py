@@ -13,7 +13,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from leasekit import status
-from tests.integration.postgres.test_hold import PostgresMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 from tools.servers.network import LOOPBACK, free_ports
 
