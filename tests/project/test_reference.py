@@ -94,8 +94,9 @@ class ReferenceTest(CommandTest):
 
     @slow
     def test_troubleshooting_quotes_real_messages(self):
-        page = read_page("operations/troubleshooting.md").partition("## Messages from SQLite")[0]
+        page = read_page("operations/troubleshooting.md")
+        own_messages = page.partition("## Messages from the database")[0]
         source = "\n".join(string_literals())
-        fragments = first_column(page)
+        fragments = first_column(own_messages)
         self.assertGreater(len(fragments), 30)
         self.assertEqual([fragment for fragment in fragments if fragment not in source], [])
