@@ -11,10 +11,9 @@ from tests.project.documentation import ExampleTest, blocks_by_heading, code_blo
 from tests.support.slow import slow
 
 PAGE = "docs/guides/effects.md"
-PROGRAMS = "Call a function", "With asyncio"
+PROGRAM = "Call a function"
 SDK = "Turn off an SDK's retries"
 CHECK = "Confirm an earlier call"
-REPEAT = "Allow a repeated call"
 NOT_PERFORMED = "Report that nothing happened"
 JOB = "invoice/45"
 KEY = re.compile("[0-9a-f]{32}")
@@ -23,10 +22,10 @@ KEY = re.compile("[0-9a-f]{32}")
 class EffectsGuideTest(ExampleTest):
     def setUp(self):
         super().setUp()
-        self.mail, self.model = mock.Mock(), mock.Mock()
+        self.mail = mock.Mock()
 
     def load(self, heading, name):
-        namespace = {"mail": self.mail, "model": self.model}
+        namespace = {"mail": self.mail}
         exec(blocks_by_heading(PAGE, "python")[heading], namespace)
         return namespace[name]
 
@@ -46,13 +45,12 @@ class EffectsGuideTest(ExampleTest):
         return result(JOB, db=self.db)
 
     def test_every_python_block_has_a_test(self):
-        headings = [*PROGRAMS, SDK, CHECK, REPEAT, NOT_PERFORMED]
+        headings = [PROGRAM, SDK, CHECK, NOT_PERFORMED]
         self.assertEqual(list(blocks_by_heading(PAGE, "python")), headings)
 
     @slow
-    def test_programs_print_what_their_comments_say(self):
-        for heading in PROGRAMS:
-            self.check_program(blocks_by_heading(PAGE, "python")[heading])
+    def test_program_prints_what_its_comments_say(self):
+        self.check_program(blocks_by_heading(PAGE, "python")[PROGRAM])
 
     def test_check_confirms_a_call_but_never_permits_another(self):
         send_invoice = self.load(CHECK, "send_invoice")
@@ -76,14 +74,6 @@ class EffectsGuideTest(ExampleTest):
         add(JOB, payload={"input": "text"}, db=self.db)
         self.assertEqual(self.finish(summarize), {"id": "r-1"})
         openai.OpenAI.assert_called_with(max_retries=0)
-
-    def test_repeat_calls_again_with_the_same_key(self):
-        draft_reply = self.load(REPEAT, "draft_reply")
-        self.model.ask.side_effect = TimeoutError("timed out"), "a reply"
-        self.assertEqual(self.fail_once(draft_reply, "timed out"), "given up")
-        self.assertEqual(self.finish(draft_reply), "a reply")
-        first, second = self.model.ask.call_args_list
-        self.assertEqual(first, second)
 
     def test_refused_connection_allows_another_call(self):
         send_invoice = self.load(NOT_PERFORMED, "send_invoice")

@@ -1,4 +1,4 @@
-"""Run the `sqlite3` programs of the transactions guide, and check its table of operation IDs.
+"""Run the `sqlite3` programs of the transactions guide, and check the behaviour that it describes.
 
 tests/integration/drivers/test_sql_guide.py runs the blocks that need a driver or a server.
 """
@@ -6,12 +6,17 @@ tests/integration/drivers/test_sql_guide.py runs the blocks that need a driver o
 import sqlite3
 from contextlib import closing
 
-from leasekit import forget
-from tests.project.documentation import ExampleTest, blocks_by_heading, requires_leasekit_sql
+from leasekit import add, forget, status, work
+from leasekit.sql import seal
+from tests.project.documentation import (
+    ExampleTest,
+    blocks_by_heading,
+    code_blocks,
+    requires_leasekit_sql,
+)
 from tests.support.slow import slow
 
 PAGE = "docs/guides/transactions.md"
-SQLITE_SECTIONS = "Set up", "Fence a transaction", "In a queue job", "Delete old operations"
 JOB = "import/2026-12-25"
 JOB_ROWS = [("B-1", 70), ("B-2", 30)]
 
@@ -28,25 +33,42 @@ class TransactionsGuideTest(ExampleTest):
             return shop.execute("SELECT * FROM payment").fetchall()
 
     def test_programs_run_in_order(self):
-        self.run_sections(*SQLITE_SECTIONS)
-        self.assertEqual(self.payments(), [("A-1", 100), ("A-2", 250), *JOB_ROWS])
+        for program in code_blocks(PAGE, "python"):
+            if "import sqlite3" in program:
+                self.check_program(program)
+        self.assertEqual(self.payments(), JOB_ROWS)
 
     def test_steps_run_again_after_forget(self):
-        self.run_sections("Set up", "In a queue job")
+        self.run_sections("Set up", "Fence a transaction")
         forget(JOB, db=self.db)
-        self.run_sections("In a queue job")
+        self.run_sections("Fence a transaction")
         self.assertEqual(self.payments(), JOB_ROWS * 2)
 
     def test_steps_are_skipped_after_the_rows_are_deleted_by_hand(self):
-        self.run_sections("Set up", "In a queue job")
+        self.run_sections("Set up", "Fence a transaction")
         with closing(sqlite3.connect(self.db)) as leases:
             leases.executescript("DELETE FROM leases_queue; DELETE FROM lease; DELETE FROM sink")
-        self.run_sections("In a queue job")
+        self.run_sections("Fence a transaction")
         self.assertEqual(self.query("SELECT name, state FROM leases_queue"), [(JOB, "done")])
         self.assertEqual(self.payments(), JOB_ROWS)
 
     def test_steps_run_again_with_a_new_lease_database(self):
-        self.run_sections("Set up", "In a queue job")
+        self.run_sections("Set up", "Fence a transaction")
         self.environment["LEASES_DB"] = str(self.folder / "new.db")
-        self.run_sections("In a queue job")
+        self.run_sections("Fence a transaction")
         self.assertEqual(self.payments(), JOB_ROWS * 2)
+
+    def test_locked_application_file_costs_an_attempt(self):
+        def handler(held):
+            with closing(sqlite3.connect(self.folder / "shop.db", timeout=0)) as shop:
+                seal(shop, held)
+
+        self.run_sections("Set up")
+        add(JOB, db=self.db)
+        with closing(sqlite3.connect(self.folder / "shop.db")) as paused_writer:
+            paused_writer.execute("BEGIN IMMEDIATE")
+            with self.assertLogs("leasekit", "WARNING"):
+                work(handler, attempts=1, db=self.db)
+        (job,) = status(JOB, db=self.db).jobs
+        self.assertEqual((job.state, job.attempts), ("given up", 1))
+        self.assertIn("database is locked", job.reason)

@@ -23,13 +23,13 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from leasekit import Cancelled, LeaseLost, add, cancel, forget, hold
 from leasekit.sql import create_tables, fence, prune, seal
-from tests.project import test_transactions_guide
 from tests.project.documentation import blocks_by_heading
 from tests.support.commands import TIMEOUT_SECONDS, CommandTest
 from tools import servers
 
-PYTHON = blocks_by_heading(test_transactions_guide.PAGE, "python")
-SQL = blocks_by_heading(test_transactions_guide.PAGE, "sql")
+PAGE = "docs/guides/transactions.md"
+PYTHON = blocks_by_heading(PAGE, "python")
+SQL = blocks_by_heading(PAGE, "sql")
 PAYMENTS = [("A-1", 100), ("A-2", 250), ("A-3", 75)]
 CREATE_PAYMENT = "CREATE TABLE payment (invoice TEXT, amount INTEGER)"  # duplicates must show
 INSERT_PAYMENT = "INSERT INTO payment VALUES ('unfenced', 1)"
@@ -101,7 +101,9 @@ class CoverageTest(unittest.TestCase):
             "Use your own migrations",
             "With Alembic",
         }
-        self.assertEqual({*PYTHON}, {*test_transactions_guide.SQLITE_SECTIONS, *tested_here})
+        # tests/project/test_transactions_guide.py runs the blocks that import sqlite3.
+        remaining = {heading for heading, block in PYTHON.items() if "import sqlite3" not in block}
+        self.assertEqual(remaining, tested_here)
         self.assertEqual({*SQL}, {"Set up", "Limits"})
 
 
