@@ -16,6 +16,7 @@ from unittest import mock
 import leasekit
 from leasekit import JobConflict, JobUnfinished, SchemaTooNew, add, connect, coroutines, result
 from leasekit.backends.urls import locate
+from tests.backends.support import on_other_thread, on_this_thread
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
@@ -74,15 +75,6 @@ monkey.patch_all(ssl=False)
 joinall([spawn(leasekit.add, str(number), db=db) for number in range(20)], raise_error=True)
 print(*range(20))
 """
-
-
-def on_other_thread(function, *arguments, **options):
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(function, *arguments, **options).result(TIMEOUT_SECONDS)
-
-
-def on_this_thread(function, *arguments, **options):
-    return function(*arguments, **options)
 
 
 def count_pool_threads():

@@ -12,9 +12,8 @@ from leasekit.cli.commands import backup
 from leasekit.cli.recovery import integrity
 from leases import LARGEST, FencedSink, LeaseTable, take_over
 from tests.cli.databases import PAGE_SIZE, DatabaseTestCase
+from tests.cli.support import NO_DAMAGE
 from tests.support.slow import slow
-
-OK = (0, "ok: no damage found\n", "")
 
 
 class HealthyTest(DatabaseTestCase):
@@ -37,7 +36,7 @@ class HealthyTest(DatabaseTestCase):
         ):
             self.assertIn(self.run_in_process(*command.split())[0], (0, 123), command)
             before = self.files()
-            self.assertEqual(self.run_in_process("check"), OK, command)
+            self.assertEqual(self.run_in_process("check"), NO_DAMAGE, command)
             self.assertEqual(self.files(), before)
         self.assertEqual(self.run_in_process("check", "-q"), (0, "", ""))
 
@@ -45,16 +44,16 @@ class HealthyTest(DatabaseTestCase):
     def test_library_use_needs_no_sink_seal_or_write(self):
         with LeaseTable(self.db) as table:
             table.complete(table.claim("a", "A", now=0, ttl=1), "done", now=0)
-            self.assertEqual(self.run_in_process("check"), OK)
+            self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
             take_over(table, FencedSink(table), "b", "A", now=0, ttl=1)
             table.claim("b", "B", now=1, ttl=1)
             with table.together():
-                self.assertEqual(self.leases("check"), OK)
+                self.assertEqual(self.leases("check"), NO_DAMAGE)
 
     def test_fence_of_another_lease_is_not_damage(self):
         with FencedSink(self.db) as sink:
             sink.seal("document", 7)
-            self.assertEqual(self.run_in_process("check"), OK)
+            self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
             self.populate()
             self.assertRegex(self.run_in_process("check")[1], r"^note: .*\n  'document': .*\nok: ")
             self.run_in_process("reconcile")
@@ -90,7 +89,7 @@ class HealthyTest(DatabaseTestCase):
 
         with LeaseTable(self.db):
             with mock.patch.object(integrity, "_check_constraints", write):
-                self.assertEqual(self.run_in_process("check"), OK)
+                self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
             self.assertEqual(self.run_in_process("check")[0], 1)  # the change is only in the WAL
 
     def test_unlocked_read_is_repeated_if_a_writer_appears(self):
@@ -103,7 +102,7 @@ class HealthyTest(DatabaseTestCase):
             return ["torn read"]
 
         with mock.patch.object(integrity, "_check_constraints", torn_read):
-            self.assertEqual(self.run_in_process("check"), OK)
+            self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
 
 
 class UnavailableTest(DatabaseTestCase):
@@ -155,7 +154,7 @@ class DamageTest(DatabaseTestCase):
         self.assertNotIn("salvage", self.assert_damaged("'name0000': fence 2, lease epoch 1"))
         self.assert_refused("backup", "copy.db", message="damaged")
         self.run_in_process("reconcile")
-        self.assertEqual(self.run_in_process("check"), OK)
+        self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
 
     @slow
     def test_lost_attempt_is_repaired_by_reconcile(self):
@@ -166,7 +165,7 @@ class DamageTest(DatabaseTestCase):
             self.assert_damaged("'job': attempt epoch 1")
             self.assert_refused("reconcile", "--margin", "0", message="margin", status=2)
             self.run_in_process("reconcile")
-            self.assertEqual(self.run_in_process("check"), OK)
+            self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
 
     @slow
     def test_output_is_bounded_and_escaped(self):
@@ -212,7 +211,7 @@ class DamageTest(DatabaseTestCase):
         script = f"cd /; BACKUP=copy.db\n{script}"
         script = f'leases() {{ "{sys.executable}" -m leasekit "$@"; }}\n{script}'
         self.assertEqual(self.leases(script, program=("sh", "-c"))[0], 0)
-        self.assertEqual(self.run_in_process("check"), OK)
+        self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
         self.assertEqual(self.query("SELECT epoch FROM lease WHERE owner='worker'"), [(1001,)] * 3)
 
     @slow

@@ -12,8 +12,9 @@ from leasekit import add, cancel, hold, resolve, status
 from leasekit.blocks.held import gate_of
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.synchronous import run_synchronously
-from tests.events.support import HistoryTestCase, fail, succeed
+from tests.events.support import HistoryTestCase, fail
 from tests.support.commands import CommandTest
+from tests.support.queues import succeed
 from tests.support.slow import slow
 
 OUTAGE = sqlite3.OperationalError("database is locked")

@@ -12,25 +12,12 @@ from unittest import mock
 from leasekit import add, history, hold
 from leasekit.events.model import format_seconds
 from leasekit.events.reader import HistoryReader
-from tests.support.commands import LEASES, TIMEOUT_SECONDS, CommandTest
+from tests.cli.support import LogTestCase
+from tests.support.commands import LEASES, TIMEOUT_SECONDS
 from tests.support.holds import clock_ahead, run_empty_block
 from tests.support.slow import slow
 
 HOSTILE = "a\x1b[2J\n\x7f\x9b\u202eb"
-
-
-class LogTestCase(CommandTest):
-    @property
-    def location(self):
-        return self.environment["LEASES_DB"]
-
-    def events(self, *argv):
-        status, stdout, _ = self.run_in_process("log", "--json", *argv)
-        self.assertEqual(status, 0)
-        return [json.loads(line) for line in stdout.splitlines()]
-
-    def endings(self, *argv):
-        return [(event["event"], event["detail"]) for event in self.events(*argv)[1::2]]
 
 
 class LogTest(LogTestCase):

@@ -12,7 +12,7 @@ from unittest import mock
 
 from leasekit import add, work
 from leasekit.cli.process.execution import supervise_command
-from tests.cli.test_work import QueueCommandTestCase
+from tests.cli.support import QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS, patched_leases
 from tests.support.slow import slow
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from tests.cli.test_work import QueueCommandTestCase
+from tests.cli.support import QueueCommandTestCase
 from tests.support.commands import LEASES
 from tests.support.slow import slow
 

@@ -9,29 +9,12 @@ import sys
 from typing import Final
 from unittest import mock
 
-from tests.support.commands import TIMEOUT_SECONDS, CommandTest, Process, Terminal
+from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
+from tests.support.commands import TIMEOUT_SECONDS, Terminal
 from tests.support.slow import slow
 
 ADD: Final = f"{sys.executable} -m leasekit add"
 WORK: Final = f"{sys.executable} -m leasekit work"
-# Creates `begun`, waits for the file `go`, and exits with the status written there.
-WAIT_FOR_GO: Final = (
-    "echo > begun; until read status < go; do sleep 0.02; done 2> /dev/null; exit $status"
-)
-
-
-class QueueCommandTestCase(CommandTest):
-    """Base class for tests of the queue's subcommands."""
-
-    def jobs(self) -> list[tuple[object, ...]]:
-        """Return each job's name, state and attempt count, in queue order."""
-        return self.query("SELECT name, state, attempts FROM leases_queue ORDER BY number")
-
-    def start_worker(self, *argv: str, command: str = WAIT_FOR_GO) -> Process:
-        """Start a worker, and wait until its command writes a line to `begun`."""
-        process = self.start("work", *argv, "--", "sh", "-c", command)
-        self.wait_for_text("begun")
-        return process
 
 
 class AddTest(QueueCommandTestCase):

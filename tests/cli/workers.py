@@ -9,7 +9,7 @@ from typing import Final
 
 from leasekit import status
 from tests.cli.processes import write_lock
-from tests.cli.test_work import QueueCommandTestCase
+from tests.cli.support import QueueCommandTestCase
 from tests.support.commands import LEASES, TIMEOUT_SECONDS, Process
 
 # Writes its PID to NAME.begun, and succeeds once NAME.go or `go` exists.

@@ -66,7 +66,3 @@ class HistoryTestCase(EffectTestCase):
 
 def fail(held):
     raise ValueError("bad row")
-
-
-def succeed(held):
-    pass

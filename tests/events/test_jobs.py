@@ -18,8 +18,9 @@ from leasekit import (
 from leasekit.backends.base import worker_id
 from leasekit.jobs.store import JobStore
 from leasekit.worker.loop import Worker
-from tests.events.support import HistoryTestCase, fail, succeed
+from tests.events.support import HistoryTestCase, fail
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
+from tests.support.queues import succeed
 
 
 class JobHistoryTest(HistoryTestCase):

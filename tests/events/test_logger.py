@@ -5,8 +5,9 @@ import sys
 from contextlib import suppress
 
 from leasekit import LeaseLost, add, cancel, forget, history, hold, resolve, retention, retry
-from tests.events.support import HistoryTestCase, fail, succeed
+from tests.events.support import HistoryTestCase, fail
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block
+from tests.support.queues import succeed
 from tests.support.slow import slow
 
 

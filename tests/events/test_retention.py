@@ -7,8 +7,9 @@ from unittest import mock
 from leasekit import LeasesError, add, forget, history, hold, retention
 from leasekit.backends.urls import locate
 from leasekit.events.recorder import PRUNING_INTERVAL
-from tests.events.support import HistoryTestCase, succeed
+from tests.events.support import HistoryTestCase
 from tests.support.holds import run_empty_block
+from tests.support.queues import succeed
 from tests.support.slow import slow
 
 DAY_SECONDS = 86400

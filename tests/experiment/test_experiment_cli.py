@@ -32,7 +32,7 @@ from experiment.report.terminal import (
     show_tables,
 )
 from run_experiment import DESCRIPTIONS, ExperimentError, write_atomically
-from tests.experiment.test_printed_output import printed
+from tests.experiment.support import printed
 from tests.support.core import PROJECT_ROOT, mounted_tmpfs
 from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS

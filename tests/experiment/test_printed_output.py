@@ -36,6 +36,7 @@ from experiment.report.terminal import (
 )
 from experiment.report.traces import WIDTH, format_table, trace_table
 from run_experiment import DESCRIPTIONS, STRATEGIES, variants_of
+from tests.experiment.support import printed
 from tests.support.core import PROJECT_ROOT
 from tests.support.slow import slow
 
@@ -67,13 +68,6 @@ every_pause: A is paused before each of its calls in turn.
 
 def recorded() -> Any:
     return json.loads(RESULTS.read_text(encoding="utf-8"))
-
-
-def printed(show: Any, *args: Any) -> str:
-    """Return what a function prints."""
-    with contextlib.redirect_stdout(io.StringIO()) as output:
-        show(*args)
-    return output.getvalue()
 
 
 class TerminalOutputTest(unittest.TestCase):

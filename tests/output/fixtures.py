@@ -1,4 +1,4 @@
-"""A base class for tests of file permissions."""
+"""Fixtures for tests of output files: an unprivileged user and a fake lease client."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from leasekit.lease.client import LeaseClient
+from leases import Lease, LeaseLost
 from tests.support.holds import HoldTestCase
 
 IS_ROOT: Final = hasattr(os, "geteuid") and os.geteuid() == 0
@@ -32,3 +34,23 @@ class UnprivilegedTestCase(HoldTestCase):
             if IS_ROOT:
                 os.seteuid(0)
                 os.setegid(0)
+
+
+class FakeLeaseClient(LeaseClient):
+    """A client without a database, whose lease is valid until the next one is created."""
+
+    latest_epoch = 0
+    busy_timeout_seconds = 0
+
+    def __init__(self) -> None:
+        FakeLeaseClient.latest_epoch += 1
+        self._epoch = FakeLeaseClient.latest_epoch
+        self.lease = Lease("file", "A", self._epoch, 1)
+
+    def confirm(self) -> None:
+        """Raise LeaseLost unless this is the newest claim."""
+        if self._epoch != FakeLeaseClient.latest_epoch:
+            raise self.describe_loss()
+
+    def describe_loss(self) -> LeaseLost:
+        return LeaseLost("file", self._epoch, FakeLeaseClient.latest_epoch)

@@ -20,7 +20,7 @@ from leasekit.output import listing
 from leasekit.output.listing import StagingIndex
 from leasekit.output.publish import StagedFile, new_token, staging_path
 from leases import LeaseLost
-from tests.output.test_publish_interleavings import FakeLeaseClient
+from tests.output.fixtures import FakeLeaseClient
 from tests.support.slow import slow
 
 MIN_ENTRIES: Final = 10

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest import mock
 
-from leasekit.lease.client import LeaseClient
 from leasekit.output.listing import StagingIndex
 from leasekit.output.publish import STAGING_STEPS, StagedFile
-from leases import Lease, LeaseLost
+from leases import LeaseLost
+from tests.output.fixtures import FakeLeaseClient
 from tests.support.slow import slow
 
 HOLDERS: Final = 3
@@ -172,26 +172,6 @@ class StagingOrderTest(unittest.TestCase):
             "remove_earlier_dirs",
         )
         self.assertIn(STALE_PUBLISH, violations(order, set()))
-
-
-class FakeLeaseClient(LeaseClient):
-    """A client without a database, whose lease is valid until the next one is created."""
-
-    latest_epoch = 0
-    busy_timeout_seconds = 0
-
-    def __init__(self) -> None:
-        FakeLeaseClient.latest_epoch += 1
-        self._epoch = FakeLeaseClient.latest_epoch
-        self.lease = Lease("file", "A", self._epoch, 1)
-
-    def confirm(self) -> None:
-        """Raise LeaseLost unless this is the newest claim."""
-        if self._epoch != FakeLeaseClient.latest_epoch:
-            raise self.describe_loss()
-
-    def describe_loss(self) -> LeaseLost:
-        return LeaseLost("file", self._epoch, FakeLeaseClient.latest_epoch)
 
 
 @slow

@@ -7,7 +7,7 @@ from collections import Counter
 
 from leasekit import ToolConflict, add, resolve, result, status
 from leasekit.testing import run_job
-from tests.jobs.test_migration import SchemaTestCase
+from tests.jobs.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS
 from tests.support.releases import LATEST_RELEASE
 from tests.support.slow import slow

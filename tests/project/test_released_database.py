@@ -7,7 +7,7 @@ from unittest import mock
 
 import leasekit
 from leasekit.sql import fence, record_once
-from tests.jobs.test_migration import SchemaTestCase
+from tests.jobs.support import SchemaTestCase
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.slow import slow
 

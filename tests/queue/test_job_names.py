@@ -12,7 +12,7 @@ from unittest import mock
 from leasekit import add
 from leasekit.cli import name_lists
 from leasekit.cli.name_lists import read_exact, read_lines
-from tests.cli import test_work
+from tests.cli.support import QueueCommandTestCase
 from tests.support.commands import TIMEOUT_SECONDS
 from tests.support.slow import slow
 
@@ -27,7 +27,7 @@ class OneBytePipe(io.BytesIO):
         return super().read1(1)
 
 
-class NameListTest(test_work.QueueCommandTestCase):
+class NameListTest(QueueCommandTestCase):
     def add_bytes(self, data, *options):
         (self.folder / "list").write_bytes(data)
         with open(self.folder / "list", "rb") as file:
@@ -128,7 +128,7 @@ class NameListTest(test_work.QueueCommandTestCase):
 
 
 @posix_only
-class DirectoryTreeTest(test_work.QueueCommandTestCase):
+class DirectoryTreeTest(QueueCommandTestCase):
     def test_output_mirrors_the_tree(self):
         (self.folder / "in/sub").mkdir(parents=True)
         (self.folder / "out").mkdir()
@@ -167,7 +167,7 @@ class DirectoryTreeTest(test_work.QueueCommandTestCase):
 
 @slow
 @posix_only
-class UnstartableJobTest(test_work.QueueCommandTestCase):
+class UnstartableJobTest(QueueCommandTestCase):
     def assert_first_job_fails_alone(self, *command):
         status, _, errors = self.leases("work", "--attempts", "1", "--", *command)
         self.assertEqual([state for _, state, _ in self.jobs()], ["given up", "done"])
@@ -194,7 +194,7 @@ class UnstartableJobTest(test_work.QueueCommandTestCase):
 
 
 @posix_only
-class PlaceholderTest(test_work.QueueCommandTestCase):
+class PlaceholderTest(QueueCommandTestCase):
     def test_warning_precedes_the_first_job_and_appears_once(self):
         self.run_in_process("add", "a", "b")
         errors = self.run_in_process("work", "sh", "-c", "echo job >&2", "{name}", "{name}.bak")[2]

@@ -29,24 +29,8 @@ from leasekit.backends.urls import locate
 from leasekit.jobs.store import JobStore
 from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
-from tests.support.queues import QueueTestCase
+from tests.support.queues import JSON_VALUES, QueueTestCase, echo
 from tests.support.slow import slow
-
-VALUES = (
-    None,
-    False,
-    0,
-    "",
-    [],
-    -(10**30),
-    1.5e300,
-    "ключ 🔑 \0 \udcff '); DROP TABLE lease; -- %s %(name)s {now} ? \\",
-    {"z": [1, None, {"b": True}], "a": "null"},
-)
-
-
-def echo(held):
-    return held.payload
 
 
 def nested(depth):
@@ -58,11 +42,13 @@ def nested(depth):
 
 class PayloadTest(QueueTestCase):
     def test_values_survive_as_payloads_and_as_results(self):
-        for number, value in enumerate(VALUES):
+        for number, value in enumerate(JSON_VALUES):
             add(str(number), payload=value)
         self.work(echo)
         # `repr` tells False from 0, and shows the order of keys.
-        self.assertEqual([repr(result(str(n))) for n in range(len(VALUES))], [*map(repr, VALUES)])
+        self.assertEqual(
+            [repr(result(str(n))) for n in range(len(JSON_VALUES))], [*map(repr, JSON_VALUES)]
+        )
 
     @slow
     def test_batches_are_bounded_by_the_size_of_their_payloads_and_results(self):
@@ -82,7 +68,7 @@ class PayloadTest(QueueTestCase):
         self.assertEqual(max(sizes), 2)
 
     def test_add_many_gives_each_job_its_payload(self):
-        jobs = {f"job {number}": value for number, value in enumerate(VALUES)}
+        jobs = {f"job {number}": value for number, value in enumerate(JSON_VALUES)}
         add("job 1", payload=False, queue="q")
         self.assertEqual(add_many(jobs, queue="q"), len(jobs) - 1)
         self.assertEqual(asyncio.run(coroutines.add_many(jobs, queue="q")), 0)

@@ -116,3 +116,22 @@ class SqlTestCase(QueueTestCase):
         if errors:
             raise errors[0]
         return given_up
+
+
+class OperationTestCase(SqlTestCase):
+    def attempt(self, name="job", *, succeeds=True, **options):
+        """Run a hold that writes one step, and return whether the step was new."""
+        manager = self.hold(name, once=True, **options) if succeeds else self.failing_hold(name)
+        with manager as held:
+            return self.app.write_once(held, "step")
+
+    def give_up(self, name="job"):
+        """Run a job that writes one step and then fails. Return whether the step was new."""
+        results = []
+
+        def handler(held):
+            results.append(self.app.write_once(held, "step"))
+            raise RuntimeError("failed after its commit")
+
+        self.assertEqual(self.work(handler, attempts=1), [name])
+        return results.pop()

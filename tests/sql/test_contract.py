@@ -8,8 +8,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from unittest import mock
 
 from leasekit import Cancelled, Done, LeaseLost, add, cancel, coroutines, sql
+from tests.sql.add_contract import AddContract
 from tests.sql.support import Application, SqlTestCase
-from tests.sql.test_add import AddContract
 from tests.support.holds import TIMEOUT_SECONDS
 
 

@@ -7,27 +7,8 @@ from unittest import mock
 from leasekit import LeaseLost, SchemaTooNew, add, cancel, forget, retry
 from leasekit.jobs.operations import OperationScope
 from leasekit.sql import statements
-from tests.sql.support import SqlTestCase
+from tests.sql.support import OperationTestCase
 from tests.support.slow import slow
-
-
-class OperationTestCase(SqlTestCase):
-    def attempt(self, name="job", *, succeeds=True, **options):
-        """Run a hold that writes one step, and return whether the step was new."""
-        manager = self.hold(name, once=True, **options) if succeeds else self.failing_hold(name)
-        with manager as held:
-            return self.app.write_once(held, "step")
-
-    def give_up(self, name="job"):
-        """Run a job that writes one step and then fails. Return whether the step was new."""
-        results = []
-
-        def handler(held):
-            results.append(self.app.write_once(held, "step"))
-            raise RuntimeError("failed after its commit")
-
-        self.assertEqual(self.work(handler, attempts=1), [name])
-        return results.pop()
 
 
 class OperationIdTest(OperationTestCase):

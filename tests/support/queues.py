@@ -14,6 +14,18 @@ from leasekit.queue.work import work
 from leases import Leases, Sink
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 
+JSON_VALUES = (
+    None,
+    False,
+    0,
+    "",
+    [],
+    -(10**30),
+    1.5e300,
+    "ключ 🔑 \0 \udcff '); DROP TABLE lease; -- %s %(name)s {now} ? \\",
+    {"z": [1, None, {"b": True}], "a": "null"},
+)
+
 
 class FastForwardClock:
     """A replacement for the `time` module in which `sleep` advances the clock and returns."""
@@ -68,3 +80,11 @@ class QueueTestCase(HoldTestCase):
     def work(self, handler: Callable[[Held], object], **options) -> list[str]:
         """Run a worker, and return the names of the jobs that it gave up."""
         return work(handler, **options)
+
+
+def echo(held):
+    return held.payload
+
+
+def succeed(held):
+    """Handle a job by returning at once."""

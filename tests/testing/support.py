@@ -1,10 +1,11 @@
-"""A base class for tests of `explore`, and a fake mail service."""
+"""Fixtures for tests of `explore`: a base class, a fake mail service and a table of payments."""
 
 import os
 import unittest
 import warnings
 from pathlib import Path
 
+from leasekit import sql
 from leasekit.testing import Violation, explore
 from tests.support.slow import slow
 
@@ -39,3 +40,18 @@ class ExploreTestCase(unittest.TestCase):
         with self.assertRaisesRegex(Violation, rf"\A{heading}") as caught:
             explore(handler, **options)
         return str(caught.exception)
+
+
+class PaymentsMixin:
+    """Creates and reads the shop's payments, in the database that `self.connect()` opens."""
+
+    def create_shop(self):
+        with self.connect() as shop:
+            shop.execute("DROP TABLE IF EXISTS payment")
+            shop.execute("CREATE TABLE payment (amount integer)")
+            sql.create_tables(shop)
+            shop.commit()
+
+    def read_payments(self):
+        with self.connect() as shop:
+            return shop.execute("SELECT amount FROM payment").fetchall()

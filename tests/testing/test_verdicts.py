@@ -7,7 +7,7 @@ from pathlib import Path
 
 from leasekit import sql
 from tests.project.documentation import requires_leasekit_sql
-from tests.testing.support import OUTBOX, ExploreTestCase, find_email, send_email
+from tests.testing.support import OUTBOX, ExploreTestCase, PaymentsMixin, find_email, send_email
 
 REPORT = Path("report.txt")
 INSERT = "INSERT INTO payment VALUES (100)"
@@ -51,7 +51,7 @@ class FileTest(ExploreTestCase):
 
 
 @requires_leasekit_sql
-class DatabaseTest(ExploreTestCase):
+class DatabaseTest(PaymentsMixin, ExploreTestCase):
     """The tests use three methods to reach the shop, so that they also run on PostgreSQL."""
 
     def setUp(self):
@@ -59,17 +59,6 @@ class DatabaseTest(ExploreTestCase):
 
     def connect(self):
         return closing(sqlite3.connect("shop.db", timeout=60))
-
-    def create_shop(self):
-        with self.connect() as shop:
-            shop.execute("DROP TABLE IF EXISTS payment")
-            shop.execute("CREATE TABLE payment (amount integer)")
-            sql.create_tables(shop)
-            shop.commit()
-
-    def read_payments(self):
-        with self.connect() as shop:
-            return shop.execute("SELECT amount FROM payment").fetchall()
 
     def test_unfenced_insert_is_a_stale_write(self):
         def handler(held):

@@ -26,15 +26,11 @@ from leasekit.worker.loop import Worker
 from leasekit.worker.outage import OutagePolicy
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, write_output
-from tests.support.queues import QueueTestCase
+from tests.support.queues import QueueTestCase, succeed
 from tests.support.slow import slow
 
 LOCKED = sqlite3.OperationalError("database is locked (database: jobs.db)")
 FULL = sqlite3.OperationalError("database or disk is full (database: jobs.db)")
-
-
-def succeed(held):
-    """Handle a job by returning at once."""
 
 
 class OutagePolicyTest(QueueTestCase):

@@ -10,11 +10,7 @@ from leasekit import add, hold
 from leasekit.backends.lock_holder import explain_error
 from tests.support.core import mounted_tmpfs
 from tests.support.holds import run_empty_block, write_output
-from tests.support.queues import QueueTestCase
-
-
-def succeed(held):
-    """Handle a job by returning at once."""
+from tests.support.queues import QueueTestCase, succeed
 
 
 class SetupFailureTest(QueueTestCase):

@@ -10,7 +10,7 @@ from leasekit import add, cancel, forget, history, hold, retry
 from leasekit.jobs.store import JobStore
 from leasekit.output.publish import StagedFile
 from leases import OutcomeUnknown
-from tests.cli import test_work
+from tests.cli.support import WAIT_FOR_GO, QueueCommandTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block, write_output
 from tests.support.queues import QueueTestCase
 from tests.support.slow import slow
@@ -183,11 +183,11 @@ class StalledWorkerTest(QueueTestCase):
 
 @slow
 @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
-class StoppedProcessTest(test_work.QueueCommandTestCase):
+class StoppedProcessTest(QueueCommandTestCase):
     def stall(self, *options):
         """Stop one worker while another runs; return the status and errors of both."""
         self.run_in_process("add", "a")
-        command = f'echo first > "${{LEASE_OUTPUT:-/dev/null}}"; {test_work.WAIT_FOR_GO}'
+        command = f'echo first > "${{LEASE_OUTPUT:-/dev/null}}"; {WAIT_FOR_GO}'
         first = self.start_worker("--ttl", "1", *options, command=command)
         self.suspend(first)
         (self.folder / "go").write_text("0\n")

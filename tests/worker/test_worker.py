@@ -25,7 +25,7 @@ from leasekit.queue.api import add, cancel, retry
 from leasekit.worker.attempt import Attempt
 from leases import LeaseLost, LeasesError, OutcomeUnknown, reconcile
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block, write_output
-from tests.support.queues import QueueTestCase
+from tests.support.queues import QueueTestCase, succeed
 from tests.support.slow import slow
 
 CRASHING_WORKER = """
@@ -33,10 +33,6 @@ import os
 from leasekit import work
 work(lambda held: os._exit(9), attempts=3, ttl=0.1)
 """
-
-
-def succeed(held):
-    """Handle a job by returning at once."""
 
 
 def fail(held):

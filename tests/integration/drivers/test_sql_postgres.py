@@ -20,6 +20,7 @@ from tests.integration.support.applications import PostgresApplicationMixin
 from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import BLOCKED, TIMEOUT_SECONDS
 from tests.sql import test_holders, test_operations
+from tests.sql.support import OperationTestCase
 from tools import servers
 
 HAS_BLOCKED_CLIENT = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
@@ -49,7 +50,7 @@ class PruneTest(PostgresMixin, PostgresApplicationMixin, test_operations.PruneTe
         self.assertEqual(self.app.call("prune", before=3600), 0)
 
 
-class ForgetRaceTest(PostgresMixin, test_operations.OperationTestCase):
+class ForgetRaceTest(PostgresMixin, OperationTestCase):
     """Each statement of `forget` has its own snapshot."""
 
     def forget_while_locked(self, lock, change):
@@ -82,7 +83,7 @@ class ForgetRaceTest(PostgresMixin, test_operations.OperationTestCase):
 # ---- The application's database is on the server
 
 
-class ScheduleTest(PostgresApplicationMixin, test_operations.OperationTestCase):
+class ScheduleTest(PostgresApplicationMixin, OperationTestCase):
     isolation_level = IsolationLevel.READ_COMMITTED
 
     def connect(self, **options):
@@ -193,7 +194,7 @@ class SerializableTest(ScheduleTest):
     isolation_level = IsolationLevel.SERIALIZABLE
 
 
-class OneDatabaseTest(PostgresMixin, PostgresApplicationMixin, test_operations.OperationTestCase):
+class OneDatabaseTest(PostgresMixin, PostgresApplicationMixin, OperationTestCase):
     def test_application_can_share_the_schema_of_the_lease_tables(self):
         app = self.connect(options=f"-csearch_path={self.schema}")
         with self.hold(once=True) as held, app.begin():

@@ -13,8 +13,8 @@ from functools import partial
 from unittest import mock
 
 from leases import Lease, Leases, Sink, heartbeat, reconcile, take_over
-from tests.integration.etcd import support as etcd_support
-from tests.integration.support import postgres as postgres_support
+from tests.integration.etcd import support
+from tests.integration.support import postgres
 
 import etcd_leases  # isort: skip  # tests.integration adds examples/ to sys.path
 import mixed_leases  # isort: skip
@@ -25,7 +25,7 @@ class TypesTest(unittest.TestCase):
     """Call the three functions on each store, with a fixed clock."""
 
     def setUp(self) -> None:
-        servers = (postgres_support.server(), etcd_support.server())
+        servers = (postgres.server(), support.server())
         for server in servers:
             patch = mock.patch.dict(os.environ, server.environment)
             patch.start()

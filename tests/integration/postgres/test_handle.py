@@ -10,7 +10,7 @@ import psycopg
 
 from leasekit import JobUnfinished, ServerError, add, add_many, connect, result, status
 from tests.backends import test_handle
-from tests.backends.test_handle import on_other_thread, on_this_thread
+from tests.backends.support import on_other_thread, on_this_thread
 from tests.integration.support.backend import PostgresQueueTestCase
 from tests.testing import test_reset
 

@@ -18,10 +18,12 @@ from leasekit.events.reader import HistoryReader
 from leasekit.events.sql import INSERT_EVENT
 from leasekit.postgres.connection import ConnectionManager
 from tests.cli import test_health, test_log
+from tests.cli.support import LogTestCase
 from tests.events import test_holds, test_jobs, test_reading, test_retention, test_steps
-from tests.events.support import HistoryTestCase, succeed
+from tests.events.support import HistoryTestCase
 from tests.integration.support.backend import PostgresMixin, PostgresQueueTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
+from tests.support.queues import succeed
 
 
 class HoldHistoryTest(PostgresQueueTestCase, test_holds.HoldHistoryTest):
@@ -141,7 +143,7 @@ class ServerHistoryTest(PostgresQueueTestCase, HistoryTestCase):
         self.assertAlmostEqual(raised.exception.until.timestamp(), 10**9 + 45, delta=15)
 
 
-class PrivilegeTest(PostgresMixin, test_log.LogTestCase):
+class PrivilegeTest(PostgresMixin, LogTestCase):
     """A role that was set up for version 0.14.0 keeps working."""
 
     def setUp(self):

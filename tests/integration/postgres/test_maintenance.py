@@ -9,7 +9,7 @@ from unittest import mock
 
 import psycopg
 
-from tests.cli.test_check import OK
+from tests.cli.support import NO_DAMAGE
 from tests.integration.support.backend import PostgresMixin
 from tests.support.commands import CommandTest
 
@@ -37,7 +37,7 @@ class MaintenanceTest(PostgresMixin, CommandTest):
         self.run_and_get_epoch()
         self.run_in_process("add", "job")
         self.run_in_process("work", "--attempts", "1", "false")
-        self.assertEqual(self.run_in_process("check"), OK)
+        self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
         self.execute("UPDATE lease SET epoch = 1; DELETE FROM sink WHERE resource = 'job'")
         self.execute("DELETE FROM lease WHERE resource = 'job'")
         status, output, _ = self.run_in_process("check")
@@ -45,7 +45,7 @@ class MaintenanceTest(PostgresMixin, CommandTest):
         self.assertIn("'a': fence 2, lease epoch 1", output)
         self.assertIn("'job': attempt epoch 1", output)
         self.run_in_process("reconcile")
-        self.assertEqual(self.run_in_process("check"), OK)
+        self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
 
     def test_check_creates_no_tables(self) -> None:
         tables = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
@@ -53,7 +53,7 @@ class MaintenanceTest(PostgresMixin, CommandTest):
         self.assertEqual(self.query(tables), [])
         self.run_and_get_epoch()
         self.execute("DROP TABLE sink, leases_event, leases_retention")
-        self.assertEqual(self.run_in_process("check"), OK)
+        self.assertEqual(self.run_in_process("check"), NO_DAMAGE)
         self.assertEqual(self.query(tables), [("lease",)])
 
     def test_unreachable_server_is_not_reported_as_damaged(self) -> None:

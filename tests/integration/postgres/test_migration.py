@@ -13,7 +13,7 @@ import psycopg
 from tests.integration.support.backend import PostgresMixin
 from tests.integration.support.postgres import server
 from tests.jobs import test_migration
-from tests.jobs.test_migration import SchemaTestCase
+from tests.jobs.support import SchemaTestCase
 from tests.project import test_mixed_fleet, test_released_database
 from tests.support.commands import TIMEOUT_SECONDS
 
@@ -187,10 +187,10 @@ class PrivilegeTest(PostgresSchemaTestCase):
 
 
 class SecondVersionPrivilegeTest(PrivilegeTest):
-    release = test_migration.SecondVersionTest.release
+    release = "0.12.0"
     queue_table = "leases_queue"
 
 
 class ThirdVersionPrivilegeTest(PrivilegeTest):
-    release = test_migration.ThirdVersionTest.release
+    release = "0.13.0"
     queue_table = "leases_queue, leases_installation, leases_generation"

@@ -16,11 +16,11 @@ from leasekit.backends.urls import locate
 from leasekit.postgres.prepared import MIN_USES
 from tests.integration.support.backend import PostgresQueueTestCase
 from tests.integration.support.postgres import server
-from tests.queue.test_payloads import VALUES, echo
+from tests.support.queues import JSON_VALUES, echo
 from tools import servers
 
 COUNT_PREPARED = "SELECT count(*) FROM pg_prepared_statements", {}
-JOBS = {f"job {n} é'\\ %s $1": value for n, value in enumerate(VALUES * MIN_USES)}
+JOBS = {f"job {n} é'\\ %s $1": value for n, value in enumerate(JSON_VALUES * MIN_USES)}
 ADD_DONE_JOBS = """
 INSERT INTO leases_queue (name, state, due)
 SELECT i::text, 'done', 0 FROM generate_series(1, 50000) i

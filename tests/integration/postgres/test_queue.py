@@ -44,6 +44,7 @@ from tests.jobs import test_reference_rules
 from tests.queue import test_bulk_commands, test_job_names, test_order, test_payloads
 from tests.support.commands import CommandTest
 from tests.support.holds import TIMEOUT_SECONDS, clock_ahead, run_empty_block
+from tests.support.queues import succeed
 from tests.worker import (
     test_async_worker,
     test_concurrency,
@@ -384,7 +385,7 @@ class PostgresQueueTest(PostgresQueueTestCase):
             mock.patch("leasekit.postgres.connection.connect", connect_later),
             mock.patch.object(JobStore, "complete_and_claim", claim_during_outage),
         ):
-            self.assertEqual(self.work(test_worker.succeed, attempts=1), [])
+            self.assertEqual(self.work(succeed, attempts=1), [])
         self.assertEqual((outages, errors), ([], []))
         self.assertEqual(self.jobs(), [(name, "done", 1) for name in "abc"])
 
