@@ -1,8 +1,18 @@
-"""Tests that need a server or a driver. Each starts its own servers on loopback.
+"""Tests that need a server or a driver, in one directory for each requirement.
 
-    python3 -m unittest discover --top-level-directory . --start-directory tests/integration
+Every directory requires PostgreSQL and psycopg. The table lists what each requires in addition.
 
-They require psycopg and the server programs listed in tools/servers.
+    postgres/   PgBouncer
+    drivers/    PgBouncer, and the drivers, frameworks and HTTP clients of the group `dev`
+    etcd/       etcd
+    uwsgi/      uWSGI
+    agents/     the groups `dev` and `agents`
+    chaos/      PgBouncer, the group `dev`, and several minutes
+
+support/ contains the fixtures that they share. The tests start their own servers on the loopback
+interface, with the programs listed in tools/servers. To run one directory:
+
+    python3 -m unittest discover --top-level-directory . --start-directory tests/integration/etcd
 """
 
 import signal

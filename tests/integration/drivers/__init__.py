@@ -1,1 +1,1 @@
-"""Tests that require other drivers, frameworks or HTTP clients, as well as PostgreSQL."""
+"""Tests that require other drivers, frameworks or HTTP clients, with PostgreSQL and PgBouncer."""

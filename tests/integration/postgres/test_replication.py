@@ -5,16 +5,12 @@ These tests name a standby that does not exist, so that every wait lasts until t
 python3 -m unittest tests.integration.postgres.test_replication
 """
 
-import asyncio
-import os
 import sqlite3
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 from functools import partial
 
 import psycopg
-from sqlalchemy.ext.asyncio import create_async_engine
 
 import leasekit
 from leasekit import add, hold, sql
@@ -24,47 +20,10 @@ from leasekit.errors import ServerBusy
 from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
-from leasekit.postgres import FencedSink, LeaseTable, fresh
-from leasekit.sql import coroutines as async_sql
+from leasekit.postgres import FencedSink, LeaseTable
 from leases import Lease, OutcomeUnknown
-from tests.integration.support.failover import FROM_WAITING, ClusterTestCase
-from tests.integration.support.postgres import server
+from tests.integration.support.failover import FROM_WAITING, ReplicationTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
-
-
-class ReplicationTestCase(ClusterTestCase):
-    def start_cluster(self):
-        return server()
-
-    def setUp(self):
-        super().setUp()
-        self.schema, _ = self.stack.enter_context(fresh())
-        # The second setting would hide the warning about a cancelled wait.
-        os.environ["PGOPTIONS"] = f"-csearch_path={self.schema} -cclient_min_messages=error"
-        self.threads = self.stack.enter_context(ThreadPoolExecutor())
-        with psycopg.connect() as connection:
-            sql.create_tables(connection)
-
-    @contextmanager
-    def standby_away(self):
-        self.configure("synchronous_standby_names", "absent")
-        try:
-            self.ask("CHECKPOINT")  # the checkpointer applies the setting
-            yield
-        finally:
-            self.configure("synchronous_standby_names", "")
-
-    def interrupt_wait(self, call, function="pg_cancel_backend"):
-        """Check that a call waits for the standby, and interrupt that wait."""
-        self.wait_until(lambda: call.done() or self.ask(f"SELECT 1 {FROM_WAITING}"))
-        self.assertFalse(call.done(), call.done() and call.exception())
-        (start,) = self.ask(f"SELECT query_start, {function}(pid) {FROM_WAITING}")
-        self.wait_until(lambda: start not in self.ask(f"SELECT query_start {FROM_WAITING}"))
-
-    def assert_outcome_unknown(self, function):
-        call = self.threads.submit(function)
-        self.interrupt_wait(call)
-        self.assertIsInstance(call.exception(TIMEOUT_SECONDS), OutcomeUnknown)
 
 
 class RetryTest(ReplicationTestCase):
@@ -166,54 +125,3 @@ class RetryTest(ReplicationTestCase):
             self.assertRaises(OutcomeUnknown, session.read_replicated, ("SELECT 1", {}))
             self.assertRaises(ServerBusy, session.read_replicated, ("SELECT 1", {}))
             self.assertEqual(self.ask(f"SELECT count(*) {FROM_WAITING}"), [1])
-
-
-class FencedCommitTest(ReplicationTestCase):
-    """The leases are in a SQLite file, so no later commit confirms the application's."""
-
-    def test_fence_makes_only_its_own_transaction_synchronous(self):
-        def show():
-            return connection.execute("SHOW synchronous_commit").fetchone()[0]
-
-        with hold("job", db=self.db) as held, psycopg.connect(autocommit=True) as connection:
-            for chosen, used in ("off", "on"), ("local", "on"), ("remote_apply", "remote_apply"):
-                connection.execute(f"SET synchronous_commit = {chosen}")
-                with connection.transaction():
-                    sql.fence(connection, held)
-                    self.assertEqual(show(), used)
-                self.assertEqual(show(), chosen)
-
-    def test_server_without_fsync_is_reported_once(self):
-        self.configure("fsync", "off")
-        self.addCleanup(self.configure, "fsync", "on")
-        with self.assertLogs("leasekit", "WARNING") as logs, psycopg.connect() as connection:
-            for _ in range(2):
-                with hold("job", db=self.db) as held:
-                    sql.seal(connection, held)
-        self.assertEqual(["fsync" in line for line in logs.output], [True])
-
-    def test_cancelled_wait_keeps_the_work_and_its_step_from_completing(self):
-        def with_psycopg(held):
-            with psycopg.connect() as connection:
-                sql.fence(connection, held)
-
-        async def with_asyncpg(held):
-            arguments = {"server_settings": {"search_path": self.schema}}
-            engine = create_async_engine("postgresql+asyncpg://", connect_args=arguments)
-            async with engine.begin() as connection:
-                await async_sql.fence(connection, held)
-            await engine.dispose()
-
-        def run(write):
-            with hold("job", once=True, db=self.db) as held:
-                write(held)
-
-        with self.standby_away():
-            for write in (
-                with_psycopg,
-                lambda held: asyncio.run(with_asyncpg(held)),
-                lambda held: held.effect("step", lambda key: with_psycopg(held)),
-            ):
-                self.assert_outcome_unknown(partial(run, write))
-        self.assertEqual(self.rows("SELECT result FROM lease"), [(None,)])
-        self.assertEqual(self.rows("SELECT state FROM leases_effect"), [("open",)])

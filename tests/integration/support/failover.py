@@ -1,12 +1,17 @@
 """Change the settings of temporary servers, and fail over from member 0 to member 1."""
 
 import os
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from unittest import mock
 
 import psycopg
 
-from tests.support.holds import HoldTestCase
+from leasekit import sql
+from leasekit.postgres import fresh
+from leases import OutcomeUnknown
+from tests.integration.support.postgres import server
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
 from tools import servers
 from tools.servers.postgres_server import SUPERUSER
 
@@ -63,3 +68,40 @@ class ClusterTestCase(HoldTestCase):
         self.configure("default_transaction_read_only", "on")
         self.wait_for_standby()
         self.cluster.promote(1)
+
+
+class ReplicationTestCase(ClusterTestCase):
+    """Makes commits on the shared server wait for a standby that does not exist."""
+
+    def start_cluster(self):
+        return server()
+
+    def setUp(self):
+        super().setUp()
+        self.schema, _ = self.stack.enter_context(fresh())
+        # The second setting would hide the warning about a cancelled wait.
+        os.environ["PGOPTIONS"] = f"-csearch_path={self.schema} -cclient_min_messages=error"
+        self.threads = self.stack.enter_context(ThreadPoolExecutor())
+        with psycopg.connect() as connection:
+            sql.create_tables(connection)
+
+    @contextmanager
+    def standby_away(self):
+        self.configure("synchronous_standby_names", "absent")
+        try:
+            self.ask("CHECKPOINT")  # the checkpointer applies the setting
+            yield
+        finally:
+            self.configure("synchronous_standby_names", "")
+
+    def interrupt_wait(self, call, function="pg_cancel_backend"):
+        """Check that a call waits for the standby, and interrupt that wait."""
+        self.wait_until(lambda: call.done() or self.ask(f"SELECT 1 {FROM_WAITING}"))
+        self.assertFalse(call.done(), call.done() and call.exception())
+        (start,) = self.ask(f"SELECT query_start, {function}(pid) {FROM_WAITING}")
+        self.wait_until(lambda: start not in self.ask(f"SELECT query_start {FROM_WAITING}"))
+
+    def assert_outcome_unknown(self, function):
+        call = self.threads.submit(function)
+        self.interrupt_wait(call)
+        self.assertIsInstance(call.exception(TIMEOUT_SECONDS), OutcomeUnknown)
