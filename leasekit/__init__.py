@@ -65,14 +65,15 @@ from leases import Fenced, LeaseLost, LeasesError, OutcomeUnknown
 
 if TYPE_CHECKING:
     from leasekit.backends.pool import connect
-    from leasekit.events.reader import history
-    from leasekit.events.retention import retention
-    from leasekit.files.edit import edit
+    from leasekit.events.reader import Event, history
+    from leasekit.events.retention import Retention, retention
+    from leasekit.files.edit import HeldCopy, edit
     from leasekit.postgres.driver import Refused as Refused
     from leasekit.postgres.driver import Unanswered as Unanswered
     from leasekit.queue.api import add, add_many, cancel, forget, resolve, retry, wake
+    from leasekit.queue.details import Details, StepStatus
     from leasekit.queue.results import result
-    from leasekit.queue.status import status
+    from leasekit.queue.status import Job, Status, UnknownEffect, status
     from leasekit.queue.work import work
 
 __all__ = [
@@ -80,13 +81,17 @@ __all__ = [
     "Changed",
     "Closed",
     "Database",
+    "Details",
     "Done",
     "EffectResultUnavailable",
     "EffectUnknown",
     "EtcdError",
+    "Event",
     "Fenced",
     "GiveUp",
     "Held",
+    "HeldCopy",
+    "Job",
     "JobConflict",
     "JobFailed",
     "JobNotFound",
@@ -96,15 +101,19 @@ __all__ = [
     "NotPerformed",
     "OutcomeUnknown",
     "ResultUnavailable",
+    "Retention",
     "Retry",
     "SchemaTooNew",
     "ServerBusy",
     "ServerError",
+    "Status",
+    "StepStatus",
     "Superseded",
     "Taken",
     "ToolConflict",
     "TransactionConflict",
     "Unfit",
+    "UnknownEffect",
     "add",
     "add_many",
     "cancel",
@@ -125,14 +134,15 @@ __all__ = [
 # These are imported on first use, so that `leases run` starts faster.
 _LAZY_EXPORTS: Final = {
     "connect": "backends.pool",
-    "edit": "files.edit",
+    **dict.fromkeys(("edit", "HeldCopy"), "files.edit"),
     **dict.fromkeys(
         ("add", "add_many", "cancel", "forget", "resolve", "retry", "wake"), "queue.api"
     ),
-    "history": "events.reader",
-    "retention": "events.retention",
+    **dict.fromkeys(("history", "Event"), "events.reader"),
+    **dict.fromkeys(("retention", "Retention"), "events.retention"),
     "result": "queue.results",
-    "status": "queue.status",
+    **dict.fromkeys(("status", "Job", "Status", "UnknownEffect"), "queue.status"),
+    **dict.fromkeys(("Details", "StepStatus"), "queue.details"),
     "work": "queue.work",
     # Not in __all__: they require psycopg, and `import *` must work without it.
     **dict.fromkeys(("Refused", "Unanswered"), "postgres.driver"),

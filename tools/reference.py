@@ -27,8 +27,8 @@ PAGES = {
     "testing.md": ["leasekit.testing"],
     "stores.md": ["leasekit.postgres", "leasekit.etcd", "leasekit.mixed"],
 }
-# Documented although not in `__all__`: helpers for store authors, types that public functions
-# return, and exceptions that cannot be imported without psycopg.
+# Documented although not in `__all__`: helpers for store authors, and exceptions that cannot be
+# imported without psycopg.
 EXTRA_NAMES = {
     "leases": [
         "check_int",
@@ -41,18 +41,7 @@ EXTRA_NAMES = {
         "outcome_of",
         "to_seconds",
     ],
-    "leasekit": [
-        "events.reader.Event",
-        "events.retention.Retention",
-        "files.edit.HeldCopy",
-        "queue.details.Details",
-        "queue.details.StepStatus",
-        "queue.status.Job",
-        "queue.status.Status",
-        "queue.status.UnknownEffect",
-        "Refused",
-        "Unanswered",
-    ],
+    "leasekit": ["Refused", "Unanswered"],
 }
 
 

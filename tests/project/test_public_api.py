@@ -3,6 +3,7 @@
 import json
 import os
 import pickle
+import pkgutil
 import re
 import subprocess
 import sys
@@ -26,6 +27,15 @@ KEYWORD = "POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY"
 def exports(root):
     command = [sys.executable, ROOT / "tests/project/exports.py", root]
     return json.loads(subprocess.check_output(command, timeout=TIMEOUT_SECONDS))
+
+
+def documented_names():
+    """Yield MODULE:NAME for each entry in the index of each module of the reference."""
+    for page in ROOT.glob("docs/reference/*.md"):
+        _, *parts = re.split(r"(?m)^#+ (?:Module|Package) `(.+)`$", page.read_text("utf-8"))
+        for module, text in zip(parts[::2], parts[1::2], strict=True):
+            for name in re.findall(r"(?m)^\| \[`(\w+)`\]", text):
+                yield f"{module}:{name}"
 
 
 def listed_options(help_text):
@@ -57,7 +67,7 @@ def incompatibilities(old, new):
 
 
 class ReleasedExportsTest(unittest.TestCase):
-    """Modules that need psycopg are compared only if it is installed, as in `.ci/run postgres`."""
+    """Modules that need psycopg are compared only if it is installed, as in `.ci/run agents`."""
 
     maxDiff = None
 
@@ -102,6 +112,32 @@ class ReleasedOptionsTest(CommandTest):
             _, new_help, _ = self.run_in_process(subcommand, "--help")
             self.assertIn("--help", listed_options(old_help))
             self.assertLessEqual(listed_options(old_help), listed_options(new_help), subcommand)
+
+
+class DocumentedNamesTest(unittest.TestCase):
+    @slow
+    def test_every_documented_name_imports_from_its_documented_module(self):
+        """Names that need a package are checked if it is installed, as in `.ci/run agents`."""
+        names = list(documented_names())
+        self.assertLessEqual({"leases:Lease", "leasekit:Job", "leasekit.etcd:fresh"}, set(names))
+        for name in names:
+            with self.subTest(name):
+                try:
+                    pkgutil.resolve_name(name)
+                except ModuleNotFoundError as error:
+                    self.assertIn(error.name, ("psycopg", "langgraph"))
+
+    def test_result_types_keep_their_earlier_import_paths(self):
+        for module, names in {
+            "events.reader": ["Event"],
+            "events.retention": ["Retention"],
+            "files.edit": ["HeldCopy"],
+            "queue.details": ["Details", "StepStatus"],
+            "queue.status": ["Job", "Status", "UnknownEffect"],
+        }.items():
+            for name in names:
+                earlier = pkgutil.resolve_name(f"leasekit.{module}:{name}")
+                self.assertIs(earlier, getattr(leasekit, name))
 
 
 class PublicApiTest(QueueTestCase):
