@@ -9,14 +9,14 @@ import time
 from argparse import ArgumentTypeError
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import datetime
 from typing import Final, NoReturn
 
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS, POLL_SECONDS, RetryPolicy
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate_existing
 from leasekit.cli.display.messages import describe_error
-from leasekit.cli.display.verbose import format_event
+from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
 from leasekit.cli.options import NameOptions, create_parser
@@ -106,12 +106,6 @@ def _follow(
         time.sleep(POLL_SECONDS)
 
 
-def format_time(event: Event) -> str:
-    """Return an event's local time, with its date unless that is today."""
-    local = event.time.astimezone()
-    return f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M:%S}"
-
-
 def to_json_object(event: Event) -> dict[str, object]:
     """Return an event in the form that --json prints."""
     utc = event.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
@@ -120,7 +114,7 @@ def to_json_object(event: Event) -> dict[str, object]:
 
 def _to_text(event: Event) -> str:
     line = format_event(event.name, event.epoch, event.worker, event.event, event.detail)
-    return f"{format_time(event)}  {escape_unprintable(line)}"
+    return f"{format_time(event.time)}  {escape_unprintable(line)}"
 
 
 def _to_json(event: Event) -> str:

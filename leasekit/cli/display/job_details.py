@@ -6,7 +6,6 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
-from leasekit.cli.commands.log import format_time
 from leasekit.cli.display.causes import (
     format_suggestions,
     has_failed_without_result,
@@ -14,7 +13,7 @@ from leasekit.cli.display.causes import (
 )
 from leasekit.cli.display.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
 from leasekit.cli.display.shell import format_command
-from leasekit.cli.display.verbose import format_event
+from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.errors import CONFLICT_PREFIX
 from leasekit.events.reader import Event
 from leasekit.queue.details import Details, StepStatus
@@ -71,11 +70,13 @@ def _describe_state(job: Job) -> str:
 def _describe_outcome(outcome: Event | None) -> str:
     if outcome is None:
         return "none was recorded; its worker may have died or been paused"
-    return f"{outcome.event} at {format_time(outcome)}: {outcome.detail}"
+    return f"{outcome.event} at {format_time(outcome.time)}: {outcome.detail}"
 
 
 def _describe_event(event: Event) -> str:
-    return format_event(format_time(event), event.epoch, event.worker, event.event, event.detail)
+    return format_event(
+        format_time(event.time), event.epoch, event.worker, event.event, event.detail
+    )
 
 
 def _format_value(value: object, *, abbreviate: bool) -> str:

@@ -1,10 +1,11 @@
-"""The -v option, which prints the events of this process to standard error."""
+"""Format events, and print those of this process to standard error for the -v option."""
 
 from __future__ import annotations
 
 import argparse
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import date, datetime
 from typing import Final
 
 from leasekit.cli.display.messages import print_message
@@ -43,6 +44,12 @@ def printing_events() -> Iterator[None]:
 def format_event(name: str, epoch: int, worker: str, kind: str, detail: str) -> str:
     """Return an event in one line, without its time. The caller must escape control characters."""
     return f"{name or '-'}  epoch {epoch or '-'}  {worker}  {kind:{KIND_WIDTH}}  {detail}".rstrip()
+
+
+def format_time(time: datetime) -> str:
+    """Return an event's local time, with its date unless that is today."""
+    local = time.astimezone()
+    return f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M:%S}"
 
 
 def _print_event(event: NewEvent) -> None:
