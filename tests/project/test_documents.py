@@ -31,7 +31,7 @@ SOURCE_DIRECTORIES = (
     *sorted(
         path.parent.relative_to(PROJECT_ROOT).as_posix()
         for package in ("leasekit", "experiment", "tools")
-        for path in PROJECT_ROOT.glob(f"{package}/*/__init__.py")
+        for path in PROJECT_ROOT.glob(f"{package}/*/**/__init__.py")
     ),
 )
 PAGE_PATTERNS = (
@@ -39,6 +39,7 @@ PAGE_PATTERNS = (
     "*/README.md",
     "experiment/*/*.md",
     "tests/*/README.md",
+    "docs/tutorial.md",
     "docs/*/*.md",
 )
 COMMAND = re.compile(r"(?:^ *|`|: )(?:[A-Z_]+=\S+ )*(python3 [^`\n]+)", re.MULTILINE)
@@ -49,6 +50,11 @@ def pages() -> Iterator[tuple[Path, str]]:
     for pattern in PAGE_PATTERNS:
         for path in sorted(PROJECT_ROOT.glob(pattern)):
             yield path, path.read_text(encoding="utf-8")
+
+
+def files_of_the_reader(text: str) -> list[str]:
+    """Return the files that a page tells its reader to create."""
+    return re.findall(r"Save this \w+ as `(.+?)`", text)
 
 
 def documents() -> Iterator[tuple[str, str]]:
@@ -174,6 +180,8 @@ class CrossReferencesTest(unittest.TestCase):
                 with self.subTest(path.relative_to(PROJECT_ROOT), link=name):
                     self.assertTrue((path.parent / name).exists())
             for name in re.findall(r"`(\w[\w/]*\.(?:py|json))`", text):
+                if name in files_of_the_reader(text):
+                    continue
                 with self.subTest(path.relative_to(PROJECT_ROOT), file=name):
                     folders = path.parent, PROJECT_ROOT, PROJECT_ROOT / "experiment"
                     self.assertTrue(any((folder / name).exists() for folder in folders))
