@@ -1,5 +1,7 @@
 # Helpers for the stages of .ci/run.
 
+source .ci/skip.sh
+
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 bin="$work/venv/bin"
@@ -8,6 +10,17 @@ unset PYTHONDONTWRITEBYTECODE # or each of the tests' processes would compile th
 heading() { printf '\n==== %s s: %s\n' "$SECONDS" "$*"; }
 
 has() { command -v "$1" > /dev/null; }
+
+# commit_of VERSION...: print the commits of these versions, or of all that the tests use.
+commit_of() {
+    python3 -c 'import sys; from tests.support.releases import COMMITS
+print(*(COMMITS[version] for version in sys.argv[1:] or COMMITS))' "$@"
+}
+
+has_history() {
+    local commits
+    commits=$(commit_of) && git show --no-patch $commits &> /dev/null
+}
 
 # code_blocks LANGUAGE FILE: print a Markdown file's fenced blocks in one language.
 code_blocks() { awk -v start='```'"$1" '$0 == start { on = 1; next } /^```$/ { on = 0 } on' "$2"; }
@@ -26,10 +39,12 @@ apt_install() {
 
 pip_install() { "$bin/python" -m pip install --quiet --disable-pip-version-check "$@"; }
 
+create_venv() { python3 -m venv "$1" || { apt_install python3-venv; python3 -m venv "$1"; }; }
+
 # Create the virtual environment in $bin, with the group `dev` of pyproject.toml.
 install_dev() {
     [ ! -x "$bin/pip" ] || return 0
-    python3 -m venv "$work/venv" || { apt_install python3-venv; python3 -m venv "$work/venv"; }
+    create_venv "$work/venv"
     pip_install 'pip>=25.1' # for --group
     pip_install --group dev
 }

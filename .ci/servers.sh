@@ -16,13 +16,11 @@ soak_store() {
     "${on[@]}" run_experiment.py "${store[@]}" --explain fenced window
 }
 
-# check_first_store SERVER: run the contract tests on the first release's store for postgres or etcd.
+# check_first_store SERVER: run the contract tests on the first released store for postgres or etcd.
 check_first_store() {
-    if ! git show "7e46e8c:examples/$1_leases.py" > "$work/$1_leases.py"; then
-        echo "skipped the first release's store for $1: the Git history is missing"
-        return
-    fi
-    heading "$1: the first release's store with the current leases.py"
+    has_history || return 0 # .ci/run has reported that
+    git show "$(commit_of second):examples/$1_leases.py" > "$work/$1_leases.py"
+    heading "$1: the first released store with the current leases.py"
     "$bin/python" -m tools.servers "$1" -- "$bin/python" test_leases.py --store "$work/$1_leases.py"
 }
 
@@ -33,20 +31,15 @@ check_oldest_psycopg() {
     heading "postgres: psycopg $version"
     pip_install --no-deps --target "$work/psycopg" "psycopg==$version"
     # It has no binary for Python 3.11 or later, so it uses the system's libpq.
-    printf 'tests.integration.%s\n' test_server_prepared test_replication.RetryTest test_switchover.SwitchoverTest |
+    printf 'tests.integration.postgres.%s\n' test_prepared test_replication.RetryTest test_switchover.SwitchoverTest |
         PYTHONPATH="$work/psycopg" PSYCOPG_IMPL=python run_modules "$bin/python"
 }
 
-# integration_modules STAGE: print the modules of tests/integration/ that a stage runs.
+# integration_modules DIRECTORY...: print the test modules in these directories of tests/integration/.
 integration_modules() {
-    local file stage
-    for file in tests/integration/test_*.py; do
-        case $file in
-            *_chaos.py | */test_effect_processes.py | */test_server_explore.py) stage=chaos ;;
-            */test_uwsgi.py) stage=uwsgi ;;
-            *) grep -q etcd "$file" && stage=etcd || stage=postgres ;;
-        esac
-        [ "$stage" != "$1" ] || echo "tests.integration.$(basename "$file" .py)"
+    local directory
+    for directory; do
+        basename -s .py "tests/integration/$directory"/test_*.py | sed "s/^/tests.integration.$directory./"
     done
 }
 
