@@ -41,6 +41,6 @@ class GuideTest(GuideTestCase):
 
     @requires_leasekit_sql
     def test_unittest_example_passes_without_a_warning(self):
-        output = self.run_tests("With unittest", "unittest")
+        output = self.run_tests("Write the tests", "unittest")
         self.assertIn("Ran 2 tests", output)
         self.assertNotIn("Warning", output)

@@ -195,4 +195,4 @@ class FastAPIExampleTest(ExploreTestCase):
 class PytestGuideTest(test_guide.GuideTestCase):
     def test_example_passes(self):
         self.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
-        self.assertIn("2 passed", self.run_tests("With pytest", "pytest", "-W", "error"))
+        self.assertIn("2 passed", self.run_tests("Write the tests", "pytest", "-W", "error"))
