@@ -19,8 +19,8 @@ from sqlalchemy.orm import Session
 from leasekit import result, sql
 from leasekit.sql import coroutines
 from leasekit.testing import run_job
-from tests.integration.postgres.test_hold import PostgresMixin
 from tests.integration.support.applications import DjangoApplication, PostgresApplicationMixin
+from tests.integration.support.backend import PostgresMixin
 from tests.support.commands import CommandTest
 from tests.testing import test_guide, test_run_job, test_verdicts
 from tests.testing.support import ExploreTestCase
