@@ -5,7 +5,7 @@
 #     "psycopg[binary]>=3.1.2",
 # ]
 # ///
-"""Measure the job queue against its performance targets, and compare it with other queues.
+"""Measure the job queue, and compare it with other queues.
 
     python3 benchmarks/bench_queue.py [PART ...] [--quick] [--jobs N] [--folder FOLDER]
 

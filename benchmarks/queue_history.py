@@ -23,9 +23,6 @@ from leasekit import history, retention
 from leasekit.events.reader import Event
 from leasekit.events.sql import INSERT_EVENT, PAGE_SIZE
 
-HISTORY_TARGET: Final = "at least 0.85"
-LOG_TARGET: Final = "at most 1.5"
-
 WORKERS: Final = {1: "One job at a time", CONCURRENCY: f"{CONCURRENCY} threads"}
 # The slower cases run a fraction of the jobs, so that all runs take a similar time.
 JOB_DIVISORS: Final = {("SQLite", 1): 2, ("PostgreSQL", 1): 8, ("PostgreSQL", CONCURRENCY): 2}
@@ -132,7 +129,7 @@ def _compare_cases(
     cells = [f"{statistics.median(rates[BASELINE]):,.0f}"]
     for label in (GROWING, FULL):
         values = ratios(rates[label], rates[BASELINE])
-        print_result(f"{label} / {BASELINE}", values, target=HISTORY_TARGET)
+        print_result(f"{label} / {BASELINE}", values)
         cells.append(_format_ratio(values))
     return cells
 
@@ -198,7 +195,7 @@ def _compare_sizes(
         print_result(label, values, "ms")
     small, large = times.values()
     slowdowns = ratios(large, small)
-    print_result("time, ratio", slowdowns, target=LOG_TARGET)
+    print_result("time, ratio", slowdowns)
     medians = [f"{statistics.median(values):.2f} ms" for values in (small, large)]
     return [*medians, _format_ratio(slowdowns)]
 

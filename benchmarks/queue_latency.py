@@ -31,8 +31,6 @@ from benchmarks.queue_rounds import (
 from benchmarks.queue_runs import python_process
 from leasekit import add, status
 
-LATENCY_TARGET: Final = "at most 50 ms"
-IDLE_CPU_TARGET: Final = "under 1%"
 # Random pauses keep the jobs out of phase with a worker's polling.
 PAUSE_RANGE_SECONDS: Final = (0.05, 0.3)
 JOB_TIMEOUT_SECONDS: Final = 30
@@ -99,7 +97,7 @@ def measure_latency(settings: QueueSettings) -> None:
         alternate(candidates, rounds=1)  # the first job includes the worker's startup
         print("latency: time from add() to the start of the handler")
         for label, latencies in alternate(candidates, settings.latency_samples).items():
-            print_result(label, latencies, "ms", digits=1, target=LATENCY_TARGET)
+            print_result(label, latencies, "ms", digits=1)
 
         with skip_if_unavailable("idle CPU usage"):
             if sys.platform != "linux":
@@ -110,7 +108,7 @@ def measure_latency(settings: QueueSettings) -> None:
                 for _ in range(settings.rounds)
             ]
             for label in workers:
-                print_result(label, [usage[label] for usage in rounds], "%", target=IDLE_CPU_TARGET)
+                print_result(label, [usage[label] for usage in rounds], "%")
 
 
 @contextmanager

@@ -67,9 +67,9 @@ async def _compare_speed(route: Route, settings: QueueSettings) -> None:
         print_times("from add to the handler", latencies)
         time_jobs = partial(_time_jobs, settings.throughput_jobs)
         times = await _alternate(queues, time_jobs, settings.peer_rounds)
-        print_times(f"one job, {SLOTS} slots", times, target="at least 0.7")
+        print_times(f"one job, {SLOTS} slots", times)
         times = await _alternate(queues, partial(_time_adds, settings.steps), settings.peer_rounds)
-        print_times("one add", times, target="at least 0.7")
+        print_times("one add", times)
 
 
 async def _alternate(
@@ -139,8 +139,7 @@ async def _compare_idle_load(route: Route, settings: QueueSettings) -> None:
             async with _running_workers(queue, handler, IDLE_WORKERS):
                 await asyncio.sleep(settings.idle_load_seconds / 2)  # until they have slowed down
                 rate, usage = await _measure_load(route, queue, settings.idle_load_seconds)
-            target = "at most 5" if name == "leasekit" else ""
-            print_result(f"{name}, transactions of each", [rate], "/s", digits=1, target=target)
+            print_result(f"{name}, transactions of each", [rate], "/s", digits=1)
             print_result(f"{name}, server's CPU usage for all", [usage], "%")
 
 

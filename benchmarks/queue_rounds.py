@@ -65,19 +65,16 @@ def ratios(values: Sequence[float], baseline: Sequence[float]) -> list[float]:
     return [value / base for value, base in zip(values, baseline, strict=True)]
 
 
-def print_result(
-    label: str, values: Sequence[float], unit: str = "", *, digits: int = 2, target: str = ""
-) -> None:
-    """Print the median and the range of `values`, and the target if there is one."""
+def print_result(label: str, values: Sequence[float], unit: str = "", *, digits: int = 2) -> None:
+    """Print the median and the range of `values`."""
     median = f"{statistics.median(values):.{digits}f}"
     spread = f"({min(values):.{digits}f} to {max(values):.{digits}f})"
-    line = f"  {label:42} {median:>7} {unit:6} {spread:20}"
-    print(f"{line} target: {target}" if target else line.rstrip(), flush=True)
+    print(f"  {label:42} {median:>7} {unit:6} {spread}", flush=True)
 
 
-def print_times(label: str, seconds: Mapping[str, Sequence[float]], *, target: str = "") -> None:
+def print_times(label: str, seconds: Mapping[str, Sequence[float]]) -> None:
     """Print the times of leasekit and of one peer, in that order, and the ratio of their rates."""
     for name, values in seconds.items():
         print_result(f"{label}, {name}", [each * 1e6 for each in values], "µs", digits=0)
     ours, peer = seconds
-    print_result(f"  rate / {peer}", ratios(seconds[peer], seconds[ours]), target=target)
+    print_result(f"  rate / {peer}", ratios(seconds[peer], seconds[ours]))

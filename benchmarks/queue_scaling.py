@@ -21,8 +21,6 @@ from benchmarks.queue_rounds import (
 from benchmarks.queue_runs import Run, job_names, run_jobs
 from leasekit import add, work
 
-FOLDER_TARGET: Final = "at most 1.5"
-BACKLOG_TARGET: Final = "at most 1.2"
 DAY_SECONDS: Final = 86_400
 
 # A backlog consists of copies of one job that the public API has written, so its rows are valid.
@@ -75,9 +73,7 @@ def measure_folder(settings: QueueSettings) -> None:
             os.sync()  # or the first measured sync would also write the new files
         runs = alternate(candidates, settings.rounds)
     _compare("time per job", runs, lambda run: run.seconds_per_job * 1000, "ms")
-    _compare(
-        "CPU time per job", runs, lambda run: run.cpu_seconds_per_job * 1000, "ms", FOLDER_TARGET
-    )
+    _compare("CPU time per job", runs, lambda run: run.cpu_seconds_per_job * 1000, "ms")
 
 
 def _publish_files(new_database: DatabaseFactory, folder: Path, jobs: int) -> Run:
@@ -116,9 +112,9 @@ def _compare_backlog_sizes(
         _fill(database, backlog, size)
         candidates[f"{size:,} jobs"] = partial(run_round, database)
     runs = alternate(candidates, settings.rounds)
-    _compare("time per job", runs, lambda run: run.seconds_per_job * 1000, "ms", BACKLOG_TARGET)
+    _compare("time per job", runs, lambda run: run.seconds_per_job * 1000, "ms")
     if all(run.peak_kib for rounds in runs.values() for run in rounds):
-        _compare("peak memory", runs, lambda run: run.peak_kib / 1024, "MiB", BACKLOG_TARGET)
+        _compare("peak memory", runs, lambda run: run.peak_kib / 1024, "MiB")
     else:
         print("skipped peak memory: requires Linux")
 
@@ -143,11 +139,10 @@ def _compare(
     runs: Mapping[str, Sequence[Run]],
     value_of: Callable[[Run], float],
     unit: str,
-    target: str = "",
 ) -> None:
     """Print a quantity for the small and the large case, in that order, and their ratio."""
     values = {label: [value_of(run) for run in rounds] for label, rounds in runs.items()}
     for label in values:
         print_result(f"{quantity} with {label}", values[label], unit)
     small, large = values.values()
-    print_result(f"{quantity}, ratio", ratios(large, small), target=target)
+    print_result(f"{quantity}, ratio", ratios(large, small))

@@ -26,8 +26,6 @@ from benchmarks.queue_rounds import (
     skip_if_unavailable,
 )
 
-HUEY_TARGETS: Final = {"add": 1.0, "work": 0.9, "result": 0.5, "total": 1.0}
-PROCRASTINATE_TARGETS: Final = {"add": 1.0, "work": 1.5, "result": 0.8, "total": 1.3}
 OTHER_THREAD: Final = "leasekit, other thread"
 
 
@@ -50,17 +48,13 @@ Service = Callable[[str, int], Times]  # takes a new database and a number of jo
 def compare_services(settings: QueueSettings) -> None:
     """Measure a job's whole path on both databases."""
     with skip_if_unavailable("service on SQLite"), sqlite_databases() as new_database:
-        _compare("huey", _run_huey, HUEY_TARGETS, new_database, settings)
+        _compare("huey", _run_huey, new_database, settings)
     with skip_if_unavailable("service on PostgreSQL"), postgres_databases() as new_database:
-        _compare("procrastinate", _run_procrastinate, PROCRASTINATE_TARGETS, new_database, settings)
+        _compare("procrastinate", _run_procrastinate, new_database, settings)
 
 
 def _compare(
-    peer: str,
-    run_peer: Service,
-    targets: dict[str, float],
-    new_database: DatabaseFactory,
-    settings: QueueSettings,
+    peer: str, run_peer: Service, new_database: DatabaseFactory, settings: QueueSettings
 ) -> None:
     require_package(peer)
     count = settings.throughput_jobs
@@ -72,14 +66,12 @@ def _compare(
     services = {"leasekit": _run_leasekit, peer: run_peer, OTHER_THREAD: _run_on_other_thread}
     candidates = {name: partial(measure, service) for name, service in services.items()}
     rounds = alternate(candidates, settings.rounds)
-    for step, target in targets.items():
+    for step in (*Times._fields, "total"):
         seconds = {name: [getattr(each, step) for each in rounds[name]] for name in services}
         for name, values in seconds.items():
             print_result(f"{step}: {name}", [1e6 * each / count for each in values], "µs", digits=0)
-        for name, goal in ("leasekit", f"at least {target}"), (OTHER_THREAD, ""):
-            print_result(
-                f"{step}: rate of {name}", ratios(seconds[peer], seconds[name]), target=goal
-            )
+        for name in "leasekit", OTHER_THREAD:
+            print_result(f"{step}: rate of {name}", ratios(seconds[peer], seconds[name]))
 
 
 def _time_steps(

@@ -55,7 +55,7 @@ def _compare_effects(route: Route, settings: QueueSettings) -> None:
     expected = settings.steps * settings.peer_rounds
     require_rows(url, "leases_effect WHERE state = 'done'", expected)
     require_rows(peer_url, "dbos.operation_outputs", expected)
-    print_times("one step", times, target="at least 0.9")
+    print_times("one step", times)
 
 
 @contextmanager

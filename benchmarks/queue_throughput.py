@@ -25,9 +25,6 @@ from benchmarks.queue_rounds import (
 from benchmarks.queue_runs import job_names, run_jobs
 
 CONCURRENCY: Final = 8
-HUEY_TARGET: Final = "at least 0.9"
-THREADS_TARGET: Final = "at least 2.0"
-PROCRASTINATE_TARGET: Final = "at least 1.5"
 
 
 def compare_processes(settings: QueueSettings) -> None:
@@ -43,10 +40,7 @@ def compare_processes(settings: QueueSettings) -> None:
         with sqlite_databases() as new_database:
             rates = _measure_rates(queues, new_database, settings, processes=processes)
         for name in peers:
-            target = HUEY_TARGET if (name, processes) == ("huey", 1) else ""
-            print_result(
-                f"leasekit / {name}", ratios(rates["leasekit"], rates[name]), target=target
-            )
+            print_result(f"leasekit / {name}", ratios(rates["leasekit"], rates[name]))
 
 
 def compare_threads(settings: QueueSettings) -> None:
@@ -56,7 +50,7 @@ def compare_threads(settings: QueueSettings) -> None:
     queues = {"leasekit": programs.LEASEKIT, "huey": programs.HUEY}
     with sqlite_databases() as new_database:
         rates = _measure_rates(queues, new_database, settings, options={"concurrency": CONCURRENCY})
-    print_result("leasekit / huey", ratios(rates["leasekit"], rates["huey"]), target=THREADS_TARGET)
+    print_result("leasekit / huey", ratios(rates["leasekit"], rates["huey"]))
 
 
 def compare_procrastinate(settings: QueueSettings) -> None:
@@ -69,7 +63,7 @@ def compare_procrastinate(settings: QueueSettings) -> None:
         rates = _measure_rates(queues, new_database, settings, options={"concurrency": CONCURRENCY})
     for name in ours:
         speedups = ratios(rates[name], rates["procrastinate"])
-        print_result(f"{name} / procrastinate", speedups, target=PROCRASTINATE_TARGET)
+        print_result(f"{name} / procrastinate", speedups)
 
 
 def _measure_rates(
