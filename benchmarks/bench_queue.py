@@ -11,13 +11,13 @@
 
 parts (default: all):
   service        `add`, `work` and `result` for each job, relative to huey and procrastinate
-  huey           throughput relative to huey and litequeue, with 1 and 8 processes
+  huey           throughput without results, relative to huey and litequeue, with 1 and 8 processes
   threads        throughput relative to huey, with 8 threads in one process
   procrastinate  throughput relative to procrastinate on PostgreSQL, at concurrency 8
   pgqueuer       asyncio's `add`, throughput and latency relative to pgqueuer
   steps          an effect relative to a step of DBOS, and a fenced transaction to an unfenced one
   idle           the load that idle workers put on PostgreSQL, beside that of pgqueuer
-  latency        time from `add` to the start of the handler, and CPU usage of an idle worker
+  latency        time from `add` without a handle to the handler, and CPU usage of an idle worker
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
   history        throughput with history relative to throughput without it

@@ -97,9 +97,7 @@ def measure_history(settings: QueueSettings) -> None:
                 print(f"history: throughput on {backend}, {workers.lower()}, {jobs:,} jobs per run")
                 cells = _compare_cases(cases, jobs, concurrency, settings.history_rounds)
                 rows.append([backend, workers, *cells])
-    _print_table(
-        ["Database", "Workers", "Jobs per second without history", "Growing", "At the limit"], rows
-    )
+    _print_table(["Database", "Workers", "Growing", "At the limit"], rows)
 
 
 def _create_cases(new_database: DatabaseFactory, settings: QueueSettings) -> dict[str, HistoryCase]:
@@ -119,14 +117,12 @@ def _create_cases(new_database: DatabaseFactory, settings: QueueSettings) -> dic
 def _compare_cases(
     cases: Mapping[str, HistoryCase], jobs: int, concurrency: int, rounds: int
 ) -> list[str]:
-    """Print the throughput of each case and the ratios, and return the cells of a table row."""
+    """Print each throughput relative to the baseline, and return the cells of a table row."""
     candidates = {
         label: partial(_measure_rate, case, jobs, concurrency) for label, case in cases.items()
     }
     rates = alternate(candidates, rounds)
-    for label in (BASELINE, GROWING, FULL):
-        print_result(label, rates[label], "jobs/s", digits=0)
-    cells = [f"{statistics.median(rates[BASELINE]):,.0f}"]
+    cells = []
     for label in (GROWING, FULL):
         values = ratios(rates[label], rates[BASELINE])
         print_result(f"{label} / {BASELINE}", values)

@@ -1,9 +1,8 @@
 """Measure how soon an idle worker starts a new job, and how much CPU time it uses while idle.
 
-All workers run at the same time, each on its own database, and receive jobs in turn. Each handler
-prints its job's name. The latency lasts from the call of `add` until that line arrives, so it
-includes the commit and, for `leases work`, starting the command. CPU usage is a percentage of one
-core, and excludes the PostgreSQL server.
+Each backend has one worker, whose handler prints its job's name. The latency lasts from the call of
+`add` until that line arrives. The producer has no handle, so this includes opening the database.
+CPU usage is a percentage of one core, and excludes the PostgreSQL server.
 """
 
 from __future__ import annotations
@@ -35,7 +34,6 @@ from leasekit import add, status
 PAUSE_RANGE_SECONDS: Final = (0.05, 0.3)
 JOB_TIMEOUT_SECONDS: Final = 30
 STATUS_POLL_SECONDS: Final = 0.01
-PRINT_JOB_NAME: Final = ("printenv", "LEASE_NAME")
 
 
 class IdleWorker:
@@ -91,11 +89,11 @@ def process_cpu_seconds(pid: int) -> float:
 
 
 def measure_latency(settings: QueueSettings) -> None:
-    """Print the latency and the idle CPU usage of each kind of worker on each backend."""
+    """Print the latency and the idle CPU usage of a worker on each backend."""
     with _idle_workers() as workers:
         candidates = {label: worker.measure_latency_ms for label, worker in workers.items()}
         alternate(candidates, rounds=1)  # the first job includes the worker's startup
-        print("latency: time from add() to the start of the handler")
+        print("latency: time from add() without a handle to the start of the handler")
         for label, latencies in alternate(candidates, settings.latency_samples).items():
             print_result(label, latencies, "ms", digits=1)
 
@@ -113,26 +111,15 @@ def measure_latency(settings: QueueSettings) -> None:
 
 @contextmanager
 def _idle_workers() -> Iterator[dict[str, IdleWorker]]:
-    """Run each kind of worker on each available backend."""
+    """Run a worker on each available backend."""
     with ExitStack() as stack:
         workers: dict[str, IdleWorker] = {}
-
-        def start(label: str, db: str, *arguments: str) -> None:
-            workers[label] = IdleWorker(stack.enter_context(python_process(*arguments)), db)
-
         for backend, open_databases in BACKENDS.items():
             with skip_if_unavailable(f"latency on {backend}"):
                 new_database = stack.enter_context(open_databases())
-                for concurrency in ("1", "8"):
-                    db = new_database().address
-                    label = f"{backend}, work(concurrency={concurrency})"
-                    start(label, db, "-c", FOREVER_WORKER, db, concurrency)
-                if sys.platform == "win32":
-                    print(f"skipped leases work on {backend}: requires a POSIX system")
-                    continue
                 db = new_database().address
-                command = ("work", "--forever", "-q", "--db", db, "--", *PRINT_JOB_NAME)
-                start(f"{backend}, leases work --forever", db, "-m", "leasekit", *command)
+                process = stack.enter_context(python_process("-c", FOREVER_WORKER, db))
+                workers[backend] = IdleWorker(process, db)
         yield workers
 
 

@@ -170,7 +170,7 @@ async def count_done():
     return len(list(await app.job_manager.list_jobs_async(status="succeeded")))
 """
 
-# A complete program, whose arguments are the database and the concurrency.
+# A complete program, whose argument is the database.
 FOREVER_WORKER: Final = """
 import sys
 from leasekit import work
@@ -178,5 +178,5 @@ from leasekit import work
 def handler(held):
     print(held.name, flush=True)
 
-work(handler, db=sys.argv[1], concurrency=int(sys.argv[2]), forever=True)
+work(handler, db=sys.argv[1], forever=True)
 """

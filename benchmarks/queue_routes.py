@@ -23,11 +23,12 @@ class Route:
     """Creates databases that are all reached in the same way.
 
     Attributes:
+        name: `DIRECT`, `POOLED` or `DELAYED`.
         admin: A direct way to the server, whose transactions count for none of those databases.
     """
 
     def __init__(self, name: str, stack: ExitStack) -> None:
-        self._name = name
+        self.name = name
         self._stack = stack
         self._server, self.admin = stack.enter_context(durable_postgres())
         self._numbers = itertools.count()
@@ -38,9 +39,9 @@ class Route:
         self.admin.execute(f"CREATE DATABASE {database}")
         environment = self._server.environment
         port = environment["PGPORT"]
-        if self._name == POOLED:
+        if self.name == POOLED:
             port = self._start_pooler(database, "session" if is_for_peer else "transaction")
-        elif self._name == DELAYED:
+        elif self.name == DELAYED:
             proxy = python_process("-m", "benchmarks.slow_link", port, str(DELAY_MS))
             port = next(iter(self._stack.enter_context(proxy).stdout or ())).strip()
         return f"postgresql://{environment['PGUSER']}@{servers.LOOPBACK}:{port}/{database}"

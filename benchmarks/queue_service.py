@@ -3,6 +3,9 @@
 Each job has a payload, and is added and looked up by its own call, as in a web request. The worker
 runs one job at a time, and its time includes starting and stopping. procrastinate stores no
 results, so its lookup reads the job's status.
+
+The handlers return a result, which huey stores in a second commit. `queue_throughput` measures
+jobs without one.
 """
 
 from __future__ import annotations

@@ -92,7 +92,9 @@ def _compare_transactions(route: Route, settings: QueueSettings) -> None:
     ):
         connection.execute("CREATE TABLE item (number integer)")
         sql.create_tables(connection)
-        holders = {"unfenced": None, "fenced, one database": same, "fenced, two databases": other}
+        holders = {"unfenced": None, "fenced, one database": same}
+        if route.name != DIRECT:  # bench_fence.py measures that case
+            holders["fenced, two databases"] = other
         candidates = {
             label: partial(_time_steps, partial(insert, held), settings.steps)
             for label, held in holders.items()

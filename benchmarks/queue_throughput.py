@@ -1,9 +1,7 @@
 """Compare the throughput of leasekit with huey, litequeue and procrastinate.
 
-With one job at a time, leasekit syncs once per job, in a transaction that completes one job and
-claims the next. huey syncs once, when it dequeues and deletes the job, and litequeue syncs twice.
-Neither of those two retries a job automatically after its worker dies, and neither uses fencing
-tokens. procrastinate commits twice per job, and opens its connection pool before timing starts.
+The handlers return nothing, so huey commits only once per job. `queue_service` measures jobs with
+a result. procrastinate opens its connection pool before timing starts.
 """
 
 from __future__ import annotations
