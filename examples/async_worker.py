@@ -4,7 +4,7 @@
 # ///
 """Launch the chaos harness in tests/chaos/async_worker.py. `--help` describes it.
 
-For code to copy, see asyncio_queue.py, or tests/chaos/async_jobs.py if you use only leases.py.
+For code to copy, see asyncio_queue.py.
 """
 
 import sys

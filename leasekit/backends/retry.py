@@ -12,8 +12,8 @@ try starts no later than that deadline, and runs to its end.
     `hold`, to acquire its leases           `wait`                          lease.hold
     `hold(once=True)`, to read the job      BUSY_TIMEOUT_SECONDS            lease.hold
     `hold`, on leaving                      `ttl` per step                  lease.hold
-    `leases run`, after the command         MAX_OUTAGE_SECONDS per step     cli.run
-    `leases effect`, once it is stopped     KILL_GRACE_SECONDS              cli.effect
+    `leases run`, after the command         MAX_OUTAGE_SECONDS per step     cli.commands.run
+    `leases effect`, once it is stopped     KILL_GRACE_SECONDS              cli.commands.effect
     renewal                                 `ttl`, once the lease expired   lease.renewal
 
 All other callers use `retry_briefly`, which gives up after the busy timeout. They include `add`,

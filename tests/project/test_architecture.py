@@ -1,38 +1,30 @@
 """Check the direction of imports, and that each shared concern is defined in one place."""
 
 import ast
+import math
 import re
 import sys
 import unittest
+from functools import cache
 from graphlib import TopologicalSorter
 
 from tests.support.slow import slow
 from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 
-# The packages and top-level modules of `leasekit`, from the bottom.
-LAYERS = (
-    ("errors", "replication", "redaction"),
-    ("postgres", "etcd"),
-    ("backends", "mixed", "text"),
-    ("events",),
-    ("lease",),
-    ("output", "jobs"),
-    ("effects",),
-    ("blocks",),
-    ("files", "worker"),
-    ("queue",),
-    ("coroutines", "sql", "cli", "__main__"),
-    ("testing", "langgraph"),
-    ("holding", "drivers", "etcd_client"),  # compatibility aliases
-)
 FRAMEWORKS = {"adapters": ("django", "sqlalchemy"), "langgraph": ("langgraph",)}  # by directory
 
 
+@cache
+def documented_layers():
+    """Return the layer of each package in the architecture page's table. The bottom one is 0."""
+    page = (PROJECT_ROOT / "docs/contributing/architecture.md").read_text("utf-8")
+    table = page.partition("| Layer, from the top |")[2].partition("\n\n")[0]
+    cells = reversed(re.findall(r"(?m)^\| (.+?) \|", table))
+    return {name: layer for layer, cell in enumerate(cells) for name in re.findall(r"\w+", cell)}
+
+
 def layer_of(module):
-    if module == "leasekit":
-        return len(LAYERS)
-    layers = {name: index for index, names in enumerate(LAYERS) for name in names}
-    return layers[module.split(".")[1]]
+    return math.inf if module == "leasekit" else documented_layers()[module.split(".")[1]]
 
 
 def nodes(path, node_type):

@@ -36,7 +36,7 @@ SOURCE_DIRECTORIES = (
 )
 PAGE_PATTERNS = (
     "README.md",
-    "*/README.md",
+    "[!.]*/README.md",
     "experiment/*/*.md",
     "tests/*/README.md",
     "docs/tutorial.md",
@@ -79,7 +79,7 @@ def commands(text: str) -> Iterator[list[str]]:
         command = re.sub(r"[\[\]]|\.\.\.|…", "", command)
         for part in command.split(" -- "):  # the server launcher runs a second command
             _python, *argv = shlex.split(part)
-            if argv[0] != "-m":
+            if argv[0] not in ("-m", *files_of_the_reader(text)):
                 yield argv
 
 
