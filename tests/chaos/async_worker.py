@@ -47,9 +47,9 @@ from tests.chaos.events import (
     ACCEPTED,
     log_event,
 )
+from tests.chaos.faults import FaultInjector, FaultPolicy
 from tests.chaos.loop_lag import check_lag, lock_contention, monitor_lag
 from tests.chaos.stores import retry, temporary_stores
-from tests.chaos.supervisor import ChaosSupervisor, FaultPolicy
 from tests.chaos.verifier import verify
 
 CONSUMERS = 50  # coroutines in each process
@@ -73,11 +73,11 @@ def run(options: argparse.Namespace) -> list[str]:
     """Run the pool on one temporary database and return any failure messages."""
     with temporary_stores(options) as config:
         config = replace(config, sink_location=config.lease_location)
-        supervisor = ChaosSupervisor(config, worker_main, FAULT_POLICY)
+        injector = FaultInjector(config, worker_main, FAULT_POLICY)
         with lock_contention(config):
-            failures = supervisor.run()
-        failures += verify(config, supervisor.faults, TTL_MS)
-        failures += check_lag(config.directory, supervisor.faults)
+            failures = injector.run()
+        failures += verify(config, injector.faults, TTL_MS)
+        failures += check_lag(config.directory, injector.faults)
         return failures
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 import threading
 import unittest
@@ -16,7 +15,7 @@ from unittest import mock
 from leases import Heartbeat, Lease, LeaseTable
 from tests.chaos import async_jobs, async_worker, worker_pool
 from tests.chaos.config import ChaosConfig
-from tests.chaos.supervisor import ChaosSupervisor, FaultPolicy
+from tests.chaos.faults import FaultInjector, FaultPolicy
 from tests.support.core import DatabaseTest, lease
 from tests.support.spawned import TIMEOUT_SECONDS
 
@@ -203,25 +202,25 @@ class ChaosPoolTest(ChaosHarnessTest):
         free = async_worker.LoggingJobRunner(self.config, None).free_jobs()
         self.assertEqual((sorted(free[:3]), len(free)), (started, 10))
 
-    def test_supervisor_leaves_one_of_several_workers_running(self) -> None:
+    def test_injector_leaves_one_of_several_workers_running(self) -> None:
         always_pause = mock.Mock(random=lambda: 0.5, choice=lambda running: running[0])
         always_pause.uniform = max
         for count, paused in ((1, 1), (2, 1), (4, 3)):
-            supervisor = ChaosSupervisor(
+            injector = FaultInjector(
                 self.config,
                 None,
                 FaultPolicy(probability=1, min_pause_seconds=1, max_pause_seconds=1),
             )
-            supervisor.random = always_pause
+            injector.random = always_pause
             for number in range(count):
-                worker = mock.Mock(pid=number, exitcode=None)
+                worker = mock.Mock()
                 worker.name = f"worker-{number}"
-                supervisor.workers.append(worker)
+                injector.supervisor.current.append(worker)
                 Path(self.folder, f"{worker.name}.log").touch()
-            with mock.patch.object(os, "kill") as kill:
-                for _ in range(5):
-                    supervisor.inject_faults(0, finishing=False)
-            self.assertEqual((len(supervisor.paused), kill.call_count), (paused, paused))
+            for _ in range(5):
+                injector.inject_faults(0, finishing=False)
+            calls = sum(worker.pause.call_count for worker in injector.supervisor.current)
+            self.assertEqual((len(injector.paused), calls), (paused, paused))
 
     def test_pool_worker_heartbeat_runs_until_completion(self) -> None:
         observed = []

@@ -61,8 +61,8 @@ from tests.chaos.events import (
     ACCEPTED,
     log_event,
 )
+from tests.chaos.faults import FaultInjector, FaultPolicy
 from tests.chaos.stores import open_leases, open_sink, retry, temporary_stores
-from tests.chaos.supervisor import ChaosSupervisor, FaultPolicy
 from tests.chaos.verifier import verify
 
 TTL_MS = 1000
@@ -89,9 +89,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def run(options: argparse.Namespace) -> list[str]:
     """Run the pool on temporary stores and return any failure messages."""
     with temporary_stores(options) as config:
-        supervisor = ChaosSupervisor(config, worker_main, FAULT_POLICY)
-        failures = supervisor.run()
-        return failures + verify(config, supervisor.faults, TTL_MS)
+        injector = FaultInjector(config, worker_main, FAULT_POLICY)
+        failures = injector.run()
+        return failures + verify(config, injector.faults, TTL_MS)
 
 
 def worker_main(config: ChaosConfig, owner: str) -> None:

@@ -5,7 +5,7 @@ while a supervisor suspends and kills them. Workers log what the library has ack
 verifier compares those logs with the database after the last worker has exited.
 
 Service rounds test payloads, results and concurrent queue workers, and can also run on PostgreSQL.
-`service` has their workloads, `service_supervisor` their faults, and `service_verifier` the rules.
+`service` has their workloads, `service_faults` their faults, and `service_verifier` the rules.
 
 `healthy` is a run of the queue without any fault, in which no attempt may be wasted.
 

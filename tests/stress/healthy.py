@@ -12,9 +12,9 @@ from pathlib import Path
 
 from tests.stress.config import HANG_TIMEOUT_SECONDS, HEALTHY_ROLES
 from tests.stress.databases import SQLiteDatabase
+from tests.stress.faults import StressRound
 from tests.stress.records import facts_of, read_records
 from tests.stress.rounds import StressFailure
-from tests.stress.supervisor import Supervisor, has_crashed, is_running
 
 COUNT_DONE = "SELECT count(*) FROM leases_queue WHERE state = 'done'"
 LIST_JOBS = "SELECT name, state, attempts, result FROM leases_queue"
@@ -24,15 +24,15 @@ WHERE kind NOT IN ('started', 'succeeded', 'effect_started', 'effect_done')
 """
 
 
-class HealthySupervisor(Supervisor):
+class HealthyRound(StressRound):
     def __init__(self, config, database, jobs):
         super().__init__(config)
         self._database = database
         self._jobs = jobs
 
     def _run_workers(self, roles, seconds, log):
-        self._wait_for_exit([self._start("healthy", kind="producer", jobs=self._jobs)])
-        workers = [self._start("healthy", kind=role) for role in roles]
+        self._wait_for_exit([self._supervisor.start("healthy", kind="producer", jobs=self._jobs)])
+        workers = [self._supervisor.start("healthy", kind=role) for role in roles]
         self._wait_for_startup(workers)
         Path(self._config.directory, "go").touch()
         self._wait_for_exit(workers)
@@ -40,7 +40,7 @@ class HealthySupervisor(Supervisor):
     def _wait_for_exit(self, workers):
         """Wait for as long as jobs are being completed."""
         done, deadline = None, time.monotonic() + HANG_TIMEOUT_SECONDS
-        while any(map(is_running, workers)) and not any(map(has_crashed, workers)):
+        while self._supervisor.alive() and not self._supervisor.crashes():
             if time.monotonic() > deadline:
                 previous, done = done, self._database.try_query(COUNT_DONE)
                 if done == previous:
@@ -68,7 +68,7 @@ def run_healthy(base_config, tally, *, jobs, server=None):
     config = replace(base_config, directory=directory)
     database = server.create_database() if server else SQLiteDatabase(config)
     config = replace(config, server_url=database.url)
-    violations = HealthySupervisor(config, database, jobs).run(HEALTHY_ROLES, seconds=0)
+    violations = HealthyRound(config, database, jobs).run(HEALTHY_ROLES, seconds=0)
     records = list(read_records(directory))
     tally.add(records)
     with database.inspect(violations) as query:

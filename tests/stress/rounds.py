@@ -10,8 +10,9 @@ from pathlib import Path
 
 from tests.stress.config import ROLE_SETS, SERVICE_ROLES
 from tests.stress.databases import SQLiteDatabase, copy_of_files
+from tests.stress.faults import StressRound
 from tests.stress.records import read_records
-from tests.stress.service_supervisor import ServiceSupervisor
+from tests.stress.service_faults import ServiceRound
 from tests.stress.service_verifier import (
     LIST_ORDERS,
     check_counts,
@@ -20,7 +21,6 @@ from tests.stress.service_verifier import (
     read_jobs,
     verify_service,
 )
-from tests.stress.supervisor import Supervisor
 from tests.stress.verifier import verify
 
 ROUND_SECONDS = 6
@@ -40,7 +40,7 @@ class StressFailure(Exception):
 
 def run_round(config, roles, seconds, tally):
     """Run one round and return its violations."""
-    violations = Supervisor(config).run(roles, seconds)
+    violations = StressRound(config).run(roles, seconds)
     records = list(read_records(config.directory))
     tally.add(records)
     with copy_of_files(config) as copy:
@@ -52,7 +52,7 @@ def run_service_round(config, seconds, tally, server=None):
     """Run one service round, on a `postgres.FaultyServer` or on SQLite. Return its violations."""
     database = server.create_database() if server else SQLiteDatabase(config)
     config = replace(config, server_url=database.url)
-    violations = ServiceSupervisor(config, database).run(SERVICE_ROLES, seconds)
+    violations = ServiceRound(config, database).run(SERVICE_ROLES, seconds)
     records = list(read_records(config.directory))
     tally.add(records)
     with database.inspect(violations) as query:

@@ -10,7 +10,7 @@ from unittest import mock
 from tests.stress.config import FILE_QUEUE, SERVICE_ROLES, SLOTS
 from tests.stress.databases import SQLiteDatabase
 from tests.stress.records import EVENT, LogFollower, Record
-from tests.stress.service_supervisor import ServiceSupervisor
+from tests.stress.service_faults import ServiceRound
 from tests.stress.service_verifier import (
     LIST_FAILURES,
     check_counts,
@@ -19,7 +19,7 @@ from tests.stress.service_verifier import (
     read_jobs,
     verify_service,
 )
-from tests.stress.test_verifier import temporary_config
+from tests.stress.support import temporary_config
 from tests.stress.workloads import create_database
 from tests.support.attempts import LIST_COUNTS, LIST_EVENTS
 
@@ -190,12 +190,12 @@ class ServiceVerifierTest(unittest.TestCase):
         self.assertIn("corrupt database", self.violations())
 
 
-class ServiceSupervisorTest(unittest.TestCase):
+class ServiceRoundTest(unittest.TestCase):
     def test_round_without_its_required_events_fails(self):
         config = temporary_config(self)
-        supervisor = ServiceSupervisor(config, SQLiteDatabase(config))
-        with mock.patch("tests.stress.service_supervisor.MAX_OVERTIME_SECONDS", 0):
-            violations = supervisor.run(SERVICE_ROLES, seconds=0)
+        service_round = ServiceRound(config, SQLiteDatabase(config))
+        with mock.patch("tests.stress.service_faults.MAX_OVERTIME_SECONDS", 0):
+            violations = service_round.run(SERVICE_ROLES, seconds=0)
         self.assertIn("never ran: takeover during SIGSTOP (command)", violations)
 
     def test_follower_yields_each_record_once_when_it_is_complete(self):

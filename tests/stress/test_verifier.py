@@ -1,13 +1,13 @@
 """The stress test detects each kind of violation: python3 -m unittest tests.stress.test_verifier"""
 
 import sqlite3
-import tempfile
 import unittest
 from contextlib import closing
 from pathlib import Path
 
-from tests.stress.config import MAX_JOB_ATTEMPTS, PROJECT_ROOT, RoundConfig
+from tests.stress.config import MAX_JOB_ATTEMPTS
 from tests.stress.records import BUSY, EVENT, REFUSED, WRITE, Log, Record, read_records
+from tests.stress.support import temporary_config
 from tests.stress.tally import Tally
 from tests.stress.verifier import verify
 from tests.stress.workloads import create_database
@@ -53,14 +53,6 @@ LOST_FACTS = [
     ("finished_job", "absent"),
     ("finished_job", "waiting"),
 ]
-
-
-def temporary_config(test):
-    directory = tempfile.TemporaryDirectory()
-    test.addCleanup(directory.cleanup)
-    return RoundConfig(
-        directory.name, str(PROJECT_ROOT), "wal", seed="0", copy_in_block=True, copy_in_thread=False
-    )
 
 
 class VerifierTest(unittest.TestCase):

@@ -5,21 +5,17 @@ import random
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 import unittest
 
 from leasekit import add, status
-from tests.stress.config import SERVICE_ROLES, RoundConfig
-from tests.stress.rounds import StressFailure, run_rounds
-from tests.stress.tally import Tally
 from tests.support.attempts import check_counted_attempts
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase
 from tests.support.releases import extract_release
 from tests.support.slow import slow
+from tests.support.supervisor import Supervisor, WorkerProcess
 
 JOBS = 100
-EVENTS = 10
 RUN_TIMEOUT_SECONDS = 4 * TIMEOUT_SECONDS  # seconds; a run can take minutes on a busy machine
 TTL_SECONDS = 0.3
 ADD_PROGRAM = "import sys; from leasekit import add; add(*sys.argv[1:])"
@@ -50,32 +46,12 @@ work(handler, output="done/{{name}}", ttl={TTL_SECONDS})
 """
 
 
-@unittest.skipUnless(sys.platform == "linux", "it requires Linux")
-class ServiceTestCase(unittest.TestCase):
-    """Runs a service round of the stress test, whose rules are in tests.stress.service_verifier."""
-
-    def assert_round_passes(self, *, server=None):
-        config = RoundConfig(
-            directory=tempfile.gettempdir(),
-            library=str(ROOT),
-            journal_mode="wal",
-            seed=str(random.randrange(2**32)),
-            copy_in_block=False,
-            copy_in_thread=False,
-        )
-        try:
-            run_rounds(
-                config, Tally(), seconds=1, operations=0, only_roles=SERVICE_ROLES, server=server
-            )
-        except StressFailure as failure:
-            report = [*failure.violations[:20], f"evidence kept in {failure.directory}"]
-            raise self.failureException("\n".join(report)) from None
-
-
 @slow
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
 class ChaosTest(HoldTestCase):
     """Every job completes, and its output file comes from its latest attempt."""
+
+    EVENTS = 10
 
     def test_all_jobs_complete_with_accurate_attempt_counts(self):
         self.run_scenario(ROOT)
@@ -86,34 +62,35 @@ class ChaosTest(HoldTestCase):
     def run_scenario(self, first_library):
         """Run and disrupt workers, on a queue that `first_library` has created and half filled."""
         rng = random.Random(31)
-        self.started = []
+        self.supervisor = Supervisor(self.launch_worker)
+        self.addCleanup(self.supervisor.close)
         names = [f"{number % 7}/{number}" for number in range(JOBS)]
         (self.folder / "done").mkdir()
         command = [sys.executable, "-c", ADD_PROGRAM, *names[::2]]
         environment = {**os.environ, "PYTHONPATH": str(first_library)}
         subprocess.run(command, check=True, env=environment, timeout=TIMEOUT_SECONDS)
         self.assertEqual(add(*names), JOBS // 2)
-        workers = self.workers = [self.start_worker() for _ in range(3)]
+        for _ in range(3):
+            self.supervisor.start()
         attempts_when_resumed = {}  # by worker
-        for event in range(EVENTS):
-            self.wait_for_more_attempts_than(event * JOBS // EVENTS)
+        for event in range(self.EVENTS):
+            self.wait_for_more_attempts_than(event * JOBS // self.EVENTS)
             self.inject_database_fault(event)
             time.sleep(rng.uniform(0, 0.03))
-            index = rng.randrange(3)
-            worker = workers[index]
+            worker = rng.choice(self.supervisor.current)
             if rng.random() < 0.5:
                 # A worker that is killed just after a pause can leave a staging directory that no
                 # later attempt removes. tests.worker.test_staging_leftovers covers that case.
                 if worker in attempts_when_resumed:
                     self.wait_for_more_attempts_than(attempts_when_resumed[worker], worker)
                 worker.kill()
-                workers[index] = self.start_worker()
+                self.supervisor.replace(worker)
             else:
-                worker.send_signal(signal.SIGSTOP)
+                worker.pause()
                 time.sleep(1.5 * TTL_SECONDS)
                 attempts_when_resumed[worker] = len(self.logged_attempts(worker))
-                worker.send_signal(signal.SIGCONT)
-        for worker in workers:
+                worker.resume()
+        for worker in self.supervisor.current:
             self.wait_for_exit(worker)
         self.assert_all_completed(names)
 
@@ -123,7 +100,9 @@ class ChaosTest(HoldTestCase):
         self.assertGreater(len(self.logged_attempts()), JOBS, "no job was retried")
         for name, epoch in self.rows("SELECT name, epoch FROM leases_queue"):
             self.assertEqual((self.folder / "done" / name).read_text(), f"{name} {epoch}")
-        killed = {worker.pid for worker in self.started if worker.poll() == -signal.SIGKILL}
+        killed = {
+            worker.pid for worker in self.supervisor.started if worker.status == -signal.SIGKILL
+        }
         self.assertEqual(list(check_counted_attempts(self.rows, self.folder, killed)), [])
         self.assertGreater(
             self.rows("SELECT max(attempts) FROM leases_queue")[0][0], 1, "no crash counted"
@@ -133,8 +112,8 @@ class ChaosTest(HoldTestCase):
 
     def wait_for_exit(self, worker):
         """Wait for `worker` to exit, and assert that it succeeded or was killed."""
-        stderr = worker.communicate(timeout=RUN_TIMEOUT_SECONDS)[1]
-        self.assertIn(worker.returncode, (0, -signal.SIGKILL), stderr)
+        stderr = worker.process.communicate(timeout=RUN_TIMEOUT_SECONDS)[1]
+        self.assertIn(worker.status, (0, -signal.SIGKILL), stderr)
 
     def inject_database_fault(self, event):
         """Inject a database fault. Subclasses that use a server override this."""
@@ -143,7 +122,7 @@ class ChaosTest(HoldTestCase):
         """Wait for attempts by all workers, or by `worker` unless it exits first."""
         deadline = time.monotonic() + RUN_TIMEOUT_SECONDS
         while len(self.logged_attempts(worker)) <= count:
-            if worker and worker.poll() is not None:
+            if worker and not worker.is_alive():
                 return
             self.assertLess(time.monotonic(), deadline)
             time.sleep(0.01)
@@ -155,16 +134,12 @@ class ChaosTest(HoldTestCase):
         attempts = [line.split() for line in complete_lines]
         return [name for name, pid in attempts if worker is None or int(pid) == worker.pid]
 
-    def start_worker(self):
-        """Start a worker process that is killed when the test ends."""
-        worker = subprocess.Popen(
+    def launch_worker(self):
+        process = subprocess.Popen(
             [sys.executable, "-c", WORKER_PROGRAM],
             cwd=self.folder,
             env={**os.environ, "PYTHONPATH": str(ROOT)},
             stderr=subprocess.PIPE,
             text=True,
         )
-        self.started.append(worker)
-        self.addCleanup(worker.communicate)
-        self.addCleanup(worker.kill)
-        return worker
+        return WorkerProcess(process)

@@ -2,13 +2,13 @@
 
 import multiprocessing
 import os
-import signal
 import threading
 import time
 
 from leasekit import add, history, resolve, result, status
 from tests.integration.agents import workers
 from tests.integration.agents.services import RECIPIENTS, Services
+from tests.support.supervisor import Supervisor, WorkerProcess
 
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload([workers.__name__, "openai.resources"])  # which takes seconds
@@ -30,10 +30,11 @@ class Scenarios:
         super().setUp()
         self.services = Services()
         self.addCleanup(self.services.close)
-        self.processes = []
+        self.supervisor = Supervisor(self.launch_worker)
+        self.addCleanup(self.supervisor.close)
         self.has_fault = threading.Event()
 
-    def start_worker(self, **options):
+    def launch_worker(self, **options):
         environment = {
             **os.environ,
             "OPENAI_BASE_URL": self.services.url,
@@ -41,30 +42,26 @@ class Scenarios:
             "no_proxy": "127.0.0.1",
         }
         arguments = type(self).handler, environment, options
-        process = PROCESSES.Process(target=workers.run_worker, args=arguments)
-        self.processes.append(process)
-        process.start()
-        self.addCleanup(process.kill)
-        return process
+        return WorkerProcess(PROCESSES.Process(target=workers.run_worker, args=arguments))
 
-    def join(self, process):
-        process.join(TIMEOUT_SECONDS)
-        self.assertEqual(process.exitcode, 0, history("job"))
+    def join(self, worker):
+        worker.exits_within(TIMEOUT_SECONDS)
+        self.assertEqual(worker.status, 0, history("job"))
 
     def run_job(self, attempts=5, **payload):
         add("job", payload=payload)
-        self.join(self.start_worker(attempts=attempts))
+        self.join(self.supervisor.start(attempts=attempts))
 
-    def signal_first_worker(self, signum):
-        os.kill(self.processes[0].pid, signum)
+    def signal_first_worker(self, fault):
+        fault(self.supervisor.started[0])
         self.has_fault.set()
 
-    def signal_in_last_model_call(self, signum):
-        self.services.before_answer = once(lambda: self.signal_first_worker(signum), when=bool)
+    def signal_in_last_model_call(self, fault):
+        self.services.before_answer = once(lambda: self.signal_first_worker(fault), when=bool)
 
-    def signal_after_deliveries(self, signum):
-        """Send it while both parallel calls wait for their receipts."""
-        both = threading.Barrier(2, lambda: self.signal_first_worker(signum), TIMEOUT_SECONDS)
+    def signal_after_deliveries(self, fault):
+        """Inject the fault while both parallel calls wait for their receipts."""
+        both = threading.Barrier(2, lambda: self.signal_first_worker(fault), TIMEOUT_SECONDS)
 
         def wait(to):
             both.wait()
@@ -74,12 +71,12 @@ class Scenarios:
 
     def run_with_takeover(self, **payload):
         add("job", payload=payload)
-        first = self.start_worker(ttl=TTL_SECONDS)
+        first = self.supervisor.start(ttl=TTL_SECONDS)
         self.assertTrue(self.has_fault.wait(TIMEOUT_SECONDS), history("job"))
-        second = self.start_worker()
-        second.join(MAX_PAUSE_SECONDS)
+        second = self.supervisor.start()
+        second.exits_within(MAX_PAUSE_SECONDS)
         if first.is_alive():
-            os.kill(first.pid, signal.SIGCONT)
+            first.resume()
             self.join(first)
         self.join(second)
 
@@ -103,35 +100,35 @@ class Scenarios:
         self.assertCountEqual(tool["parameters"]["properties"], ["to", "body"])
 
     def test_kill_after_delivery_is_confirmed_by_check(self):
-        self.signal_after_deliveries(signal.SIGKILL)
+        self.signal_after_deliveries(WorkerProcess.kill)
         self.run_with_takeover()
         self.assert_right()
 
     def test_kill_after_delivery_without_check_waits_for_a_person(self):
-        self.signal_after_deliveries(signal.SIGKILL)
+        self.signal_after_deliveries(WorkerProcess.kill)
         self.run_with_takeover(has_no_check=True)
         self.assert_one_email_each("unknown")
         self.assertEqual(len(self.services.prompts), 1)
         for step, key, attempt in self.job().effects:
             resolve("job", step, attempt=attempt, done=self.services.find({"key": key}))
-        self.join(self.start_worker())
+        self.join(self.supervisor.start())
         self.assert_right()
 
     def test_pause_in_a_model_call(self):
-        self.signal_in_last_model_call(signal.SIGSTOP)
+        self.signal_in_last_model_call(WorkerProcess.pause)
         self.run_with_takeover()
         self.assert_right()
 
     def test_late_receipts_of_a_paused_worker_requeue_the_job(self):
-        self.signal_after_deliveries(signal.SIGSTOP)
+        self.signal_after_deliveries(WorkerProcess.pause)
         self.run_with_takeover(has_no_check=True)
         self.assert_right()
 
     def test_shutdown_records_the_calls_in_flight(self):
-        self.signal_after_deliveries(signal.SIGTERM)
+        self.signal_after_deliveries(WorkerProcess.terminate)
         add("job", payload={"has_no_check": True})
-        self.join(self.start_worker(forever=True, attempts=1))
-        self.join(self.start_worker(attempts=1))
+        self.join(self.supervisor.start(forever=True, attempts=1))
+        self.join(self.supervisor.start(attempts=1))
         self.assert_right()
 
     def test_timeout_after_delivery(self):
@@ -142,7 +139,7 @@ class Scenarios:
 
     def test_refused_call_is_not_made_in_a_replay(self):
         self.services.before_delivery = once(lambda: "refused", when="bob".__eq__)
-        self.signal_in_last_model_call(signal.SIGKILL)
+        self.signal_in_last_model_call(WorkerProcess.kill)
         self.run_with_takeover()
         self.assert_right()
         self.assertEqual(*self.services.prompts[-2:])
@@ -161,12 +158,12 @@ class Scenarios:
 
 class ScenariosWithoutCheckpoints(Scenarios):
     def test_model_that_is_not_recorded_causes_a_conflict_and_no_second_email(self):
-        self.signal_in_last_model_call(signal.SIGKILL)
+        self.signal_in_last_model_call(WorkerProcess.kill)
         self.run_with_takeover(is_unrecorded=True)
         self.assert_one_email_each("given up")
         for step in self.job().details.steps:
             resolve("job", step.step, attempt=step.attempt, accept=True)
-        self.join(self.start_worker())
+        self.join(self.supervisor.start())
         self.assert_one_email_each("done")
 
     def test_tool_that_the_framework_times_out_is_recorded_and_not_repeated(self):

@@ -15,7 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final, NamedTuple
 
 from tests.integration.chaos.effect_client import HOST, exchange, lookup_request
-from tests.integration.support.sql_process_control import wait_until
+from tests.support.supervisor import wait_until
 
 MAX_LATENCY_SECONDS: Final = 0.06  # from delivery until the reply
 

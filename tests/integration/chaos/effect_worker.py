@@ -13,8 +13,8 @@ import shlex
 import signal
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from enum import Enum, auto
 from functools import partial
 from pathlib import Path
@@ -25,11 +25,11 @@ from leasekit import EffectUnknown, Held, LeaseLost, coroutines, work
 from leasekit.backends.retry import is_transient
 from leasekit.effects import store
 from tests.integration.chaos import effect_client as client
-from tests.integration.support.chaos import session_processes
+from tests.integration.support.fork_server import forked
 from tests.integration.support.sql_process_contention import Reports
-from tests.integration.support.sql_process_control import WorkerProcess, wait_until
 from tests.support.attempts import report_pauses
 from tests.support.commands import LEASES, ROOT, patched_leases
+from tests.support.supervisor import WorkerProcess, wait_until
 
 STEP: Final = "mail"
 CONCURRENCY: Final = 4  # of a threaded or asyncio worker
@@ -73,27 +73,17 @@ class Plan(NamedTuple):
 class EffectWorker(WorkerProcess):
     """The test's side of a worker. It leads a session, which contains all of its descendants."""
 
-    def __init__(self, plan: Plan) -> None:
-        super().__init__(_main, plan)
+    def __init__(self, plan: Plan, main: Callable[[Plan], None] | None = None) -> None:
+        super().__init__(forked(main or _main, plan), f"worker {plan.number} ({plan.kind.name})")
         self.number, self.kind = plan.number, plan.kind
 
-    def signal_session(self, signum: int) -> list[int]:
-        """Send a signal to the live processes of the session, and return their PIDs."""
-        pids = list(session_processes({self.pid})) if self.kind is Kind.SHELL else []
-        for pid in pids:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signum)
-        return pids
-
-    def kill_session(self) -> None:
-        """Kill the worker and its descendants, as a power failure would."""
-        self.kill()
-        wait_until(lambda: not self.signal_session(signal.SIGKILL), "the session has ended")
+    def descendants(self) -> dict[int, str]:
+        return super().descendants() if self.kind is Kind.SHELL else {}  # only it runs commands
 
     def wait_for_session(self) -> int:
         """Wait for the worker and any orphans to exit, and return the worker's exit status."""
         status = self.wait()
-        wait_until(lambda: not self.signal_session(0), "the orphans have exited")
+        wait_until(lambda: not self.descendants(), "the orphans have exited")
         return status
 
 

@@ -13,13 +13,12 @@ from functools import partial
 from signal import SIGKILL, SIGSTOP
 from subprocess import DEVNULL
 from typing import Final
-from unittest import mock
 
 import psycopg
 
 import leasekit
 from leasekit.backends.retry import RetryPolicy
-from tests.integration.chaos import effect_pool
+from tests.integration.chaos.effect_pool import WorkerPool
 from tests.integration.chaos.effect_worker import Kind
 from tests.integration.chaos.history_audit import Evidence
 from tests.integration.chaos.history_journal import Journal, read_journals
@@ -33,9 +32,9 @@ from tests.integration.chaos.history_worker import (
     hold_and_record,
 )
 from tests.integration.support.postgres import commit_reply_proxy
-from tests.integration.support.sql_process_control import TIMEOUT_SECONDS, wait_until
 from tests.integration.support.sql_process_databases import POSTGRESQL, lease_database
 from tests.support.commands import CommandTest
+from tests.support.supervisor import TIMEOUT_SECONDS, wait_until
 
 KINDS: Final = Kind.INLINE, Kind.THREADS, Kind.SHELL, *[HolderKind.HOLDER] * 3
 MIN_CHAOS_SECONDS: Final = 10.0
@@ -115,8 +114,7 @@ class HistoryRunTestCase(CommandTest):
         self.cancel_and_time_out_holds()
         wait_until(self.read_followed, "the follower has printed an event")
 
-        with mock.patch.object(effect_pool, "KINDS", KINDS):
-            self.pool = effect_pool.WorkerPool(lambda kind, **_: self.start_worker(kind), self.seed)
+        self.pool = WorkerPool(lambda kind, **_: self.start_worker(kind), self.seed, KINDS)
         self.addCleanup(self.pool.wait_for_pauses)
         self.inject_faults()
         self.shut_down()
@@ -136,7 +134,7 @@ class HistoryRunTestCase(CommandTest):
         number, environment = len(self.workers), self.worker_environment
         plan = HistoryPlan(number, kind, self.seed, self.folder, environment, **options)
         worker = HistoryWorker(plan)
-        self.addCleanup(worker.kill_session)
+        self.addCleanup(worker.kill, whole_session=True)
         self.workers.append(worker)
         return worker
 

@@ -21,7 +21,6 @@ from leasekit.backends.urls import locate
 from tests.integration.chaos.effect_pool import TTL_SECONDS
 from tests.integration.chaos.effect_worker import CONCURRENCY, NO_BACKOFF, STEP, EffectWorker, Kind
 from tests.integration.chaos.history_journal import Journal, name_error
-from tests.integration.support.sql_process_control import WorkerProcess
 from tests.support.commands import ROOT, patched_leases
 
 LIMIT_SECONDS: Final = 1.0
@@ -82,8 +81,7 @@ class HistoryWorker(EffectWorker):
     """The test's side of a process."""
 
     def __init__(self, plan):
-        WorkerProcess.__init__(self, _main, plan)
-        self.number, self.kind = plan.number, plan.kind
+        super().__init__(plan, _main)
         self.journal = Journal(plan.folder / "journals", self.pid)
 
 

@@ -25,10 +25,10 @@ from tests.integration.chaos.effect_pool import SIGNALS, WorkerPool
 from tests.integration.chaos.effect_receiver import Delivery, Receiver
 from tests.integration.chaos.effect_worker import STEP, EffectWorker, Kind, Plan, Point
 from tests.integration.support.sql_process_contention import Reports
-from tests.integration.support.sql_process_control import TIMEOUT_SECONDS, wait_until
 from tests.integration.support.sql_process_databases import POSTGRESQL, SQLITE, lease_database
 from tests.support.attempts import check_counted_attempts
 from tests.support.commands import CommandTest
+from tests.support.supervisor import TIMEOUT_SECONDS, wait_until
 
 JOB: Final = "invoice"
 # A deadline of 0 would look like the result of `reconcile`.
@@ -59,7 +59,7 @@ class EffectTestCase(CommandTest):
     def start_worker(self, kind: Kind, **options: Any) -> EffectWorker:
         number, port = len(self.workers), self.receiver.port
         worker = EffectWorker(Plan(number, kind, port, self.folder, self.reports, **options))
-        self.addCleanup(worker.kill_session)
+        self.addCleanup(worker.kill, whole_session=True)
         self.workers.append(worker)
         return worker
 
@@ -119,7 +119,7 @@ class ScenarioTestCase(EffectTestCase):
 
     def start_stopped(self, point: Point) -> EffectWorker:
         worker = self.start_worker(self.kind, stop_at=point)
-        wait_until(worker.is_stopped, f"the worker has stopped at {point.name}")
+        wait_until(worker.is_paused, f"the worker has stopped at {point.name}")
         return worker
 
     def start_and_wait_for(self, withheld: list[Delivery]) -> EffectWorker:
@@ -176,7 +176,7 @@ class PythonScenarios:
         leasekit.add(JOB)
         with self.receiver.withhold_replies() as withheld:
             a = self.start_and_wait_for(withheld)
-            a.stop()
+            a.pause()
         self.take_over(is_unknown=True)
         a.resume()
         self.assert_exits(a)  # it has lost its attempt, but then claims the requeued job
@@ -313,7 +313,7 @@ class ChaosTests:
         self.send_random_signals()
         self.wait_until_no_job_is_open()
         self.assertEqual(self.pool.shut_down(), [], self.read_log())
-        ended = self.pool.list_ended_pids()
+        ended = self.pool.ended_pids
         self.assertEqual(
             list(check_counted_attempts(self.database.execute, self.folder, ended)), []
         )

@@ -18,6 +18,7 @@ import leasekit
 from leases import OutcomeUnknown
 from tests.integration.support.failover import FROM_WAITING, ClusterTestCase
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
+from tests.support.supervisor import WorkerProcess
 
 WORKER = """
 import asyncio, sys, time, leasekit
@@ -78,8 +79,8 @@ class FailoverTest(ClusterTestCase):
     def start_worker(self, kind, ttl):
         command = [sys.executable, "-c", WORKER, kind, self.url, self.calls, str(ttl)]
         with (self.folder / kind).open("w") as log:
-            worker = self.stack.enter_context(subprocess.Popen(command, cwd=ROOT, stderr=log))
-        self.stack.callback(worker.kill)
+            worker = WorkerProcess(subprocess.Popen(command, cwd=ROOT, stderr=log))
+        self.stack.callback(worker.close)
         return worker
 
     def wait_for_progress(self, member):
@@ -106,7 +107,7 @@ class FailoverTest(ClusterTestCase):
         states = "SELECT DISTINCT state FROM leases_queue"
         self.wait_until(lambda: "open" not in self.ask(states, last_member))
         for worker in workers:
-            self.assertIsNone(worker.poll())
+            self.assertIsNone(worker.status)
             worker.terminate()
             worker.wait(TIMEOUT_SECONDS)
 

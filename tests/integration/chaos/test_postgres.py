@@ -14,11 +14,12 @@ import psycopg
 
 from tests.integration.support.postgres import commit_reply_proxy
 from tests.stress.postgres import faulty_server
+from tests.stress.support import ServiceTestCase
 from tests.worker import test_queue_chaos
 from tools import servers
 
 
-class ServiceTest(test_queue_chaos.ServiceTestCase):
+class ServiceTest(ServiceTestCase):
     """Concurrent workers are disrupted while replies and connections are lost, and in a crash."""
 
     def test_payloads_and_results_stay_correct(self) -> None:
@@ -54,11 +55,11 @@ class ChaosTest(test_queue_chaos.ChaosTest):
 
     def inject_database_fault(self, event: int) -> None:
         """Replace failed workers and drop a reply. Halfway through, also restart the server."""
-        for index, worker in enumerate(self.workers):
-            if worker.poll() not in (None, 0):
+        for worker in self.supervisor.current:
+            if worker.has_crashed():
                 self.wait_for_exit(worker)
-                self.workers[index] = self.start_worker()
+                self.supervisor.replace(worker)
         self.lose_reply.set()
-        if event == test_queue_chaos.EVENTS // 2:
+        if event == self.EVENTS // 2:
             self.server.kill()
             self.server.start()

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import random
-import signal
 import sqlite3
 import sys
 import time
@@ -17,13 +16,14 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Final
 
-from tests.integration.support import chaos as chaos_support
-from tests.worker import test_queue_chaos
+from tests.integration.support import chaos
+from tests.stress.support import ServiceTestCase
+from tests.support.supervisor import WorkerProcess
 
 CHAOS_SECONDS: Final = 60.0
 
 
-class LockedDatabaseTest(chaos_support.OutageTestCase):
+class LockedDatabaseTest(chaos.OutageTestCase):
     """Another connection holds the write lock."""
 
     @contextmanager
@@ -33,14 +33,14 @@ class LockedDatabaseTest(chaos_support.OutageTestCase):
             yield
 
 
-class ServiceTest(test_queue_chaos.ServiceTestCase):
+class ServiceTest(ServiceTestCase):
     """Every kind of concurrent worker is paused, killed, and terminated with and without grace."""
 
     def test_payloads_and_results_stay_correct(self) -> None:
         self.assert_round_passes()
 
 
-class PausedWorkersTest(chaos_support.ChaosTestCase):
+class PausedWorkersTest(chaos.ChaosTestCase):
     """Workers are paused and resumed at random, including during transactions."""
 
     def test_all_jobs_complete_and_all_workers_exit(self) -> None:
@@ -52,10 +52,10 @@ class PausedWorkersTest(chaos_support.ChaosTestCase):
         self.start_workers(attempts=5)
         while time.monotonic() < deadline:
             time.sleep(0.1)
-            signum = rng.choice((signal.SIGSTOP, signal.SIGCONT, signal.SIGCONT))
-            rng.choice([*self.workers]).send_signal(signum)
+            action = rng.choice((WorkerProcess.pause, WorkerProcess.resume, WorkerProcess.resume))
+            action(rng.choice(self.workers))
         for worker in self.workers:
-            worker.send_signal(signal.SIGCONT)
+            worker.resume()
         self.assert_workers_exit(0, 76, may_give_up=True)  # 76: the lease was taken over
         self.assert_attempts_have_causes()
         self.assertEqual(self.leases("retry")[0], 0)  # the long jobs can be paused in every attempt

@@ -15,12 +15,9 @@ from typing import Any, Final, NamedTuple
 import leasekit
 from leasekit import Held, LeaseLost, coroutines, sql
 from leasekit.sql import coroutines as async_sql
-from tests.integration.support.sql_process_control import (
-    FORK_SERVER,
-    TIMEOUT_SECONDS,
-    WorkerProcess,
-)
+from tests.integration.support.fork_server import FORK_SERVER, forked
 from tests.integration.support.sql_process_databases import Database
+from tests.support.supervisor import TIMEOUT_SECONDS, WorkerProcess
 
 NAME: Final = "import"
 ITEMS: Final = "apple", "pear", "plum"
@@ -122,14 +119,13 @@ class ScriptedWorker(WorkerProcess):
 
     def __init__(self, plan: Plan) -> None:
         self.events: list[Event] = []
-        self._name = plan.worker
         self._pipe, other_end = FORK_SERVER.Pipe()
         with other_end:
-            super().__init__(_main, plan, other_end)
+            super().__init__(forked(_main, plan, other_end), plan.worker)
 
     def wait_for(self, event: Event) -> None:
         if event not in self._receive():
-            raise AssertionError(f"{self._name} exited before {event}, after {self.events}")
+            raise AssertionError(f"{self.name} exited before {event}, after {self.events}")
 
     def end_pause(self) -> None:
         self._pipe.send(None)
@@ -139,11 +135,11 @@ class ScriptedWorker(WorkerProcess):
         for _ in self._receive():
             pass
         if status := self.wait():
-            raise AssertionError(f"{self._name} exited with status {status}, after {self.events}")
+            raise AssertionError(f"{self.name} exited with status {status}, after {self.events}")
         return self.events
 
     def close(self) -> None:
-        self.kill()
+        super().close()
         self._pipe.close()
 
     def _receive(self) -> Iterator[Event]:
@@ -159,7 +155,7 @@ class ScriptedWorker(WorkerProcess):
             else:
                 self.events.append(event)
             yield event
-        raise AssertionError(f"{self._name} is stuck after {self.events}")
+        raise AssertionError(f"{self.name} is stuck after {self.events}")
 
 
 def _main(plan: Plan, pipe: Connection) -> None:

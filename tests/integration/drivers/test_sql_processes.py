@@ -33,13 +33,14 @@ from tests.integration.drivers.sql_process_worker import (
     ScriptedWorker,
 )
 from tests.integration.support import sql_process_contention as contention
-from tests.integration.support.sql_process_control import TIMEOUT_SECONDS, WorkerProcess, wait_until
+from tests.integration.support.fork_server import forked
 from tests.integration.support.sql_process_databases import (
     POSTGRESQL,
     SQLITE,
     application_database,
     lease_database,
 )
+from tests.support.supervisor import TIMEOUT_SECONDS, Supervisor, WorkerProcess, wait_until
 
 # A deadline of 0 would look like the result of `reconcile`.
 EXPIRE_LEASE: Final = "UPDATE lease SET deadline = 1"
@@ -91,7 +92,7 @@ class TakeoverTestCase(ProcessTestCase):
     def start_and_stop(self, point: Event) -> ScriptedWorker:
         """Return worker A, stopped at `point` with an expired lease."""
         a = self.start("A", point)
-        a.stop()
+        a.pause()
         a.end_pause()  # from now on, only SIGSTOP holds it back
         self.leases.execute(EXPIRE_LEASE)
         return a
@@ -304,7 +305,7 @@ class IdleTimeoutTest(TakeoverTestCase):
         self.transaction = drivers.with_psycopg
         b = self.start("B")
         self.assertEqual(b.finish(), WROTE)
-        self.assertTrue(a.is_stopped())
+        self.assertTrue(a.is_paused())
         self.assert_rows_by("B")
         a.resume()
         self.assertEqual(a.finish(), [*WROTE[:-1], Event.DISCONNECTED, Event.LOST])
@@ -341,11 +342,12 @@ class ContentionTest(ProcessTestCase):
         directory = self.enter_context(tempfile.TemporaryDirectory(prefix="leases-test-"))
         self.reports = contention.Reports(Path(directory, "reports"))
         self.jobs: list[str] = []
-        self.workers: dict[int, WorkerProcess] = {}
+        self.supervisor = Supervisor(self.launch_worker)
+        self.addCleanup(self.supervisor.close)
         self.killed: set[int] = set()
         self.add_jobs(self.MIN_OPEN_JOBS)
         for _ in range(self.WORKERS):
-            self.start_worker()
+            self.supervisor.start()
 
         end = time.monotonic() + self.SECONDS
         while time.monotonic() < end or not self.has_exercised_the_fence():
@@ -353,9 +355,9 @@ class ContentionTest(ProcessTestCase):
             self.disrupt_workers()
             self.add_jobs(self.MIN_OPEN_JOBS - self.count_open_jobs())
         wait_until(lambda: self.count_open_jobs() == 0, "the queue is drained")
-        for worker in self.workers.values():
+        for worker in self.supervisor.current:
             worker.terminate()
-        for worker in self.workers.values():
+        for worker in self.supervisor.current:
             self.assertIn(worker.wait(), (0, -signal.SIGTERM))  # the latter if it was starting
 
         self.assertEqual(self.reports.read("unexpected"), [])
@@ -367,11 +369,10 @@ class ContentionTest(ProcessTestCase):
         self.assert_no_increment_is_lost(journal)
         self.assert_acknowledgements_match(journal)
 
-    def start_worker(self) -> None:
-        number = len(self.workers) + len(self.killed)
-        worker = WorkerProcess(contention.main, self.database, self.reports, number, self.seed)
-        self.addCleanup(worker.kill)
-        self.workers[number] = worker
+    def launch_worker(self) -> WorkerProcess:
+        number = len(self.supervisor.started)
+        process = forked(contention.main, self.database, self.reports, number, self.seed)
+        return WorkerProcess(process)
 
     def add_jobs(self, number: int) -> None:
         """Add jobs, of which every other one calls `seal`. No worker may be stopped."""
@@ -388,19 +389,19 @@ class ContentionTest(ProcessTestCase):
 
         A stopped worker can hold any lock, so this method must not use either database.
         """
-        victims = self.random.sample(sorted(self.workers), 2)
-        for number in victims:
+        victims = self.random.sample(self.supervisor.current, 2)
+        for worker in victims:
             time.sleep(self.random.uniform(0, 0.15))
-            self.workers[number].stop()
+            self.assertTrue(worker.pause(), "the worker has exited")
         time.sleep(contention.TTL_SECONDS / 2)
-        for number in victims:
+        for worker in victims:
             time.sleep(self.random.uniform(0, contention.TTL_SECONDS))
             if self.random.random() < 0.25:
-                self.assertEqual(self.workers.pop(number).kill(), -signal.SIGKILL)
-                self.killed.add(number)
-                self.start_worker()
+                self.assertEqual(worker.kill(), -signal.SIGKILL)
+                self.killed.add(self.supervisor.started.index(worker))
+                self.supervisor.replace(worker)
             else:
-                self.workers[number].resume()
+                worker.resume()
 
     def has_exercised_the_fence(self) -> bool:
         """Return whether a worker was killed, one was rejected, and a job was written by two."""

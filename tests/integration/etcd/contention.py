@@ -14,6 +14,7 @@ from typing import Final
 
 from leases import FencedSink, Lease, LeaseRow, LeaseTable, OutcomeUnknown
 from tests.integration.etcd.invariants import CallReport, CallResult
+from tests.support.supervisor import Supervisor, WorkerProcess
 
 SPAWN: Final = multiprocessing.get_context("spawn")
 WORKERS: Final = 4
@@ -201,16 +202,15 @@ class WorkerGroup:
     def __init__(self, module: str, locations: tuple[str, str], timeout: float) -> None:
         self.reports: list[CallReport] = []
         self.pipes: list[Connection] = []
-        self.processes = []
+        self.supervisor = Supervisor(WorkerProcess)
         for number in range(WORKERS):
             parent_end, child_end = SPAWN.Pipe()
             process = SPAWN.Process(
                 target=worker_main, args=(number, module, locations, timeout, child_end)
             )
-            process.start()
+            self.supervisor.start(process)
             child_end.close()
             self.pipes.append(parent_end)
-            self.processes.append(process)
         self.open_pipes = list(self.pipes)
 
     def wait_for_connections(self) -> None:
@@ -246,17 +246,13 @@ class WorkerGroup:
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while self.open_pipes:
             self.receive("the workers to exit", deadline)
-        for process in self.processes:
-            process.join(TIMEOUT_SECONDS)
-            if process.exitcode != 0:
-                raise RuntimeError(f"a worker exited with status {process.exitcode}")
+        for worker in self.supervisor.started:
+            if status := worker.wait(TIMEOUT_SECONDS):
+                raise RuntimeError(f"a worker exited with status {status}")
 
     def close(self) -> None:
         """Kill any remaining workers and close the pipes."""
-        for process in self.processes:
-            if process.is_alive():
-                process.kill()
-            process.join()
+        self.supervisor.close()
         for pipe in self.pipes:
             pipe.close()
 

@@ -13,11 +13,11 @@ from typing import Any
 
 import psycopg
 
-from tests.integration.support import chaos as chaos_support
+from tests.integration.support import chaos
 from tools import servers
 
 
-class ServerCrashTest(chaos_support.OutageTestCase):
+class ServerCrashTest(chaos.OutageTestCase):
     """The server is killed, which drops every connection."""
 
     def setUp(self) -> None:

@@ -28,8 +28,8 @@ from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import connect
 from leases import OutcomeUnknown
-from tests.integration.support.sql_process_control import wait_until
 from tests.support.holds import SHORT_TTL_SECONDS, TIMEOUT_SECONDS, run_empty_block
+from tests.support.supervisor import wait_until
 from tools import servers
 
 URL = "postgresql:///postgres"

@@ -8,17 +8,16 @@ Requires the `postgres` server of tools/servers.
 from __future__ import annotations
 
 import json
-import os
-import signal
 from typing import Final
 
-from tests.integration.postgres.test_three_machines import MACHINES, MachinesTestCase
+from tests.integration.support.machines import MACHINES, MachinesTestCase
 from tests.support.commands import Process
+from tests.support.supervisor import WorkerProcess
 
 JOBS: Final = [f"report/{number}" for number in range(12)]
 # Log the start, wait for the file `go`, then write the job's output and result.
 WORK: Final = """
-echo "$LEASE_NAME $LEASE_EPOCH $$ ${PWD##*/}" >> ../begun
+echo "$LEASE_NAME $LEASE_EPOCH ${PWD##*/}" >> ../begun
 until [ -e ../go ]; do sleep 0.05; done
 echo "$LEASE_EPOCH" > "$LEASE_OUTPUT"
 echo "[$LEASE_EPOCH, \\"${PWD##*/}\\"]" > "$LEASE_RESULT"
@@ -33,14 +32,14 @@ class SharedQueueTest(MachinesTestCase):
         args = "work", "--ttl", ttl, "--output", "{name}.md", "--", "sh", "-c", WORK
         return {machine: self.start(*args, cwd=self.folder / machine) for machine in MACHINES}
 
-    def wait_for_first_jobs(self) -> dict[str, tuple[str, int]]:
-        """Wait until every machine has started a job. Return its name and PID by machine."""
+    def wait_for_first_jobs(self) -> dict[str, str]:
+        """Wait until every machine has started a job. Return its name by machine."""
         path = self.folder / "begun"
 
-        def started_jobs() -> dict[str, tuple[str, int]]:
+        def started_jobs() -> dict[str, str]:
             lines = path.read_text().splitlines() if path.exists() else []
             rows = [line.split() for line in lines]
-            return {machine: (name, int(pid)) for name, _, pid, machine in rows}
+            return {machine: name for name, _, machine in rows}
 
         self.wait_until(
             lambda: len(started_jobs()) == len(MACHINES), "each machine has started a job"
@@ -65,20 +64,18 @@ class SharedQueueTest(MachinesTestCase):
             self.assertEqual(self.leases("add", *JOBS), (0, "", ""))
             workers = self.start_workers("4s")
             first_jobs = self.wait_for_first_jobs()
-            self.assertEqual(len({name for name, _ in first_jobs.values()}), 3)
-            workers["one"].kill()
-            os.killpg(first_jobs["one"][1], signal.SIGKILL)
-            for pid in (workers["two"].pid, first_jobs["two"][1]):
-                os.killpg(pid, signal.SIGSTOP)
+            self.assertEqual(len(set(first_jobs.values())), 3)
+            WorkerProcess(workers["one"]).kill(whole_session=True)
+            paused = WorkerProcess(workers["two"])
+            paused.pause(whole_session=True)
             (self.folder / "go").touch()
             self.assertEqual(self.exit_statuses([workers["three"]]), [0])
             self.assert_each_done()
-            for pid in (first_jobs["two"][1], workers["two"].pid):
-                os.killpg(pid, signal.SIGCONT)
+            paused.resume(whole_session=True)
             self.assertEqual(self.exit_statuses([workers["two"]]), [0])
             self.assert_each_done()
             attempts = dict(self.query("SELECT name, attempts FROM leases_queue"))
-            lost = {first_jobs[machine][0] for machine in ("one", "two")}
+            lost = {first_jobs[machine] for machine in ("one", "two")}
             self.assertEqual(attempts, {name: 2 if name in lost else 1 for name in JOBS})
 
     def test_job_is_cancelled_from_another_machine(self) -> None:
@@ -86,7 +83,7 @@ class SharedQueueTest(MachinesTestCase):
             self.leases("add", *JOBS)
             workers = self.start_workers("2s")
             first_jobs = self.wait_for_first_jobs()
-            cancelled, _ = first_jobs["one"]
+            cancelled = first_jobs["one"]
             self.assertEqual(self.leases("cancel", cancelled, cwd=self.folder / "two"), (0, "", ""))
             self.assert_reports_cancellation(workers["one"], cancelled)
             (self.folder / "go").touch()

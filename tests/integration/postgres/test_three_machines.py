@@ -8,90 +8,15 @@ moment and wait for its lease.
 
 from __future__ import annotations
 
-import os
 import signal
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from typing import Any, Final
-from unittest import mock
+from typing import Final
 
-import psycopg
+from tests.integration.support.machines import MACHINES, MachinesTestCase
+from tests.support.commands import Process
+from tests.support.supervisor import WorkerProcess
 
-from tests.support.commands import CommandTest, Process
-from tools import servers
-
-MACHINES: Final = "one", "two", "three"
 SCHEDULED_JOBS: Final = [f"report/2026-12-18T12:{minute:02}" for minute in range(0, 25, 5)]
-# Log the start, wait for the file `go`, then write the report.
-WORK: Final = """
-echo "$LEASE_NAME $LEASE_EPOCH $$ ${PWD##*/}" >> ../begun
-until [ -e ../go ]; do sleep 0.05; done
-echo "$LEASE_NAME" > "$LEASE_OUTPUT"
-"""
 REQUIRE_SYNCHRONOUS_STANDBY: Final = "ALTER SYSTEM SET synchronous_standby_names = '*'"
-
-
-class MachinesTestCase(CommandTest):
-    """Simulates three machines with one directory each."""
-
-    def setUp(self) -> None:
-        super().setUp()
-        for machine in MACHINES:
-            (self.folder / machine).mkdir()
-        self.go = self.folder / "go"
-
-    @contextmanager
-    def running_server(self, members: int = 1) -> Iterator[servers.Postgres]:
-        """Start a server and point LEASES_DB at it."""
-        with ExitStack() as stack:
-            server = stack.enter_context(servers.postgres(members))
-            hosts, ports = (server.environment[name].split(",") for name in ("PGHOST", "PGPORT"))
-            endpoints = ",".join(map(":".join, zip(hosts, ports, strict=True)))
-            url = f"postgresql://leases@{endpoints}/postgres"
-            stack.enter_context(mock.patch.dict(os.environ, LEASES_DB=url))
-            self.environment["LEASES_DB"] = url
-            yield server
-
-    def schedule(
-        self, name: str, machines: tuple[str, ...] = MACHINES, ttl: str = "30s"
-    ) -> list[Process]:
-        """Start a job on all machines at once."""
-        args = "run", name, "--once", "--wait", "1m", "--ttl", ttl, "--output", "report.md"
-        command = "--", "sh", "-c", WORK
-        return [self.start(*args, *command, cwd=self.folder / machine) for machine in machines]
-
-    def exit_statuses(self, processes: list[Process]) -> list[int]:
-        """Wait for the processes and return their exit statuses."""
-        for process in processes:
-            process.communicate(timeout=60)
-        return [process.returncode for process in processes]
-
-    def wait_for_starts(self, name: str, times: int = 1) -> list[tuple[int, int, str]]:
-        """Wait until a job has started `times` times. Return (epoch, PID, machine) for each."""
-        path = self.folder / "begun"
-
-        def starts() -> list[list[str]]:
-            lines = path.read_text().splitlines() if path.exists() else []
-            return [line.split() for line in lines if line.startswith(f"{name} ")]
-
-        self.wait_until(lambda: len(starts()) >= times, f"{name} has started {times} times")
-        return [(int(epoch), int(pid), machine) for _, epoch, pid, machine in starts()]
-
-    def query(self, sql: str) -> list[tuple[Any, ...]]:
-        with psycopg.connect(os.environ["LEASES_DB"]) as connection:
-            return connection.execute(sql.encode()).fetchall()
-
-    def reports(self) -> dict[str, str]:
-        """Read the report of each machine that has one."""
-        paths = [self.folder / machine / "report.md" for machine in MACHINES]
-        return {path.parent.name: path.read_text().strip() for path in paths if path.exists()}
-
-    def assert_done_once(self, name: str) -> None:
-        """Assert that the latest attempt completed the job and published the report."""
-        *_, (epoch, _, machine) = sorted(self.wait_for_starts(name))
-        rows = self.query(f"SELECT epoch, result FROM lease WHERE resource = '{name}'")
-        self.assertEqual(rows, [(epoch, "done")])
-        self.assertEqual(self.reports()[machine], name)
 
 
 class WorkerFailureTest(MachinesTestCase):
@@ -106,9 +31,8 @@ class WorkerFailureTest(MachinesTestCase):
     def test_another_machine_takes_over_from_a_killed_worker(self) -> None:
         with self.running_server():
             processes = self.schedule("report", ttl="4s")
-            ((_, worker, machine),) = self.wait_for_starts("report")
-            processes[MACHINES.index(machine)].kill()
-            os.killpg(worker, signal.SIGKILL)
+            ((_, machine),) = self.wait_for_starts("report")
+            WorkerProcess(processes[MACHINES.index(machine)]).kill(whole_session=True)
             self.wait_for_starts("report", 2)
             self.go.touch()
             self.assertEqual(sorted(self.exit_statuses(processes)), [-signal.SIGKILL, 0, 0])
@@ -119,16 +43,14 @@ class WorkerFailureTest(MachinesTestCase):
     def test_superseded_worker_publishes_nothing_after_resuming(self) -> None:
         with self.running_server():
             processes = self.schedule("report", ttl="4s")
-            ((_, worker, machine),) = self.wait_for_starts("report")
+            ((_, machine),) = self.wait_for_starts("report")
             paused = processes[MACHINES.index(machine)]
-            for pid in (paused.pid, worker):
-                os.killpg(pid, signal.SIGSTOP)
+            WorkerProcess(paused).pause(whole_session=True)
             others = [process for process in processes if process is not paused]
             self.wait_for_starts("report", 2)
             self.go.touch()
             self.assertEqual(self.exit_statuses(others), [0, 0])
-            for pid in (worker, paused.pid):
-                os.killpg(pid, signal.SIGCONT)
+            WorkerProcess(paused).resume(whole_session=True)
             self.assertEqual(self.exit_statuses([paused]), [76])
             self.assertNotIn(machine, self.reports())
             self.assert_done_once("report")
@@ -137,7 +59,7 @@ class WorkerFailureTest(MachinesTestCase):
 class ServerFailureTest(MachinesTestCase):
     def assert_holder_finishes(self, processes: list[Process]) -> None:
         """Assert that the holder succeeds. Waiting processes may fail with status 125."""
-        ((_, _, machine),) = self.wait_for_starts("report")
+        ((_, machine),) = self.wait_for_starts("report")
         self.go.touch()
         statuses = dict(zip(MACHINES, self.exit_statuses(processes), strict=True))
         self.assertEqual(statuses.pop(machine), 0)

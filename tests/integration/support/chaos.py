@@ -5,14 +5,14 @@ from __future__ import annotations
 import os
 import signal
 import time
-from contextlib import AbstractContextManager, suppress
-from pathlib import Path
-from subprocess import DEVNULL, TimeoutExpired
+from contextlib import AbstractContextManager
+from subprocess import DEVNULL
 from threading import Event, Thread
 from typing import Final
 
 from tests.support.attempts import check_counted_attempts
-from tests.support.commands import CommandTest, Process, patched_leases
+from tests.support.commands import CommandTest, patched_leases
+from tests.support.supervisor import WorkerProcess, abort
 
 TTL_SECONDS: Final = 2.0
 WORKERS: Final = 8
@@ -36,7 +36,7 @@ class ChaosTestCase(CommandTest):
         self.environment["PYTHONFAULTHANDLER"] = "1"  # dump tracebacks on SIGABRT
         self.log, self.done = self.folder / "log", self.folder / "done"
         self.done.mkdir()
-        self.workers = dict[Process, str]()  # process -> subcommand
+        self.workers = list[WorkerProcess]()  # each is named after its subcommand
         self.published = dict[str, list[int]]()  # file name -> epochs, in publication order
         stopped = Event()
         watcher = Thread(target=self._watch, args=(stopped,))
@@ -66,10 +66,10 @@ class ChaosTestCase(CommandTest):
         output = f"done/{args[0] if subcommand == 'run' else '{name}'}"
         options = "--ttl", f"{ttl}s", "--output", output, "--", "sh", "-c", command
         with self.log.open("a") as log:
-            worker = self.start(
+            process = self.start(
                 subcommand, *args, *options, program=PROGRAM, stdin=DEVNULL, stdout=log, stderr=log
             )
-        self.workers[worker] = subcommand
+        self.workers.append(WorkerProcess(process, subcommand))
 
     def start_workers(self, attempts: int, ttl: float = TTL_SECONDS) -> None:
         """Start the queue workers and two `run --once` per name, and wait until they are busy."""
@@ -102,24 +102,17 @@ class ChaosTestCase(CommandTest):
         with SIGABRT so that it dumps its tracebacks.
         """
         deadline = time.monotonic() + timeout
-        kill_signal = signal.SIGABRT
+        hung = [each for each in self.workers if not each.exits_within(deadline - time.monotonic())]
+        abort(hung[:1])
+        leftovers = [command for each in self.workers for command in each.descendants().values()]
         for worker in self.workers:
-            try:
-                worker.wait(max(0, deadline - time.monotonic()))
-            except TimeoutExpired:
-                worker.send_signal(kill_signal)
-                worker.wait(GRACE_SECONDS)
-                kill_signal = signal.SIGKILL
-        leftovers = session_processes({worker.pid for worker in self.workers})
-        for process in leftovers:
-            with suppress(ProcessLookupError):
-                os.kill(process, signal.SIGKILL)
-        for worker, subcommand in self.workers.items():
-            allowed = {status, *run_statuses} if subcommand == "run" else {status}
-            if may_give_up and subcommand == "work":
+            worker.kill(whole_session=True)
+        for worker in self.workers:
+            allowed = {status, *run_statuses} if worker.name == "run" else {status}
+            if may_give_up and worker.name == "work":
                 allowed.add(123)
-            self.assertIn(worker.returncode, allowed, f"{subcommand}\n{self.log.read_text()}")
-        self.assertEqual([*leftovers.values()], [])
+            self.assertIn(worker.status, allowed, f"{worker.name}\n{self.log.read_text()}")
+        self.assertEqual(leftovers, [])
         self.workers.clear()
 
     def assert_attempts_have_causes(self) -> None:
@@ -180,14 +173,3 @@ class OutageTestCase(ChaosTestCase):
             self.start_worker("run", name, "--once", command=f"{LOG_START}; {WRITE}")
         self.assert_workers_exit(0)
         self.assert_all_done()
-
-
-def session_processes(sessions: set[int]) -> dict[int, str]:
-    """Return the command line of every live process in `sessions`, by PID."""
-    processes = {}
-    for folder in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            state, _, _, session = (folder / "stat").read_text().rpartition(")")[2].split()[:4]
-            if int(session) in sessions and state != "Z":
-                processes[int(folder.name)] = (folder / "cmdline").read_text().replace("\0", " ")
-    return processes

@@ -18,8 +18,8 @@ from unittest import mock
 from leasekit import Held, LeaseLost, work
 from leasekit.backends.retry import is_transient
 from leasekit.sql import fence, record_once, seal
-from tests.integration.support.sql_process_control import TIMEOUT_SECONDS
 from tests.integration.support.sql_process_databases import SQLITE, Database
+from tests.support.supervisor import TIMEOUT_SECONDS
 
 TTL_SECONDS: Final = 0.3
 MAX_THINK_SECONDS: Final = 0.06  # between transactions

@@ -16,7 +16,7 @@ import psycopg
 from leasekit.postgres import fresh
 from leasekit.sql import create_tables
 from tests.integration.support.postgres import server
-from tests.integration.support.sql_process_control import TIMEOUT_SECONDS
+from tests.support.supervisor import TIMEOUT_SECONDS
 
 SQLITE: Final = "sqlite"
 POSTGRESQL: Final = "postgresql"

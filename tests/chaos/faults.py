@@ -1,16 +1,14 @@
-"""Start worker processes, and pause, resume and kill them. This runs in the parent process."""
+"""Pause and kill workers at random, and record each fault. This runs in the parent process."""
 
 from __future__ import annotations
 
 import multiprocessing
-import os
 import random
 import signal
 import sys
 import time
 from collections.abc import Callable
 from multiprocessing import resource_tracker
-from multiprocessing.context import SpawnProcess
 from typing import NamedTuple
 
 from leases import Lease
@@ -21,6 +19,7 @@ from tests.chaos.events import (
     count_completions,
 )
 from tests.chaos.stores import PROGRAMMING_ERRORS, open_leases
+from tests.support.supervisor import Supervisor, WorkerProcess
 
 POLL_INTERVAL_SECONDS = 0.1
 STALL_THRESHOLD_MS = 300  # a poll interval that lasts longer indicates a machine stall
@@ -42,7 +41,7 @@ class WorkerPause(NamedTuple):
     resume_at: float
 
 
-class ChaosSupervisor:
+class FaultInjector:
     """Runs `target(config, owner)` in each worker process, and injects and records faults."""
 
     def __init__(
@@ -52,11 +51,10 @@ class ChaosSupervisor:
         self.target = target
         self.policy = policy
         self.random = random.Random(config.seed)
-        self.workers: list[SpawnProcess] = []
-        self.paused: dict[SpawnProcess, WorkerPause] = {}
+        self.supervisor = Supervisor(self.spawn)
+        self.paused: dict[WorkerProcess, WorkerPause] = {}
         self.locked_since_ms: int | None = None  # when a paused worker began to block all writes
         self.faults: list[Fault] = []
-        self.spawn_count = 0
         self.pause_count = 0
         self.kill_count = 0
 
@@ -71,13 +69,10 @@ class ChaosSupervisor:
         started_at = time.monotonic()
         try:
             for _ in range(self.config.workers):
-                self.workers.append(self.spawn())
+                self.supervisor.start()
             return self.monitor(started_at)
         finally:
-            for worker in self.workers:
-                worker.kill()
-            for worker in self.workers:
-                worker.join(TIMEOUT_SECONDS)
+            self.supervisor.close()
             signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
 
     def monitor(self, started_at: float) -> list[str]:
@@ -86,7 +81,7 @@ class ChaosSupervisor:
         jobs_done = 0
         failures: list[str] = []
         progress = ""
-        while self.workers and not failures and signal.SIGINT not in signal.sigpending():
+        while self.supervisor.current and not failures and signal.SIGINT not in signal.sigpending():
             self.sleep()
             polled_at = time.monotonic()
             completions = count_completions(self.config.directory)
@@ -95,7 +90,8 @@ class ChaosSupervisor:
                 last_progress_at = polled_at
             if polled_at > last_progress_at + TIMEOUT_SECONDS:
                 failures.append(f"timed out: no job was completed for {TIMEOUT_SECONDS:g} s")
-            failures += self.reap()
+            self.supervisor.remove_exited()
+            failures += self.supervisor.crashes()
             if self.config.chaos:
                 self.inject_faults(polled_at, finishing=not self.config.wants_more_jobs(jobs_done))
             progress = (
@@ -114,25 +110,13 @@ class ChaosSupervisor:
         if now() > start_ms + STALL_THRESHOLD_MS:
             self.faults.append(Fault(Cause.MACHINE_STALL, None, start_ms, now()))
 
-    def spawn(self) -> SpawnProcess:
+    def spawn(self) -> WorkerProcess:
         """Start a worker with a unique name."""
-        self.spawn_count += 1
-        owner = f"worker-{self.spawn_count}"
+        owner = f"worker-{len(self.supervisor.started) + 1}"
         context = multiprocessing.get_context("spawn")
         process = context.Process(target=self.target, args=(self.config, owner), name=owner)
         process.daemon = True
-        process.start()
-        return process
-
-    def reap(self) -> list[str]:
-        """Remove workers that have exited, and return a message for each worker that failed."""
-        exited = [worker for worker in self.workers if worker.exitcode is not None]
-        self.workers = [worker for worker in self.workers if worker not in exited]
-        return [
-            f"{worker.name} exited with status {worker.exitcode}"
-            for worker in exited
-            if worker.exitcode
-        ]
+        return WorkerProcess(process, owner)
 
     def inject_faults(self, polled_at: float, *, finishing: bool) -> None:
         """Resume workers whose pause has ended, then possibly pause or kill another.
@@ -146,16 +130,15 @@ class ChaosSupervisor:
                 self.resume(worker)
         if finishing:
             return
+        workers = self.supervisor.current
         started = {path.stem for path in self.config.directory.glob("*.log")}
         running = [
-            worker
-            for worker in self.workers
-            if worker.name in started and worker not in self.paused
+            worker for worker in workers if worker.name in started and worker not in self.paused
         ]
         # In a pool of several workers, one keeps running so that it can take over.
-        if len(running) < min(2, len(self.workers)):
+        if len(running) < min(2, len(workers)):
             return
-        if self.random.random() > self.policy.probability * len(self.workers):
+        if self.random.random() > self.policy.probability * len(workers):
             return
         victim = self.random.choice(running)
         if self.random.random() < PAUSE_PROBABILITY:
@@ -163,36 +146,32 @@ class ChaosSupervisor:
         else:
             self.kill_and_replace(victim)
 
-    def pause(self, worker: SpawnProcess, polled_at: float) -> None:
+    def pause(self, worker: WorkerProcess, polled_at: float) -> None:
         """Pause a worker for a random time, and check whether it holds the database lock."""
-        assert worker.pid is not None
         start_ms = now()
         seconds = self.random.uniform(self.policy.min_pause_seconds, self.policy.max_pause_seconds)
         self.pause_count += 1
         self.paused[worker] = WorkerPause(start_ms, resume_at=polled_at + seconds)
-        os.kill(worker.pid, signal.SIGSTOP)
+        worker.pause()
         if not self.database_is_locked():
             self.record_unlock()
         elif self.locked_since_ms is None:
             self.locked_since_ms = start_ms
 
-    def resume(self, worker: SpawnProcess) -> None:
+    def resume(self, worker: WorkerProcess) -> None:
         """Resume a paused worker and record the pause."""
-        assert worker.pid is not None
         pause = self.paused.pop(worker)
-        if worker.exitcode is None:
-            os.kill(worker.pid, signal.SIGCONT)
+        worker.resume()
         self.faults.append(Fault(Cause.PAUSE, worker.name, pause.start_ms, now()))
 
-    def kill_and_replace(self, worker: SpawnProcess) -> None:
+    def kill_and_replace(self, worker: WorkerProcess) -> None:
         """Kill a worker and start another."""
         start_ms = now()
-        worker.kill()
-        worker.join(TIMEOUT_SECONDS)
-        if worker.exitcode == -signal.SIGKILL:  # otherwise it exited before the signal arrived
+        if worker.kill() == -signal.SIGKILL:  # otherwise it exited before the signal arrived
             self.kill_count += 1
             self.faults.append(Fault(Cause.KILL, worker.name, start_ms, NEVER))
-            self.workers[self.workers.index(worker)] = self.spawn()
+            worker.close()  # a long run would run out of file descriptors
+            self.supervisor.replace(worker)
 
     def database_is_locked(self) -> bool:
         """Try a write that matches no row, and return whether it failed."""

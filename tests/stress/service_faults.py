@@ -19,8 +19,8 @@ from tests.stress.config import (
     SERVICE_TTL_SECONDS,
     SLOTS,
 )
+from tests.stress.faults import StressRound
 from tests.stress.records import EVENT, LogFollower, facts_of
-from tests.stress.supervisor import Supervisor, has_crashed, is_running
 
 TICK_SECONDS = 0.02
 MAX_OVERTIME_SECONDS = 240  # for a slow machine to reach every required event
@@ -68,7 +68,7 @@ COUNT_OPEN_JOBS = "SELECT count(*) FROM leases_queue WHERE state = 'open'"
 GET_COUNT = "SELECT attempts, epoch FROM leases_queue WHERE name = '{}'"
 
 
-class ServiceSupervisor(Supervisor):
+class ServiceRound(StressRound):
     def __init__(self, config, database):
         super().__init__(config)
         self._database = database
@@ -117,34 +117,31 @@ class ServiceSupervisor(Supervisor):
             self._drain()
 
     def _start_consumer(self, role, queue, grace):
-        worker = self._start(role, queue=queue, grace=grace)
-        worker.allowed_statuses.clear()  # it must run until it is stopped
+        worker = self._supervisor.start(role, queue=queue, grace=grace)
+        worker.expected_statuses.clear()  # it must run until it is stopped
         return worker
 
     def _drain(self):
-        self._stop([worker for worker in self._running() if worker.role in PRODUCER_ROLES])
+        self._stop([worker for worker in self._supervisor.alive() if worker.role in PRODUCER_ROLES])
         for queue in QUEUES:  # the others may all be shutting down
-            if not any(self._is_serving(worker, queue) for worker in self._running()):
+            if not any(self._is_serving(worker, queue) for worker in self._supervisor.alive()):
                 self._start_consumer(CONSUMER_ROLES[0], queue, grace=None)
         # The verifier reports any job that is left.
         self._run_until(
             lambda: self._database.try_query(COUNT_OPEN_JOBS) == [(0,)], MAX_OVERTIME_SECONDS
         )
-        for worker in self._running():
+        for worker in self._supervisor.alive():
             if worker.role in CONSUMER_ROLES:
                 # One that is starting or exiting has no signal handler.
-                worker.allowed_statuses = {0, -signal.SIGTERM}
-                worker.process.terminate()
-        self._stop(self._running())
+                worker.expected_statuses = {0, -signal.SIGTERM}
+                worker.terminate()
+        self._stop(self._supervisor.alive())
 
     def _is_serving(self, worker, queue):
         return worker.options.get("queue") == queue and not worker.was_terminated
 
-    def _running(self):
-        return list(filter(is_running, self._workers))
-
     def _has_failed(self):
-        return any(worker.has_hung or has_crashed(worker) for worker in self._workers)
+        return any(worker.has_hung or worker.has_crashed() for worker in self._supervisor.started)
 
     def _run_until(self, condition, timeout_seconds):
         """Run the scripts until `condition` holds or a worker fails. Return False on a timeout."""
@@ -179,8 +176,8 @@ class ServiceSupervisor(Supervisor):
         for owner, *claim, deadline in sorted(rows):
             if deadline > now_ms:
                 claims[int(owner.rpartition(":")[2])].append(claim)
-        for worker in self._running():
-            live = claims[worker.process.pid]
+        for worker in self._supervisor.alive():
+            live = claims[worker.pid]
             if len(live) >= SLOTS and live != self._latest_claims.get(worker):
                 self._latest_claims[worker] = live
                 self._record(f"all slots in use ({worker.role})", ("claims", worker.name, live))
@@ -205,7 +202,7 @@ class ServiceSupervisor(Supervisor):
 
     def _disrupt_client(self, role):
         while True:
-            worker = self._start(role)
+            worker = self._supervisor.start(role)
             yield from wait_until(worker.has_started)
             yield from wait_seconds(self._random.uniform(0, CLIENT_FAULT_INTERVAL_SECONDS))
             yield from paused(worker, wait_seconds(self._random.uniform(0, 0.1)))
@@ -267,7 +264,7 @@ class ServiceSupervisor(Supervisor):
 
     def _end(self, worker, release, ending):
         # A worker that gets SIGTERM during an outage exits without requeueing its jobs.
-        self._log.record("ended worker", EVENT, ("ended", worker.process.pid))
+        self._log.record("ended worker", EVENT, ("ended", worker.pid))
         if ending == KILL:
             worker.kill()
         elif ending == KILL_AFTER_GRACE:
@@ -278,7 +275,7 @@ class ServiceSupervisor(Supervisor):
             if ending == DRAIN:
                 yield from wait_seconds(0.1)
                 release()
-            if not (yield from wait_until(lambda: not is_running(worker), HANG_TIMEOUT_SECONDS)):
+            if not (yield from wait_until(lambda: not worker.is_alive(), HANG_TIMEOUT_SECONDS)):
                 self._abort_hung([worker])
         self._record(self._event(ending, worker.role))
 
@@ -305,7 +302,7 @@ class ServiceSupervisor(Supervisor):
                 if after := read_count():
                     break
                 yield
-            is_running_attempt = after and after[0][1] == epoch and is_running(worker)
+            is_running_attempt = after and after[0][1] == epoch and worker.is_alive()
             worker.kill()
         finally:
             stubborn.unlink()
@@ -316,9 +313,9 @@ class ServiceSupervisor(Supervisor):
 
 def terminate(worker):
     # `leases work` ends by the signal, whereas `work(forever=True)` returns.
-    worker.allowed_statuses = {-signal.SIGTERM if worker.role == "command" else 0}
+    worker.expected_statuses = {-signal.SIGTERM if worker.role == "command" else 0}
     worker.was_terminated = True
-    worker.process.terminate()
+    worker.terminate()
 
 
 def wait_until(condition, timeout_seconds=float("inf")):
@@ -337,8 +334,8 @@ def wait_seconds(seconds):
 
 def paused(worker, script):
     """Run a script while a process is paused."""
-    worker.process.send_signal(signal.SIGSTOP)
+    worker.pause()
     try:
         yield from script
     finally:
-        worker.process.send_signal(signal.SIGCONT)
+        worker.resume()
