@@ -21,7 +21,7 @@ classes cannot detect such a loss. Run `leases.reconcile` before you restart the
 Unlike SQLite, PostgreSQL rejects a resource name whose index entry exceeds 2704 bytes after
 compression, and text that the database's encoding cannot represent.
 
-See docs/guides/postgresql.md for setup, failover and troubleshooting.
+See docs/guides/postgresql.md for setup and failover.
 """
 
 from leasekit.postgres.store import FencedSink, LeaseTable, fresh

@@ -125,6 +125,12 @@ class ShellExamplesTest(ExampleTest):
                         self.skipTest("merging requires git")
                     self.assertEqual(*self.run_session(session))
 
+    def test_readme_command_publishes_its_output(self):
+        del self.environment["LEASES_DB"]
+        (command,) = code_blocks("README.md", "bash")
+        self.assertEqual(self.shell(command), "")
+        self.assertRegex((self.folder / "report.txt").read_text(), r"\d\d")
+
     def test_job_with_one_attempt_runs_again_after_sigterm(self):
         self.leases("add", "a")
         work = "work", "--attempts", "1", "--", "sh", "-c"

@@ -27,14 +27,11 @@ class GuideTestCase(CommandTest):
 
 
 class GuideTest(GuideTestCase):
-    def test_report_is_as_the_guide_and_the_readme_show_it(self):
+    def test_report_is_as_the_guide_shows_it(self):
         self.save("Find a stale write", "report.py")
         _, _, stderr = self.leases("report.py", program=(sys.executable,))
         _, _, report = stderr.partition("leasekit.testing.Violation: ")
         self.assertEqual(code_blocks(PAGE, "text"), [report])
-        (shortened,) = code_blocks("README.md", "text")
-        for part in shortened.split("...\n"):
-            self.assertIn(part, report)
 
     def test_reset_example_passes(self):
         self.assertIn("Ran 2 tests", self.run_tests("Share a database between tests", "unittest"))
