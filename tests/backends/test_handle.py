@@ -3,8 +3,6 @@
 import asyncio
 import os
 import sqlite3
-import subprocess
-import sys
 import threading
 import time
 import unittest
@@ -16,9 +14,8 @@ from unittest import mock
 import leasekit
 from leasekit import JobConflict, JobUnfinished, SchemaTooNew, add, connect, coroutines, result
 from leasekit.backends.urls import locate
-from tests.backends.support import on_other_thread, on_this_thread
-from tests.support.holds import ROOT, TIMEOUT_SECONDS, run_empty_block
-from tests.support.queues import QueueTestCase
+from tests.backends.support import HandleTestCase, on_other_thread, on_this_thread
+from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
 from tests.support.slow import slow
 
 requires_posix = unittest.skipUnless(os.name == "posix", "requires POSIX")
@@ -79,23 +76,6 @@ print(*range(20))
 
 def count_pool_threads():
     return sum(thread.name == "leasekit-pool" for thread in threading.enumerate())
-
-
-class HandleTestCase(QueueTestCase):
-    def setUp(self):
-        super().setUp()
-        self.handle = connect()
-        self.addCleanup(self.handle.close)
-
-    def names(self):
-        return [name for (name,) in self.jobs("name")]
-
-    def count_sessions(self):
-        """Return a mock that counts the sessions that are opened from now on."""
-        kind = type(locate())
-        patch = mock.patch.object(kind, "session", autospec=True, side_effect=kind.session)
-        self.addCleanup(patch.stop)
-        return patch.start()
 
 
 class HandleTest(HandleTestCase):
@@ -197,18 +177,6 @@ class HandleTest(HandleTestCase):
         self.assertEqual(on_other_thread(add, "second", db=handle), 1)
         del handle
         self.wait_until(lambda: count_pool_threads() == 0)
-
-    def check_program(self, source):
-        """Check that a program stores exactly the jobs whose names it prints."""
-        process = subprocess.run(
-            [sys.executable, "-W", "error", "-W", "ignore::DeprecationWarning", "-c", source],
-            env={**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path])},
-            capture_output=True,
-            text=True,
-            timeout=TIMEOUT_SECONDS,
-        )
-        self.assertEqual((process.returncode, process.stderr), (0, ""))
-        self.assertCountEqual(self.names(), process.stdout.split())
 
     @slow
     @requires_posix

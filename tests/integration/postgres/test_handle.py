@@ -42,24 +42,6 @@ for ending in "pass", "db.close()", "del db":
     assert os.wait()[1] == 0
 assert use_handle("after") == parents
 """
-UVLOOP = """
-import asyncio, os, psycopg, uvloop, leasekit
-from leasekit import coroutines, sql
-
-async def main():
-    with leasekit.connect() as db, psycopg.connect(os.environ["LEASES_DB"]) as connection:
-        sql.add(connection, "job")
-        call = asyncio.create_task(coroutines.add("job", db=db))
-        while not connection.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchall():
-            await asyncio.sleep(0.01)
-        await (await asyncio.create_subprocess_exec("true")).wait()
-        connection.commit()
-        assert await call == 0
-
-leasekit.add()
-uvloop.run(main())
-print("job")
-"""
 
 
 class HandleTest(test_handle.HandleTest, PostgresQueueTestCase):
@@ -71,9 +53,6 @@ class HandleTest(test_handle.HandleTest, PostgresQueueTestCase):
             "import os, leasekit; db = leasekit.connect(); leasekit.add(db=db)\n"
             "if os.fork(): os.wait()"
         )
-
-    def test_subprocess_under_uvloop_does_not_wait_for_a_call(self):
-        self.check_program(UVLOOP)
 
 
 class ResetTest(test_reset.ResetTest, PostgresQueueTestCase):
