@@ -1,14 +1,18 @@
-"""Fixtures for tests of `explore`: a base class, a fake mail service and a table of payments."""
+"""Fixtures for tests of `explore`: base classes, a fake mail service and a table of payments."""
 
 import os
+import sys
 import unittest
 import warnings
 from pathlib import Path
 
 from leasekit import sql
 from leasekit.testing import Violation, explore
+from tests.project.documentation import blocks_by_heading
+from tests.support.commands import CommandTest
 from tests.support.slow import slow
 
+GUIDE = "docs/guides/testing-handlers.md"
 OUTBOX = Path("outbox")
 
 requires_fork = unittest.skipUnless(os.name == "posix", "`explore` requires POSIX")
@@ -40,6 +44,22 @@ class ExploreTestCase(unittest.TestCase):
         with self.assertRaisesRegex(Violation, rf"\A{heading}") as caught:
             explore(handler, **options)
         return str(caught.exception)
+
+
+@slow
+@requires_fork
+class GuideTestCase(CommandTest):
+    def save(self, heading, name):
+        (self.folder / name).write_text(blocks_by_heading(GUIDE, "python")[heading])
+
+    def run_tests(self, heading, *command):
+        """Assert that the tests of a section pass, and return the runner's output."""
+        self.save("A handler to test", "shop.py")
+        self.save(heading, "test_shop.py")
+        process = self.start("-m", *command, program=(sys.executable,))
+        output = "".join(process.communicate(timeout=300))
+        self.assertEqual(process.returncode, 0, output)
+        return output
 
 
 class PaymentsMixin:

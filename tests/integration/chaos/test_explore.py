@@ -22,8 +22,8 @@ from leasekit.testing import run_job
 from tests.integration.support.applications import DjangoApplication, PostgresApplicationMixin
 from tests.integration.support.backend import PostgresMixin
 from tests.support.commands import CommandTest
-from tests.testing import test_guide, test_run_job, test_verdicts
-from tests.testing.support import ExploreTestCase
+from tests.testing import test_run_job, test_verdicts
+from tests.testing.support import ExploreTestCase, GuideTestCase, PaymentsMixin
 
 INSERT = "INSERT INTO payment VALUES (100)"
 # Adds a test to the settings and tables of examples/django_shop.
@@ -54,11 +54,8 @@ class NextAttemptTest(PostgresMixin, test_run_job.NextAttemptTest):
     pass
 
 
-class ShopMixin(PostgresApplicationMixin):
+class ShopMixin(PaymentsMixin, PostgresApplicationMixin):
     """Puts the shop of `test_verdicts.DatabaseTest` on PostgreSQL."""
-
-    create_shop = test_verdicts.DatabaseTest.create_shop
-    read_payments = test_verdicts.DatabaseTest.read_payments
 
     def setUp(self):
         super().setUp()
@@ -192,7 +189,7 @@ class FastAPIExampleTest(ExploreTestCase):
         self.assert_passes(count_words, payload={"text": "a b"}, observe=lambda: result("job"))
 
 
-class PytestGuideTest(test_guide.GuideTestCase):
+class PytestGuideTest(GuideTestCase):
     def test_example_passes(self):
         self.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
         self.assertIn("2 passed", self.run_tests("Write the tests", "pytest", "-W", "error"))
