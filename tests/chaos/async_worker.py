@@ -104,7 +104,7 @@ async def produce(runner: LoggingJobRunner, queue: asyncio.Queue[str | None]) ->
     """Queue free jobs until all are done, then signal the consumers to stop."""
     parent = multiprocessing.parent_process()
     while parent and parent.is_alive():
-        free = await in_thread(runner.free_jobs)
+        free = await in_thread(retry, runner.free_jobs)  # a paused worker can block readers too
         if free is None:
             break
         for name in free:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import sqlite3
 import threading
 import unittest
 from collections.abc import Awaitable, Callable
@@ -201,6 +202,14 @@ class ChaosPoolTest(ChaosHarnessTest):
         self.tick = 1
         free = async_worker.LoggingJobRunner(self.config, None).free_jobs()
         self.assertEqual((sorted(free[:3]), len(free)), (started, 10))
+
+    def test_producer_retries_while_the_database_is_locked(self) -> None:
+        runner = mock.Mock()
+        runner.free_jobs.side_effect = sqlite3.OperationalError("database is locked"), ["r"], None
+        queue = asyncio.Queue()
+        with mock.patch("multiprocessing.parent_process"):
+            asyncio.run(async_worker.produce(runner, queue))
+        self.assertEqual(queue.get_nowait(), "r")
 
     def test_injector_leaves_one_of_several_workers_running(self) -> None:
         always_pause = mock.Mock(random=lambda: 0.5, choice=lambda running: running[0])
