@@ -284,8 +284,8 @@ class GiveUp(LeasesError):
 class ToolConflict(GiveUp):
     """A tool was not called, because its step has already been called with other arguments.
 
-    The job is given up even if this exception is caught. To continue with the recorded result, call
-    `resolve` with `accept`.
+    Even if this exception is caught, the job is given up or, with an open intent, becomes unknown.
+    To continue with the recorded result, call `resolve` with `accept`.
 
     Attributes:
         name: Name of the job or hold.

@@ -110,7 +110,7 @@ def fence(connection: object, held: Held) -> None:
     The commit is durable before the work counts as complete, even with `synchronous_commit = off`
     or `PRAGMA synchronous = NORMAL`. If a setting prevents that, the function logs one warning.
 
-    If the function raises an exception, it first rolls the transaction back or marks it as failed.
+    If the function rejects the transaction, it first rolls it back or marks it as failed.
     Writes that the caller makes after catching the exception can commit without a fence.
 
     Args:
