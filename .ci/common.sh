@@ -37,7 +37,8 @@ apt_install() {
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" > /dev/null
 }
 
-pip_install() { "$bin/python" -m pip install --quiet --disable-pip-version-check "$@"; }
+# The tests import few of the installed modules, so compiling them all would waste time.
+pip_install() { "$bin/python" -m pip install --no-compile --quiet --disable-pip-version-check "$@"; }
 
 create_venv() { python3 -m venv "$1" || { apt_install python3-venv; python3 -m venv "$1"; }; }
 
