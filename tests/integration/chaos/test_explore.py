@@ -54,7 +54,7 @@ class NextAttemptTest(PostgresMixin, test_run_job.NextAttemptTest):
     pass
 
 
-class ShopMixin(PaymentsMixin, PostgresApplicationMixin):
+class ShopMixin(PostgresApplicationMixin, PaymentsMixin):
     """Puts the shop of `test_verdicts.DatabaseTest` on PostgreSQL."""
 
     def setUp(self):
