@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 import griffe
 
@@ -34,10 +34,18 @@ def resolve(member: griffe.Object | griffe.Alias) -> griffe.Object:
     return member.final_target if isinstance(member, griffe.Alias) else member
 
 
-def render(item: griffe.Object, title: str, level: int, *, strict: bool = True) -> Iterator[str]:
+def render(
+    item: griffe.Object,
+    title: str,
+    level: int,
+    *,
+    strict: bool = True,
+    documented: Container[str] = (),
+) -> Iterator[str]:
     """Yield the Markdown blocks for a function, an attribute, or a class with its methods.
 
-    With `strict`, every parameter and return value must be documented.
+    With `strict`, every parameter and return value must be documented. `documented` has the paths
+    of the classes that have entries of their own, whose methods a subclass does not repeat.
     """
     yield f"{'#' * level} `{title}`"
     if signature := _signature(item):
@@ -47,7 +55,12 @@ def render(item: griffe.Object, title: str, level: int, *, strict: bool = True) 
         _check_complete(item)
     if isinstance(item, griffe.Class):
         strict = strict and "Protocol" not in map(str, item.bases)
-        for name in {**item.members, **item.inherited_members}:
+        inherited = [
+            name
+            for name, alias in item.inherited_members.items()
+            if alias.final_target.path.removesuffix(f".{name}") not in documented
+        ]
+        for name in [*item.members, *inherited]:
             member = resolve(item.all_members[name])
             if not name.startswith("_") and (member.is_function or "property" in member.labels):
                 yield from render(member, f"{title}.{name}", level + 1, strict=strict)

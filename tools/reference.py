@@ -72,7 +72,8 @@ def module_blocks(module: griffe.Module, page: str, links: dict[str, str]) -> It
             if f"{page}#{anchor}" in links.values():  # such as `status` and `Status`
                 anchor += "-1"
             links[item.path] = f"{page}#{anchor}"
-            entries += render(item, title, level=3 if is_store else 2, strict=not is_store)
+            level = 3 if is_store else 2
+            entries += render(item, title, level, strict=not is_store, documented=links)
         summary = next(render_docstring(item)).splitlines()[0]
         index.append(f"| [`{item.name}`]({links[item.path].removeprefix(page)}) | {summary} |")
     if is_store:

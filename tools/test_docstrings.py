@@ -30,9 +30,9 @@ class Table(_Base):
 '''
 
 
-def markdown(source):
+def markdown(source, **options):
     with griffe.temporary_visited_module(source) as module:
-        return "\n\n".join(render(module["Table"], "Table", level=2))
+        return "\n\n".join(render(module["Table"], "Table", level=2, **options))
 
 
 class RenderTest(unittest.TestCase):
@@ -48,6 +48,12 @@ class RenderTest(unittest.TestCase):
         ):
             self.assertIn(line, text.splitlines())
         self.assertNotIn("_internal", text)
+
+    def test_method_of_a_documented_base_is_not_repeated(self):
+        source = SOURCE.replace("_internal(self): ...", 'close(self) -> None: "Close it."')
+        text = markdown(source, documented={"module._Base", "module.Table"})
+        self.assertIn("Table.close", text)
+        self.assertNotIn("claim", text)
 
     def test_incomplete_docstrings_are_rejected(self):
         for old, new, message in (
