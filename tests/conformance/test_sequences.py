@@ -68,30 +68,39 @@ class AllSequencesTest(unittest.TestCase):
 
         States that differ only in the names of workers or resources count once.
         """
-        oracle = new_oracle()
-        current = oracle.state()
-        seen = {current}
-        frontier = [current]
+        initial = new_oracle().state()
+        seen = {initial}
+        frontier = [initial]
         states = 1
         executed = 0
-        with StoreHarness() as harness:
-            for _ in range(depth):
-                next_frontier = []
-                for start, line in itertools.product(frontier, calls):
-                    load_state(harness, current, start)
-                    oracle.set_state(start)
-                    actual = (evaluate(line, harness.namespace), harness.tables())
-                    expected = (evaluate(line, oracle.namespace), oracle.tables())
-                    if actual != expected:
-                        self.fail(f"{line} in {start}: got {actual}, expected {expected}")
+        for _ in range(depth):
+            next_frontier = []
+            for start in frontier:
+                for state in self.compare_calls(calls, start):
                     executed += 1
-                    current = oracle.state()
-                    if current not in seen:
-                        seen.update(symmetric_states(current))
-                        next_frontier.append(current)
+                    if state not in seen:
+                        seen.update(symmetric_states(state))
+                        next_frontier.append(state)
                         states += 1
-                frontier = next_frontier
+            frontier = next_frontier
         return len(calls), states, executed
+
+    def compare_calls(self, calls: list[str], start: OracleState) -> Iterator[OracleState]:
+        """Run each call from `start` on the store and on the oracle. Yield the resulting states."""
+        oracle = new_oracle()
+        current = oracle.state()
+        # Each state gets new databases. Until a database is closed, Wine keeps a descriptor for
+        # every `os.stat` of it, so one long search would use up those of all test processes.
+        with StoreHarness() as harness:
+            for line in calls:
+                load_state(harness, current, start)
+                oracle.set_state(start)
+                actual = (evaluate(line, harness.namespace), harness.tables())
+                expected = (evaluate(line, oracle.namespace), oracle.tables())
+                if actual != expected:
+                    self.fail(f"{line} in {start}: got {actual}, expected {expected}")
+                current = oracle.state()
+                yield current
 
     def test_all_pairs_of_calls_match(self) -> None:
         calls = enumerate_calls(f"{WRITING_CALLS} get rows copy put_back", resource="rs")
