@@ -1,8 +1,10 @@
 """The handle that `connect` returns: who can share it, and which connections it keeps."""
 
 import asyncio
+import gc
 import os
 import sqlite3
+import sysconfig
 import threading
 import time
 import unittest
@@ -176,6 +178,8 @@ class HandleTest(HandleTestCase):
         self.assertEqual(count_pool_threads(), 0)
         self.assertEqual(on_other_thread(add, "second", db=handle), 1)
         del handle
+        if sysconfig.get_config_var("Py_GIL_DISABLED"):
+            gc.collect()  # until then, this build can keep an object that another thread created
         self.wait_until(lambda: count_pool_threads() == 0)
 
     @slow
