@@ -1,4 +1,4 @@
-"""Queue workers of the latest release run beside those of this checkout."""
+"""Queue workers of the latest two releases run beside those of this checkout."""
 
 import os
 import sys
@@ -105,3 +105,7 @@ class MixedFleetTest(SchemaTestCase):
             self.assertRegex(status(name, db=self.address).jobs[0].owner, f":{killed.pid}$")
             self.output_of(second(SOUND_WORKER))
             self.assertEqual(result(name, db=self.address), 1)
+
+
+class Release020FleetTest(MixedFleetTest):
+    release = "0.20.0"

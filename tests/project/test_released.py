@@ -161,7 +161,7 @@ class MixedReleasesTest(DatabaseTest):
         with ExitStack() as stack:
             workers = [
                 self.start(library, owner)
-                for library, owner in zip(libraries, "ABCDEF", strict=True)
+                for library, owner in zip(libraries, "ABCDEFG", strict=True)
             ]
             for worker in workers:
                 stack.enter_context(worker)
@@ -257,6 +257,7 @@ class ReleasedManualTest(ExampleTest):
         pages = (
             ("0.15.0", "README.md"),
             *product(("0.15.0", "0.20.0"), guides),
+            *product(("0.21.0",), ("docs/guides/hold.md", "docs/guides/queue.md")),
         )
         for version, page in pages:
             root = extract_release(version)

@@ -1,4 +1,4 @@
-"""A database that version 0.15.0 or 0.20.0 wrote opens whole, and its unfinished work resumes."""
+"""A database that version 0.15.0 or later wrote opens whole, and its unfinished work resumes."""
 
 import json
 import sqlite3
@@ -9,6 +9,7 @@ import leasekit
 from leasekit.sql import fence, record_once
 from tests.jobs.support import SchemaTestCase
 from tests.project.documentation import requires_leasekit_sql
+from tests.support.releases import LATEST_RELEASE
 from tests.support.slow import slow
 
 # Leaves one job done, one unknown, one given up after its recorded steps, and one waiting.
@@ -54,7 +55,7 @@ TIME_DEPENDENT_KEYS = {"due_seconds"}
 @slow
 @requires_leasekit_sql
 class ReleasedDatabaseTest(SchemaTestCase):
-    release = "0.20.0"
+    release = LATEST_RELEASE
 
     def assert_includes(self, new, old):
         """Assert that two JSON values are equal, except that objects may have gained keys."""
@@ -119,5 +120,9 @@ class ReleasedDatabaseTest(SchemaTestCase):
         self.assertEqual(self.run_old(read_result), "[[1, None], True, 'new']\n")
 
 
-class PreviousReleaseDatabaseTest(ReleasedDatabaseTest):
+class Release020DatabaseTest(ReleasedDatabaseTest):
+    release = "0.20.0"
+
+
+class Release015DatabaseTest(ReleasedDatabaseTest):
     release = "0.15.0"

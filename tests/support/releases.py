@@ -19,6 +19,7 @@ RELEASES = {
     "0.7.0": "9ff756d",
     "0.15.0": "0576934",
     "0.20.0": "65c3b32",
+    "0.21.0": "4d45111",
 }
 LATEST_RELEASE = list(RELEASES)[-1]
 # These versions were not released, but their formats of the queue must still migrate.

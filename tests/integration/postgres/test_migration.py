@@ -68,9 +68,15 @@ class MixedFleetTest(PostgresSchemaTestCase, test_mixed_fleet.MixedFleetTest):
     pass
 
 
-class PreviousReleaseDatabaseTest(
-    PostgresSchemaTestCase, test_released_database.PreviousReleaseDatabaseTest
-):
+class Release020FleetTest(PostgresSchemaTestCase, test_mixed_fleet.Release020FleetTest):
+    pass
+
+
+class Release015DatabaseTest(PostgresSchemaTestCase, test_released_database.Release015DatabaseTest):
+    pass
+
+
+class Release020DatabaseTest(PostgresSchemaTestCase, test_released_database.Release020DatabaseTest):
     pass
 
 
