@@ -31,8 +31,9 @@ def explain_error(error: Exception) -> str:
     if "I/O" in message:
         from shutil import disk_usage  # slow to import
 
-        if disk_usage(os.path.dirname(path)).free == 0:
-            cause = "the disk is full"
+        with suppress(OSError):  # the same fault can affect this call
+            if disk_usage(os.path.dirname(path)).free == 0:
+                cause = "the disk is full"
     return f"{message}; {cause}" if cause else message
 
 

@@ -30,13 +30,11 @@ from typing import Final, TypeVar, cast
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Backend, Session
 from leasekit.errors import ServerBusy
-from leases import Leases, LeasesError, OutcomeUnknown, Sink
+from leases import TRANSIENT_SQLITE_MESSAGES, Leases, LeasesError, OutcomeUnknown, Sink
 
 POLL_SECONDS: Final = 0.25  # between retries, and between checks for a free lease or job
 MAX_OUTAGE_SECONDS: Final = 3600.0
 DATABASE_ERRORS: Final = sqlite3.Error, LeasesError
-# Error codes require Python 3.11. A full disk causes either of the last two messages.
-TRANSIENT_SQLITE_MESSAGES: Final = "is locked", "is full", "disk I/O error"
 
 Sleep = Callable[[float], object]  # can raise an exception to end a wait
 _Result = TypeVar("_Result")

@@ -30,7 +30,7 @@ from leasekit.backends.base import (
 from leasekit.backends.retry import call_in_new_session
 from leasekit.backends.spool import RowSpool
 from leasekit.errors import TransactionConflict
-from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseTable, is_mounted
+from leases import MOUNTED_ALONE, FencedSink, Lease, LeaseTable, identify_file, is_mounted
 
 SIDECAR_SUFFIXES: Final = "-wal", "-shm", "-journal"  # SQLite's files next to a database
 READ_ONLY_MESSAGE: Final = "attempt to write a readonly database"
@@ -80,6 +80,7 @@ class SQLiteBackend:
 
     def __init__(self, address: str) -> None:
         self.address = address
+        self._was_opened = False
 
     def exists(self) -> bool:
         """Return whether the file exists."""
@@ -95,8 +96,12 @@ class SQLiteBackend:
         self, timeout_seconds: float, max_connect_seconds: float = math.inf
     ) -> SQLiteSession:
         """Open a session, and create the file if it is missing."""
+        if self._was_opened:  # a path that has worked is in an outage, rather than misconfigured
+            identify_file(self.address)
         _check_writable(self.address)
-        return SQLiteSession(self, timeout_seconds)
+        session = SQLiteSession(self, timeout_seconds)
+        self._was_opened = True
+        return session
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""
@@ -166,15 +171,15 @@ class SQLiteSession:
         self.backend = backend
         self.busy_timeout_seconds = timeout_seconds
         self.leases = _SessionLeaseTable(backend.address, timeout=timeout_seconds)
+        self._thread_id = threading.get_ident()
+        self._wal_path = f"{os.path.realpath(backend.address)}-wal"
         try:
             self.sink = FencedSink(self.leases)
+            self._file_id = identify_file(backend.address)
+            self._wal_id = identify_file(self._wal_path)
         except BaseException:
             self.leases.close()
             raise
-        self._thread_id = threading.get_ident()
-        self._file_id = _file_id(backend.address)
-        self._wal_path = f"{os.path.realpath(backend.address)}-wal"
-        self._wal_id = _file_id(self._wal_path)
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot; if possible on this connection, which keeps its locks."""
@@ -248,13 +253,15 @@ class SQLiteSession:
 
     def is_usable(self) -> bool:
         """Return whether the calling thread owns this session, and the file was not replaced."""
-        is_same_file = _file_id(self.backend.address) == self._file_id
-        return is_same_file and threading.get_ident() == self._thread_id
+        with suppress(sqlite3.OperationalError):  # an outage, which the next write reports
+            if identify_file(self.backend.address) != self._file_id:
+                return False
+        return threading.get_ident() == self._thread_id
 
     def has_left_wal_behind(self) -> bool:
         """Return whether the file was removed or replaced, but its WAL is still in place."""
-        is_same_wal = self._wal_id is not None and _file_id(self._wal_path) == self._wal_id
-        return is_same_wal and _file_id(self.backend.address) != self._file_id
+        is_same_wal = self._wal_id is not None and identify_file(self._wal_path) == self._wal_id
+        return is_same_wal and identify_file(self.backend.address) != self._file_id
 
     def close(self) -> None:
         """Close the connection."""
@@ -324,7 +331,7 @@ def database_files(path: str) -> list[str]:
 def idle_version(path: str) -> tuple[int, int, int] | None:
     """Return a value that changes when the file does, or None if it has a WAL or a journal."""
     path = os.path.realpath(path)  # the WAL is next to the target of a symbolic link
-    if os.path.exists(f"{path}-wal") or os.path.exists(f"{path}-journal"):
+    if identify_file(f"{path}-wal") or identify_file(f"{path}-journal"):
         return None
     status = os.stat(path)
     return status.st_ino, status.st_mtime_ns, status.st_size
@@ -338,6 +345,8 @@ def _execute(connection: sqlite3.Connection, query: Query, now: int) -> sqlite3.
 def _check_writable(path: str) -> None:
     """Raise OSError unless this user can write the database and its WAL."""
     if not os.path.isdir(directory := os.path.dirname(path)):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            os.stat(directory)  # raises the real error, if the directory may exist
         raise FileNotFoundError(errno.ENOENT, "no such directory", directory)
     if os.path.exists(path) and not _can_write(path):
         # SQLite would try anyway, and leave a WAL that the database's owner cannot write.
@@ -353,11 +362,3 @@ def _check_writable(path: str) -> None:
 def _can_write(path: str) -> bool:
     effective = os.access in os.supports_effective_ids
     return os.access(path, os.W_OK, effective_ids=effective)
-
-
-def _file_id(path: str) -> tuple[int, int] | None:
-    try:
-        status = os.stat(path)
-    except OSError:
-        return None
-    return status.st_dev, status.st_ino

@@ -92,6 +92,9 @@ class Client:
         self._pid = os.getpid()
         self._thread_id = threading.get_ident()
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} (etcd store {self._prefix!r} at {self._endpoint_names})>"
+
     def close(self) -> None:
         """Close the connection. Does nothing if it is already closed, or in a forked child."""
         if os.getpid() == self._pid:

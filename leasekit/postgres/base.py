@@ -12,7 +12,7 @@ import psycopg
 from psycopg.rows import TupleRow
 
 from leasekit.postgres.connection import ConnectionManager, clamp_timeout
-from leasekit.postgres.driver import located
+from leasekit.postgres.driver import describe_server, located
 from leasekit.postgres.prepared import Values
 from leasekit.postgres.user_block import UserBlock
 from leases import LeaseRow, LeasesError, SinkRow, check_name
@@ -69,6 +69,10 @@ class PostgresTable(Generic[_Row]):
         except BaseException:
             self.close()
             raise
+
+    def __repr__(self) -> str:
+        location = f"schema {self._manager.schema!r}, {describe_server(self._manager.conninfo)}"
+        return f"<{type(self).__name__} ({location})>"
 
     def _open(self) -> None:
         manager = self._manager
@@ -137,8 +141,7 @@ class PostgresTable(Generic[_Row]):
     def _check_owner(self) -> None:
         if os.getpid() != self._pid or threading.get_ident() != self._thread_id:
             raise RuntimeError(
-                f"table {self._table_name} was opened in another process or thread; "
-                "open it again here"
+                f"{self!r} was opened in another process or thread; open it again here"
             )
 
     def _check_no_open_block(self) -> None:

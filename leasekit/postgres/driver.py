@@ -168,12 +168,16 @@ def located(error: psycopg.Error, server: str, where: str = "") -> psycopg.Error
     Returns:
         The same error object.
     """
+    error.args = (f"{one_line(error)} ({where}{describe_server(server)})",)
+    return error
+
+
+def describe_server(server: str) -> str:
+    """Return the host, port and database of a libpq URL or connection string, for a message."""
     options = effective_options(server)
     host = options["host"] or options["hostaddr"] or "local socket"
     database = options["dbname"] or options["user"]
-    location = f"host {host}, port {options['port']}, database {database}"
-    error.args = (f"{one_line(error)} ({where}{location})",)
-    return error
+    return f"host {host}, port {options['port']}, database {database}"
 
 
 def one_line(message: str | Exception) -> str:

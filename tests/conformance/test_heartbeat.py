@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import itertools
+import os
 import queue
+import re
 import sqlite3
 import threading
+import unittest
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
 from typing import Any
 from unittest import mock
@@ -58,13 +62,13 @@ class WaitingTest(ContractTest):
         self.assertEqual(self.renewals, [3, 6])
         self.assertEqual(self.lease_rows(), [("r", "A", 1, 15, None)])
 
-    def test_lease_is_lost_if_its_row_is_deleted(self) -> None:
-        empty_table = mock.Mock()
-        empty_table.renew.return_value = empty_table.get.return_value = None
-        with heartbeat(lambda: empty_table, self.lease, ttl=9, clock=self.clock, tick=1e-6) as beat:
-            self.clock.now = 3
-            self.wait_for_loss(beat)
-        self.assertEqual(beat.lease, self.lease)
+    def test_table_that_never_granted_the_lease_is_an_error(self) -> None:
+        for lease in self.lease._replace(resource="no row"), self.lease._replace(epoch=2):
+            self.lease, self.clock.now = lease, 3
+            with self.assertRaisesRegex(LookupError, f"{lease.resource}.*epoch {lease.epoch}"):
+                with self.make_heartbeat() as beat:
+                    self.wait_for_loss(beat)
+        self.assertEqual(self.lease_rows(), [("r", "A", 1, 9, None)])
 
     def test_lease_is_lost_if_the_clock_raises(self) -> None:
         for error in (OSError("no clock"), ZeroDivisionError("no clock")):
@@ -75,10 +79,11 @@ class WaitingTest(ContractTest):
         self.assertEqual(self.lease_rows(), [("r", "A", 1, 9, None)])
 
     def test_block_exception_takes_precedence_over_a_clock_error(self) -> None:
-        with self.assertRaises(KeyError), self.make_heartbeat() as beat:
+        with self.assertRaises(KeyError) as raised, self.make_heartbeat() as beat:
             self.clock.error = OSError("no clock")
             self.wait_for_loss(beat)
             raise KeyError
+        self.assertIs(raised.exception.__context__, self.clock.error)
 
     def test_lease_expires_while_its_renewal_is_blocked(self) -> None:
         started = threading.Event()
@@ -258,7 +263,8 @@ class SQLiteHeartbeatTest(DatabaseTest):
     def test_invalid_arguments_start_no_thread(self) -> None:
         before = set(threading.enumerate())
         for parameter, error, values in (
-            ("opens", TypeError, [1.0]),
+            ("opens", TypeError, [1.0, self.path, self.sink()]),
+            ("opens", ValueError, [self.enter(LeaseTable(":memory:"))]),
             ("clock", TypeError, [1.0]),
             ("ttl", TypeError, [1.0]),
             ("ttl", ValueError, [0, -1, MAX_INT + 1]),
@@ -338,3 +344,89 @@ class SQLiteHeartbeatTest(DatabaseTest):
         with self.make_heartbeat(ttl=MAX_INT, tick=1) as beat:
             self.assertTrue(beat.held())
         self.assertFalse(beat.lost.is_set())
+
+
+class TableArgumentTest(DatabaseTest):
+    """`heartbeat` renews in the file that granted the lease, or ends with the reason."""
+
+    def setUp(self):
+        super().setUp()
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(self.folder)
+        self.build = self.folder / "build"
+        self.build.mkdir()
+        self.clock = SteppedClock()
+        self.leases = self.enter(LeaseTable("leases.db", timeout=0))
+        self.lease = self.leases.claim("r", "A", now=0, ttl=9)
+
+    def make_heartbeat(self, open_leases):
+        return heartbeat(open_leases, self.lease, ttl=9, clock=self.clock, tick=1e-6)
+
+    def test_same_file_is_reopened_after_a_chdir_and_on_a_retry(self):
+        other = self.connect()
+        with self.make_heartbeat(self.leases) as beat:
+            os.chdir(self.build)
+            other.execute("BEGIN IMMEDIATE")
+            self.clock.move(3)
+            other.execute("ROLLBACK")
+            self.clock.move(4)
+            self.assertEqual(beat.lease.deadline, 13)
+        self.assertIsNone(self.leases.claim("r", "B", now=9, ttl=9))
+        self.assertEqual(os.listdir(self.build), [])
+
+    def test_no_connection_is_open_before_the_first_renewal(self):
+        """An open connection would keep a forked child from using the database."""
+        self.leases.close()
+        with self.make_heartbeat(self.leases) as beat:
+            self.clock.move(2)
+            self.assertCountEqual(os.listdir(self.folder), ["build", "leases.db"])  # no WAL
+            self.clock.move(3)
+            self.assertEqual(beat.lease.deadline, 12)
+
+    def test_removed_file_is_not_created_again(self):
+        self.leases.close()
+        self.path.unlink()
+        with self.assertRaisesRegex(sqlite3.OperationalError, "removed.*leases.db"):
+            with self.make_heartbeat(self.leases):
+                self.clock.move(3)
+                self.clock.now = 9
+        self.assertEqual(os.listdir(self.folder), ["build"])
+
+    @unittest.skipIf(os.name == "nt", "Windows cannot rename an open file")
+    def test_copy_is_not_renewed_but_the_original_is_when_it_returns(self):
+        with closing(sqlite3.connect("copy.db")) as copy:
+            self.connect().backup(copy)
+        with self.make_heartbeat(self.leases) as beat:
+            self.path.rename("aside.db")
+            os.rename("copy.db", self.path)
+            self.clock.move(3)
+            self.assertEqual((beat.lease, beat.held()), (self.lease, True))
+            os.rename("aside.db", self.path)
+            self.clock.move(4)
+            self.clock.now = 13  # a later expiry does not bring the earlier error back
+        self.assertEqual(beat.lease.deadline, 13)
+
+    def test_function_that_opens_another_database_is_an_error(self):
+        wrong = re.escape(os.path.join("build", "leases.db"))
+        with self.assertRaisesRegex(LookupError, f"{wrong}.*no record of epoch 1.*chdir"):
+            with self.make_heartbeat(partial(LeaseTable, "leases.db")) as beat:
+                os.chdir(self.build)
+                self.clock.now = 3
+                self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
+
+    def test_file_that_cannot_be_opened_is_an_error_only_if_the_lease_expires(self):
+        open_leases = partial(LeaseTable, "missing/leases.db")
+        with self.make_heartbeat(open_leases) as beat:
+            self.clock.move(8)
+        self.assertTrue(beat.held())
+        with self.assertRaisesRegex(sqlite3.OperationalError, "unable to open.*missing"):
+            with self.make_heartbeat(open_leases):
+                self.clock.move(8)
+                self.clock.now = 9
+
+    def test_function_that_returns_the_callers_table_is_an_error(self):
+        self.clock.now = 3
+        with self.assertRaisesRegex(RuntimeError, "opens a new lease table.*thread.*leases.db"):
+            with self.make_heartbeat(lambda: self.leases) as beat:
+                self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
+        self.assertTrue(self.leases.release(self.lease, now=3))

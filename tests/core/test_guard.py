@@ -59,6 +59,25 @@ class SQLiteGuardTest(DatabaseTest):
         self.assertEqual(self.stored(), [("r", "A", 1, 10, None)])
         self.assert_usable(self.leases)
 
+    def test_denied_statement_keeps_its_type_and_gains_the_remedy(self):
+        def commit(connection):
+            with connection:
+                connection.execute("INSERT INTO work VALUES (1, 'done')")
+
+        def change_lease(connection):
+            with connection:  # its rollback is denied too, but is not the cause
+                connection.execute("DELETE FROM lease")
+
+        for work, reason in (commit, "remove commit"), (change_lease, "modify the lease"):
+            with self.assertRaisesRegex(sqlite3.Error, f"^not authorized: .*{reason}") as raised:
+                with self.leases.guard(self.lease, now=0) as connection:
+                    work(connection)
+            self.assertIs(type(raised.exception), sqlite3.DatabaseError)
+            with self.assertRaisesRegex(sqlite3.ProgrammingError, reason):
+                with self.leases.guard(self.lease, now=0) as connection:
+                    self.assertRaises(sqlite3.DatabaseError, work, connection)
+        self.assertEqual(self.work_rows(), [])
+
     def test_block_cannot_commit_its_transaction(self):
         with self.assertRaises(sqlite3.Error), self.leases.guard(self.lease, now=0) as connection:
             connection.execute("INSERT INTO work VALUES (1, 'done')")

@@ -1,5 +1,6 @@
 """Writes fail after the open database file has been moved, deleted or replaced."""
 
+import errno
 import itertools
 import os
 import sqlite3
@@ -8,7 +9,7 @@ from contextlib import closing
 from functools import partial
 
 from leases import Lease, LeaseTable
-from tests.support.core import DatabaseTest, FakeTime, patch_time, write_calls
+from tests.support.core import DatabaseTest, FakeTime, failing_stat, patch_time, write_calls
 from tests.support.slow import slow
 
 
@@ -96,3 +97,25 @@ class ReplacedFileTest(DatabaseTest):
             hard.rename(self.path)
             self.assertIsNotNone(table.claim("t", "A", now=0, ttl=1))
             self.assertIsNotNone(other.claim("u", "A", now=0, ttl=1))
+
+    def test_failed_stat_is_an_outage_and_not_a_replacement(self):
+        table = self.table()
+        for code in errno.EIO, errno.EACCES:
+            message = f"^disk I/O error: .*{os.strerror(code)}.*leases.db"
+            with failing_stat(lambda path: True, code):
+                with self.assertRaisesRegex(sqlite3.OperationalError, message):
+                    table.claim("r", "A", now=0, ttl=1)
+        self.assertEqual(table.claim("r", "A", now=0, ttl=1), Lease("r", "A", 1, 1))
+
+    def test_no_failed_stat_during_the_opening_looks_like_a_replacement(self):
+        for failing_call in itertools.count():
+            calls = itertools.count()
+            with failing_stat(lambda _, calls=calls, n=failing_call: next(calls) == n):
+                try:
+                    with LeaseTable(self.folder / f"{failing_call}.db") as table:
+                        self.assertTrue(table.claim("r", "A", now=0, ttl=1))
+                except sqlite3.OperationalError as error:
+                    self.assertIn(os.strerror(errno.EIO), str(error))
+            if next(calls) <= failing_call:
+                break
+        self.assertGreater(failing_call, 3)

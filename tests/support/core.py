@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import importlib
 import io
 import os
@@ -164,6 +165,18 @@ class SteppedClock:
 def patch_time(time: FakeTime) -> Any:
     """Return a patch that makes leases.py use a fake `time` module."""
     return mock.patch.object(leases, "time", time)
+
+
+def failing_stat(is_affected: Callable[[str], bool], code: int = errno.EIO) -> Any:
+    """Return a patch that makes `os.stat` fail for each path that `is_affected` selects."""
+    real_stat = os.stat
+
+    def stat(file: Any, **options: Any) -> os.stat_result:
+        if not isinstance(file, int) and is_affected(os.fspath(file)):
+            raise OSError(code, os.strerror(code), file)
+        return real_stat(file, **options)
+
+    return mock.patch("os.stat", stat)
 
 
 def write_calls(table: Any, sink: Any, granted: Lease) -> list[Callable[[], object]]:

@@ -76,6 +76,17 @@ class BlockedHeartbeatTest(PostgresTestCase):
             self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
         self.assertEqual(self.lease_rows(), [LeaseRow("report", "A", 1, 12, None)])
 
+    def test_mistaken_table_is_named_and_the_callers_table_stays_open(self):
+        self.now = 3
+        for opens, error, schema in (
+            (lambda: self.table, RuntimeError, self.lease_schema),
+            (lambda: LeaseTable(self.sink_schema), LookupError, self.sink_schema),
+        ):
+            with self.assertRaisesRegex(error, f"schema '{schema}', host"):
+                with heartbeat(opens, self.held, ttl=9, clock=lambda: self.now) as beat:
+                    self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
+        self.assertTrue(self.table.release(self.held, now=3))
+
     def test_heartbeat_reconnects_after_its_backend_is_terminated(self) -> None:
         with self.start_heartbeat() as beat:
             with self.table.guard(self.held, now=1):

@@ -1,0 +1,66 @@
+"""A failure of `os.stat` on a SQLite database is an outage, and never a missing file."""
+
+import os
+import sqlite3
+import time
+from unittest import mock
+
+from leasekit import JobUnfinished, add, connect, result, status, work
+from leasekit.backends.lock_holder import explain_error
+from leasekit.backends.retry import is_transient
+from leasekit.backends.urls import locate
+from tests.support.core import failing_stat
+from tests.support.queues import QueueTestCase
+from tests.support.slow import slow
+
+
+class StatErrorTest(QueueTestCase):
+    def failing_directory(self, is_failing=lambda: True):
+        directory = os.path.dirname(self.db)
+        return failing_stat(lambda path: path.startswith(directory) and is_failing())
+
+    def assert_outage(self, call, *arguments):
+        with self.assertRaises(sqlite3.OperationalError) as raised:
+            call(*arguments)
+        self.assertTrue(is_transient(raised.exception), raised.exception)
+
+    @slow
+    def test_worker_outlives_the_fault_and_counts_no_attempt(self):
+        add("a", "b")
+        fault_ends = []
+
+        def handler(held):
+            fault_ends.append(time.monotonic() + 0.3)
+
+        with self.failing_directory(lambda: fault_ends and time.monotonic() < fault_ends[0]):
+            self.assertEqual(work(handler, attempts=1), [])
+        self.assertEqual(self.jobs(), [("a", "done", 1), ("b", "done", 1)])
+        self.assertEqual(len(fault_ends), 2)
+
+    def test_first_session_names_the_error_and_later_ones_report_an_outage(self):
+        backend = locate()
+        with self.failing_directory(), self.assertRaisesRegex(OSError, "Input/output error"):
+            backend.session(0)
+        backend.session(0).close()
+        with self.failing_directory():
+            self.assert_outage(backend.session, 0)
+
+    def test_handle_goes_on_reading_and_reports_an_outage_for_a_write(self):
+        with connect() as database:
+            add("a", db=database)
+            with failing_stat(lambda path: path == str(self.db)):
+                self.assertRaises(JobUnfinished, result, "a", db=database)
+                self.assert_outage(lambda: add("b", db=database))
+            add("b", db=database)
+        self.assertEqual(self.jobs("name"), [("a",), ("b",)])
+
+    def test_read_does_not_ignore_a_wal_that_it_cannot_see(self):
+        self.session()  # keeps the next commit in the WAL
+        add("a")
+        with failing_stat(lambda path: path.endswith("-wal")):
+            self.assert_outage(status)
+
+    def test_error_is_explained_while_the_disk_cannot_be_examined(self):
+        error = sqlite3.OperationalError(f"disk I/O error (database: {self.db})")
+        with mock.patch("shutil.disk_usage", side_effect=PermissionError):
+            self.assertEqual(explain_error(error), str(error))
