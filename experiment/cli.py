@@ -24,15 +24,12 @@ from experiment.report.explain import explain
 from experiment.report.terminal import (
     EXPLAIN_HINT,
     show_counterexamples,
-    show_introduction,
+    show_main_verdicts,
     show_model_legend,
-    show_overview,
     show_progress,
-    show_scenario,
     show_tables,
 )
 from run_experiment import (
-    DESCRIPTIONS,
     STRATEGIES,
     ExperimentError,
     JsonObject,
@@ -42,7 +39,8 @@ from run_experiment import (
     finish_run,
     is_broken_pipe,
     prepare_files,
-    run_scenarios,
+    print_heading,
+    run_and_show_scenarios,
 )
 
 
@@ -231,23 +229,16 @@ def run_default(options: argparse.Namespace, on_progress: ProgressCallback) -> i
     skipped = skipped_results(options.store)
     started = time.perf_counter()
     recorded = prepare_files(options, skipped)
-    scenarios = run_and_show_scenarios(options, skipped, on_progress)
+    scenarios = {}
+    if options.workers == 2:
+        backend = CustomBackend(options.store) if options.store else ScenarioBackend()
+        scenarios = run_and_show_scenarios(options, backend, skipped)
     results = {"scenarios": scenarios} if scenarios else {}
     if options.scenario:
         work_done = count_scenarios(len(scenarios))
     else:
-        if not options.quiet:
-            if scenarios:
-                show_overview(scenarios, with_traces=not options.verbose)
-            show_model_legend(options.workers)
-        tables, work_done = check_all(options.workers, options.store, skipped, on_progress)
-        on_progress("")
+        tables, work_done = run_and_show_checker(options, skipped, on_progress)
         results |= tables
-        if not options.quiet:
-            if options.verbose:
-                show_counterexamples(tables)
-            show_tables(tables)
-            print(f"\n{EXPLAIN_HINT}\n")
         if recorded and set(OPTIONAL_STEPS) & set(omitted_calls(options.store)):
             expect_verdicts_only(recorded.results, tables)
     if options.process and options.check:
@@ -256,29 +247,27 @@ def run_default(options: argparse.Namespace, on_progress: ProgressCallback) -> i
     return finish_run(options, results, skipped, work_done, recorded)
 
 
-def run_and_show_scenarios(
+def run_and_show_checker(
     options: argparse.Namespace, skipped: Skips, on_progress: ProgressCallback
-) -> JsonObject:
-    """Run the selected scenarios, print their traces if requested, and return their results."""
-    requested = options.scenario or (DESCRIPTIONS if options.workers == 2 else ())
-    names = [
-        name for name in DESCRIPTIONS if name in requested and f"scenarios.{name}" not in skipped
-    ]
-    backend = CustomBackend(options.store) if options.store else ScenarioBackend()
-    show_traces = not options.quiet and (options.verbose or options.scenario)
-    scenarios = {}
-    for name, results in run_scenarios(
-        names, backend, use_signals=options.pause == "sigstop", skipped=skipped
-    ):
-        scenarios[name] = results
-        on_progress(f"finished scenario {len(scenarios)} of {len(names)}: {name}")
-        if show_traces:
-            on_progress("")
-            if len(scenarios) == 1:
-                show_introduction()
-            show_scenario(name, results)
+) -> tuple[JsonObject, str]:
+    """Run the model checker and print its verdicts. Return them and a summary of the work done."""
+    if not options.quiet:
+        print_heading("Model checker")
+        print(f"It explores every interleaving of {options.workers} workers and the clock.\n")
+    tables, work_done = check_all(options.workers, options.store, skipped, on_progress)
     on_progress("")
-    return scenarios
+    if options.quiet:
+        return tables, work_done
+    # The manual has the verdicts of the default run, but not those of any other.
+    if options.verbose or options.store or options.workers != 2:
+        show_model_legend()
+        if options.verbose:
+            show_counterexamples(tables)
+        show_tables(tables)
+        print(f"\n{EXPLAIN_HINT}\n")
+    else:
+        show_main_verdicts(tables)
+    return tables, work_done
 
 
 def expect_verdicts_only(expected: JsonObject, tables: JsonObject) -> None:

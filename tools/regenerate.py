@@ -15,10 +15,11 @@ from contextlib import redirect_stdout
 
 import run_experiment
 from experiment.report.markdown import update_blocks
-from experiment.report.terminal import overview, show_main_traces, show_table, show_tables
+from experiment.report.terminal import show_tables
 from experiment.survey import report
 from experiment.web.build import build_page, unpack_recording
 from experiment.web.diagram import draw_diagram
+from run_experiment import show_scenario, show_table, summary_table
 from tools.import_graph import PROJECT_ROOT, import_diagram
 
 RESULTS = PROJECT_ROOT / "results.json"
@@ -27,16 +28,18 @@ RESULTS = PROJECT_ROOT / "results.json"
 def experiment_blocks() -> dict[str, dict[str, str]]:
     """Return the experiment's generated Markdown blocks, by page and then by marker name."""
     results = json.loads(RESULTS.read_text(encoding="utf-8"))
+    scenarios = results["scenarios"]
+    traces = [printed(show_scenario, name, scenarios[name]) for name in ("unfenced", "fenced")]
     return {
         "docs/concepts/leases-and-fencing.md": {
-            "story": code_block(printed(show_main_traces, results["scenarios"])),
+            "story": code_block("".join(traces)),
         },
         "docs/concepts/model-checker.md": {
             "tables": code_block(printed(show_tables, results)),
         },
         "experiment/README.md": {"modules": import_diagram("experiment", omit="survey")},
         "docs/reference/experiment.md": {
-            "scenarios": code_block(printed(show_table, overview(results["scenarios"]))),
+            "scenarios": code_block(printed(show_table, summary_table(scenarios))),
         },
     }
 

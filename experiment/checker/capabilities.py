@@ -15,9 +15,11 @@ from run_experiment import (
     STRATEGIES,
     UNFENCED_STRATEGIES,
     OperatorAction,
+    Run,
     Scenario,
     Skips,
     WorkerSpec,
+    is_within,
     two_workers,
 )
 
@@ -29,11 +31,13 @@ STEP_REQUIREMENTS = {
     "renew": ["renew"],
     "check": ["leases.get"],
     "write": ["write"],
+    "rewrite": ["write", "seq"],
     "guard": ["guard"],
     "transaction": ["transaction"],
     "crash": ["transaction"],
     "read": ["sink.get", "transaction"],
     "complete": ["complete"],
+    "release": ["release"],
 }
 # The model checker can run without these.
 OPTIONAL_STEPS = ("renew", "complete")
@@ -46,6 +50,7 @@ def unsupported_operations(store: ModuleType) -> dict[str, str]:
     if store is not sqlite_store:
         for operation in ("copy", "put_back"):
             reasons[operation] = "only the built-in SQLite store can restore a file"
+        reasons["grant"] = "only the built-in SQLite store can pause inside a claim"
     if not hasattr(store.LeaseTable, "guard"):
         reasons["guard"] = "the lease table has no guard"
     if not hasattr(store.LeaseTable, "together"):
@@ -83,7 +88,7 @@ def skipped_results(store_name: str) -> Skips:
 def skip_reason(path: str, skipped: Skips) -> str:
     """Return the reason why a path or one of its ancestors is skipped, or "" if none is."""
     for skipped_path, reason in skipped.items():
-        if f"{path}.".startswith(f"{skipped_path}."):
+        if is_within(path, skipped_path):
             return reason
     return ""
 
@@ -107,6 +112,8 @@ def variant_requirements(scenario: Scenario) -> list[str]:
     operations = []
     if any(isinstance(instruction, OperatorAction) for instruction in scenario.schedule):
         operations.append("put_back")
+    if any(isinstance(step, Run) and step.pause_before == "grant" for step in scenario.schedule):
+        operations.append("grant")
     operations += worker_requirements(scenario.workers.values())
     operations.append("leases.rows")
     if scenario.fenced:

@@ -7,18 +7,21 @@ from collections.abc import Callable
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS
 from experiment.checker.search import explore
 from experiment.checker.world import ModelConfig
-from experiment.report.terminal import (
+from experiment.report.terminal import COUNTEREXAMPLE_LEGEND, RESTORE_LEGEND
+from run_experiment import (
     BOLD,
-    COUNTEREXAMPLE_LEGEND,
+    EMPTY_TABLES,
     GREEN,
     RED,
-    RESTORE_LEGEND,
     YELLOW,
+    JsonObject,
+    TableLabels,
     colored,
+    format_event,
+    print_heading,
     show_table,
+    trace_table,
 )
-from experiment.report.traces import EMPTY_TABLES, TableLabels, format_event, trace_table
-from run_experiment import JsonObject, print_heading
 
 
 def explain(config: ModelConfig, property_name: str, on_progress: Callable[[str], object]) -> None:

@@ -13,9 +13,15 @@ from experiment.checker.tables import all_configs
 from experiment.checker.transitions import Model
 from experiment.checker.world import Call, ModelConfig, Snapshots, World
 from experiment.report.terminal import STRATEGY_DESCRIPTIONS
-from experiment.report.traces import format_event
 from leases import Lease
-from run_experiment import STRATEGIES, UNFENCED_STRATEGIES, JsonObject, Skips, to_json_types
+from run_experiment import (
+    STRATEGIES,
+    UNFENCED_STRATEGIES,
+    JsonObject,
+    Skips,
+    format_event,
+    to_json_types,
+)
 
 SKIPPED = "skipped"
 BROKEN = "**broken**"

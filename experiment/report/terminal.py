@@ -1,27 +1,21 @@
-"""Print scenario traces, summaries, model checker results and their legends."""
+"""Print the model checker's results, their legends and the progress of a run."""
 
 from __future__ import annotations
 
 import json
-import os
-import re
 import sys
 
 from experiment.checker.properties import PROPERTY_DESCRIPTIONS, PROPERTY_NAMES
 from experiment.checker.world import RESTORE_CASES, ModelConfig
-from experiment.report.outcomes import final_state_line, outcome
-from experiment.report.traces import format_table, trace_table
 from run_experiment import (
-    DESCRIPTIONS,
-    FINAL_VALUES_LEGEND,
-    INTRODUCTION,
-    MAIN_SCENARIOS,
-    MAX_LISTED_VARIANTS,
+    BOLD,
+    DELAY_LEGEND,
+    TRACE_LEGEND,
     JsonObject,
-    compare_tables,
-    print_heading,
-    trace_title,
-    variants_of,
+    colored,
+    show_legend,
+    show_table,
+    trace_table,
 )
 
 STRATEGY_DESCRIPTIONS = {
@@ -38,56 +32,24 @@ COSTS = {
     "sealed": "a fenced sink, 2 extra calls",
     "guarded": "lease and data in one database",
 }
-OUTCOMES = {
-    "safe": "No stale write was accepted.",
-    "gap": "A stale write was accepted, but the new holder then replaced it.",
-    "bug": "A stale write replaced a newer one. This is the failure being demonstrated.",
-}
 VERDICTS = {
     "holds": "No interleaving violates the property.",
     "broken": "At least one does. Every strategy is expected to break some property.",
     "unknown": "Inconclusive, because no stale write was attempted.",
     "-": "Skipped, because the store lacks a required operation.",
 }
-TRACE_LEGEND = """\
-Each row is one call, in the form "call arguments: response", in the column of its caller.
-The last two columns show what the call changed.
-"""
-COUNTEREXAMPLE_LEGEND = f"""{TRACE_LEGEND}\
-"at 0" means that the worker read the clock at tick 0 and was paused before making the call.
-"""
+COUNTEREXAMPLE_LEGEND = TRACE_LEGEND + DELAY_LEGEND
 RESTORE_LEGEND = """\
 A restore case starts after an earlier worker has written "p" with epoch 1 and released its lease.
 "put_back" is the step that restores the backup.
 """
 EXPLAIN_HINT = "To see a counterexample, run this script with --explain STRATEGY PROPERTY."
-
-# ANSI display attributes
-BOLD = "1"
-RED = "31"
-GREEN = "32"
-YELLOW = "33"
-COLORS = {
-    "bug": RED,
-    "broken": RED,
-    "gap": YELLOW,
-    "unknown": YELLOW,
-    "safe": GREEN,
-    "holds": GREEN,
+VERBOSE_HINT = "Add --verbose for every verdict, including those after a restore."
+MAIN_PROPERTIES = {
+    "overwrite": "after a newer write",
+    "window": "after a takeover",
+    "late": "after its lease expired",
 }
-
-
-def colored(line: str, color: str) -> str:
-    """Color a line if standard output is a terminal and NO_COLOR is not set."""
-    if sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
-        return f"\x1b[{color}m{line}\x1b[0m"
-    return line
-
-
-def highlight_verdicts(line: str) -> str:
-    """Color each verdict and outcome in a line."""
-    pattern = rf"\b(?:{'|'.join(COLORS)})\b"
-    return re.sub(pattern, lambda match: colored(match[0], COLORS[match[0]]), line)
 
 
 def show_progress(line: str) -> None:
@@ -96,32 +58,8 @@ def show_progress(line: str) -> None:
         print(f"\r\x1b[K{line}", end="", flush=True)
 
 
-def show_table(table: list[list[str]]) -> None:
-    """Print rows as aligned columns, with the header in bold."""
-    header, *lines = format_table(table)
-    print(colored(header, BOLD), *map(highlight_verdicts, lines), sep="\n")
-
-
-def show_legend(title: str, definitions: dict[str, str]) -> None:
-    """Print a title, a list of terms with their definitions, and a blank line."""
-    print(title)
-    width = max(map(len, definitions))
-    for term, definition in definitions.items():
-        print(f"  {term:{width}}  {definition}")
-    print()
-
-
-def show_introduction() -> None:
-    """Print the heading and the definitions that precede the scenario traces."""
-    print_heading("Scenario traces")
-    print(INTRODUCTION)
-    print(TRACE_LEGEND)
-
-
-def show_model_legend(workers: int) -> None:
-    """Print what the model checker explores, and define the terms in its tables."""
-    print_heading("Model checker")
-    print(f"The model checker explores every interleaving of {workers} workers and the clock.\n")
+def show_model_legend() -> None:
+    """Define the terms in the model checker's tables."""
     show_legend("Strategies (how a worker protects its write):", STRATEGY_DESCRIPTIONS)
     show_legend(
         "Properties (each is named after the failure that violates it):", PROPERTY_DESCRIPTIONS
@@ -129,57 +67,21 @@ def show_model_legend(workers: int) -> None:
     show_legend("Verdicts:", VERDICTS)
 
 
-def show_scenario(name: str, scenario: JsonObject) -> None:
-    """Print a trace for each variant of a scenario or, if there are many, one row for each."""
-    variants = variants_of(scenario)
-    if len(variants) > MAX_LISTED_VARIANTS:
-        print(colored(trace_title(name), BOLD), end="\n\n")
-        table = [["strategy and where A is paused", "result / document", "outcome"]]
-        for variant, result in variants.items():
-            table.append([variant, str(compare_tables(result)), outcome(result)])
-        show_table(table)
-        print()
-        show_legend("Outcomes:", OUTCOMES)
-        return
-    for variant, result in variants.items():
-        print(colored(trace_title(name, variant), BOLD), end="\n\n")
-        show_table(trace_table(result["events"]))
-        print()
-        print(colored(final_state_line(result), COLORS[outcome(result)]))
-        print()
+def show_main_verdicts(tables: JsonObject) -> None:
+    """Print the strategies under which each of the main failures can and cannot occur."""
+    table = [["an old write is accepted", "possible with", "impossible with"]]
+    for name, when in MAIN_PROPERTIES.items():
+        possible = strategies_with("broken", name, tables["guarantees"])
+        impossible = strategies_with("holds", name, tables["guarantees"])
+        table.append([when, possible, impossible])
+    show_table(table)
+    print(f"\n{VERBOSE_HINT}\n")
 
 
-def show_main_traces(scenarios: JsonObject) -> None:
-    """Print the same interleaving twice: without a fence, and with one."""
-    for name in MAIN_SCENARIOS:
-        show_scenario(name, scenarios[name])
-
-
-def show_overview(scenarios: JsonObject, with_traces: bool) -> None:
-    """Print the scenario summary, optionally preceded by the two main traces."""
-    if with_traces and all(name in scenarios for name in MAIN_SCENARIOS):
-        show_introduction()
-        show_main_traces(scenarios)
-    print_heading("Scenario summary")
-    show_table(overview(scenarios))
-    print(f"\n{FINAL_VALUES_LEGEND}\n")
-    show_legend("Outcomes:", OUTCOMES)
-
-
-def overview(scenarios: JsonObject) -> list[list[str]]:
-    """Return a table of each scenario's description, final values and outcome."""
-    table = [["scenario", "what it shows", "result / document", "outcome"]]
-    for name, scenario in scenarios.items():
-        variants = variants_of(scenario).values()
-        outcomes = [outcome(result) for result in variants]
-        if len(variants) > MAX_LISTED_VARIANTS:
-            bugs = outcomes.count("bug")
-            cells = [f"differ in {bugs} of {len(variants)}", f"bug in {bugs}"]
-        else:
-            final_values = [str(compare_tables(result)) for result in variants]
-            cells = ["; ".join(dict.fromkeys(final_values)), "; ".join(dict.fromkeys(outcomes))]
-        table.append([name, DESCRIPTIONS[name], *cells])
-    return table
+def strategies_with(verdict: str, name: str, rows: JsonObject) -> str:
+    """List the strategies for which a property has this verdict."""
+    strategies = [strategy for strategy, cells in rows.items() if cells[name]["verdict"] == verdict]
+    return "all" if len(strategies) == len(rows) else ", ".join(strategies) or "none"
 
 
 def guarantee_table(tables: JsonObject) -> list[list[str]]:

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from experiment.report.markdown import update_blocks
-from experiment.report.traces import format_table
 from experiment.survey.locks import CATALOGUE
+from run_experiment import format_table
 
 Record = dict[str, Any]
 

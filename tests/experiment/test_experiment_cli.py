@@ -23,15 +23,14 @@ from unittest import mock
 
 import run_experiment
 from experiment import cli
-from experiment.report.terminal import (
-    EXPLAIN_HINT,
+from experiment.report.terminal import show_tables
+from run_experiment import (
+    DESCRIPTIONS,
+    ExperimentError,
     show_introduction,
-    show_model_legend,
-    show_overview,
     show_scenario,
-    show_tables,
+    write_atomically,
 )
-from run_experiment import DESCRIPTIONS, ExperimentError, write_atomically
 from tests.experiment.support import printed
 from tests.support.core import PROJECT_ROOT, mounted_tmpfs
 from tests.support.slow import slow
@@ -314,12 +313,13 @@ class ExperimentCommandTest(unittest.TestCase):
         tables = {name: recorded[name] for name in ("guarantees", "restores")}
         clock = mock.Mock(**{"perf_counter.side_effect": itertools.count(5, 2.5)})
 
-        def run_scenarios(names: list[str], *_: Any, **__: Any) -> Iterator[Any]:
-            return ((name, recorded["scenarios"][name]) for name in names)
+        def run_scenarios(names: list[str], *_: Any, skipped: Any, **__: Any) -> Iterator[Any]:
+            kept = [name for name in names if f"scenarios.{name}" not in skipped]
+            return ((name, recorded["scenarios"][name]) for name in kept)
 
         with (
             mock.patch.object(cli, "check_all", return_value=(tables, "7 calls")),
-            mock.patch.object(cli, "run_scenarios", run_scenarios),
+            mock.patch.object(run_experiment, "run_scenarios", run_scenarios),
             mock.patch.object(cli, "time", clock),
             mock.patch.dict(run_experiment.PLATFORM_SKIPS, clear=True),
         ):
@@ -332,31 +332,17 @@ class ExperimentCommandTest(unittest.TestCase):
         with self.replay_recorded_results() as recorded:
             full_text = self.call_main("--check", RESULTS).stdout
             named = self.call_main("two_files").stdout
-        expected = printed(show_overview, recorded["scenarios"], True)
-        expected += printed(show_model_legend, 2)
-        expected += printed(show_tables, recorded) + f"\n{EXPLAIN_HINT}\n\n"
-        self.assertEqual(
-            full_text, f"{expected}Checked 7 calls{ending}REPRODUCED: {RESULTS} (all results)\n"
-        )
+        verdict = f"\n\nChecked 7 calls{ending}REPRODUCED: {RESULTS} (all results)\n"
+        self.assertTrue(full_text.endswith(verdict), full_text)
         expected = printed(show_scenario, "two_files", recorded["scenarios"]["two_files"])
         self.assertEqual(named, f"{printed(show_introduction)}{expected}Checked 1 scenario{ending}")
 
     def test_progress_is_shown_unless_quiet(self) -> None:
         with self.replay_recorded_results(), mock.patch.object(cli, "show_progress") as progress:
-            self.call_main("window", "fenced", "--quiet")
-            self.assertEqual(progress.mock_calls, [])
-            self.call_main("window", "fenced")
-            messages = [call.args[0] for call in progress.mock_calls]
-            self.assertEqual(
-                messages,
-                [
-                    "finished scenario 1 of 2: fenced",
-                    "",
-                    "finished scenario 2 of 2: window",
-                    "",
-                    "",
-                ],
-            )
+            for options in (), ("--quiet",):
+                self.call_main(*options)
+            callbacks = [call.args[3] for call in cli.check_all.mock_calls]
+            self.assertEqual(callbacks, [progress, cli.no_progress])
             with mock.patch.object(cli, "explain") as explain:
                 for options in ((), ("--quiet",)):
                     completed = self.call_main("--explain", "fenced", "late", *options)
@@ -375,7 +361,7 @@ class ExperimentCommandTest(unittest.TestCase):
 
     def test_interrupt_exits_with_status_130(self) -> None:
         with mock.patch.object(cli, "check_all", side_effect=KeyboardInterrupt):
-            with mock.patch.object(cli, "run_scenarios", return_value=()):
+            with mock.patch.object(run_experiment, "run_scenarios", return_value=()):
                 completed = self.call_main("--quiet")
         expected = (130, "", "run_experiment.py: interrupted\n")
         self.assertEqual((completed.returncode, completed.stdout, completed.stderr), expected)
@@ -403,10 +389,11 @@ class ExperimentCommandTest(unittest.TestCase):
 
     def test_scenarios_run_with_two_workers_but_not_three(self) -> None:
         for workers, runs_scenarios in ((2, True), (3, False)):
-            with self.replay_recorded_results():
+            with self.replay_recorded_results() as recorded:
                 completed = self.call_main("--workers", workers)
                 self.assertEqual(cli.check_all.call_args.args[0], workers)
             self.assertIs(" two_files " in completed.stdout, runs_scenarios)
+            self.assertIsNot(printed(show_tables, recorded) in completed.stdout, runs_scenarios)
         self.assert_refused(self.call_main("--workers", "1"), "--workers")
 
     @slow
@@ -420,8 +407,24 @@ class ExperimentCommandTest(unittest.TestCase):
         self.assertEqual((completed.returncode, quiet.returncode), (0, 0))
         self.assertEqual(len(quiet.stdout.splitlines()), 2)
 
+    def test_unexpected_result_sets_the_exit_status_only_on_the_builtin_store(self):
+        with self.replay_recorded_results() as recorded:
+            recorded["scenarios"]["restored"]["reconciled"]["lease"][0]["epoch"] = 3
+            for options, status in ((), 1), (("--quiet",), 1), (("--store", "leases"), 0):
+                completed = self.call_main(*options)
+                self.assertEqual(completed.returncode, status)
+                self.assertEqual(
+                    completed.stdout.splitlines()[-2:],
+                    [
+                        "scenarios.restored.reconciled.lease[0].epoch: expected 2, got 3",
+                        "FAILED: unexpected results in restored",
+                    ],
+                )
+
     def test_only_internal_errors_produce_a_traceback(self) -> None:
-        with mock.patch.object(cli, "run_scenarios", side_effect=ZeroDivisionError("odd")):
+        with mock.patch.object(
+            run_experiment, "run_scenarios", side_effect=ZeroDivisionError("odd")
+        ):
             with self.assertRaises(ZeroDivisionError):
                 self.call_main("fenced")
             self.assert_refused(self.call_main("fenced", "--store", "leases"), "odd")

@@ -20,22 +20,29 @@ from experiment.checker.search import SearchResult
 from experiment.checker.world import ModelConfig
 from experiment.report import explain
 from experiment.report.explain import describe_violation
-from experiment.report.outcomes import final_state_line, outcome
 from experiment.report.terminal import (
-    COLORS,
     COSTS,
     STRATEGY_DESCRIPTIONS,
-    highlight_verdicts,
-    overview,
     restore_table,
     show_counterexamples,
-    show_overview,
+    show_main_verdicts,
     show_progress,
-    show_scenario,
     show_tables,
 )
-from experiment.report.traces import WIDTH, format_table, trace_table
-from run_experiment import DESCRIPTIONS, STRATEGIES, variants_of
+from run_experiment import (
+    DESCRIPTIONS,
+    OUTCOMES,
+    STRATEGIES,
+    WIDTH,
+    final_state_line,
+    format_table,
+    highlight_verdicts,
+    outcome,
+    show_scenario,
+    summary_table,
+    trace_table,
+    variants_of,
+)
 from tests.experiment.support import printed
 from tests.support.core import PROJECT_ROOT
 from tests.support.slow import slow
@@ -76,30 +83,52 @@ class TerminalOutputTest(unittest.TestCase):
     def setUp(self) -> None:
         self.recorded = recorded()
 
-    def test_full_run_has_headings_and_defines_its_terms(self) -> None:
+    def full_run(self, *options):
+        """Return the lines of a run in which everything has the recorded results."""
         tables = {name: self.recorded[name] for name in ("guarantees", "restores")}
+        scenarios = self.recorded["scenarios"].items()
         with (
-            mock.patch.object(
-                cli, "run_scenarios", return_value=self.recorded["scenarios"].items()
-            ),
+            mock.patch.object(run_experiment, "run_scenarios", return_value=scenarios),
             mock.patch.object(cli, "check_all", return_value=(tables, "all")),
         ):
-            output = printed(run_experiment.main, ["--check", str(RESULTS)]).splitlines()
+            return printed(run_experiment.main, ["--check", str(RESULTS), *options]).splitlines()
+
+    def test_full_run_has_headings_and_defines_its_terms(self) -> None:
+        output = self.full_run()
         headings = [output[index - 1] for index, line in enumerate(output) if line.startswith("==")]
         self.assertEqual(headings, ["Scenario traces", "Scenario summary", "Model checker"])
         self.assertLessEqual(max(map(len, output)), WIDTH)
         self.assertRegex(output[-1], "^REPRODUCED")
-        for term in (*STRATEGIES, *PROPERTY_NAMES, *COLORS, "epoch", "sink", "fence", "tick"):
+        for term in (*OUTCOMES, "epoch", "sink", "fence", "tick"):
             self.assertTrue([line for line in output if line.startswith(f"  {term}  ")], term)
-        for name in (*DESCRIPTIONS, *STRATEGIES):
+        for name in DESCRIPTIONS:
             self.assertTrue([line for line in output if line.startswith(f" {name} ")], name)
+        traces = [name for name in DESCRIPTIONS if f"{name}: {DESCRIPTIONS[name]}" in output]
+        self.assertEqual(traces, ["unfenced", "fenced", "window"])
+        self.assertNotIn("holds ", "\n".join(output[output.index("Model checker") :]))
 
-    def test_overview_classifies_each_scenario(self) -> None:
-        rows = {name: (end, label) for name, _, end, label in overview(self.recorded["scenarios"])}
+    @slow
+    def test_verbose_run_has_every_verdict_and_defines_its_terms(self):
+        output = self.full_run("--verbose")
+        for term in (*STRATEGIES, *PROPERTY_NAMES, "holds", "broken", "unknown"):
+            self.assertTrue([line for line in output if line.startswith(f"  {term}  ")], term)
+        self.assertIn(printed(show_tables, self.recorded), "\n".join(output))
+
+    def test_main_verdicts_come_from_the_model_checker(self):
+        self.recorded["guarantees"]["sealed"]["overwrite"]["verdict"] = "broken"
+        self.recorded["guarantees"]["guarded"]["overwrite"]["verdict"] = "unknown"
+        output = printed(show_main_verdicts, self.recorded)
+        self.assertRegex(output, r"newer write +unfenced, check_then_write, sealed +fenced\n")
+        self.assertRegex(output, r"expired +all +none\n")
+
+    def test_summary_classifies_each_scenario(self) -> None:
+        table = summary_table(self.recorded["scenarios"])
+        rows = {name: (end, label) for name, _, end, label in table}
         self.assertEqual(rows["unfenced"], ("new / old", "bug"))
         self.assertEqual(rows["fenced"], ("new / new", "safe"))
         self.assertEqual(rows["window"], ("new / new", "gap"))
-        self.assertEqual(rows["rollback"], ("none / new", "safe"))
+        self.assertEqual(rows["rollback"], ("fence 2->1, new->old", "safe"))
+        self.assertEqual(rows["two_resources"], ("new / new", "safe"))
         self.assertEqual(rows["restored"], ("new / old; new / none", "bug; safe"))
         self.assertEqual(rows["every_pause"], ("differ in 2 of 20", "bug in 2"))
 
@@ -133,7 +162,7 @@ class TerminalOutputTest(unittest.TestCase):
     def test_write_is_stale_only_after_a_newer_claim(self) -> None:
         for call, expected in (("claim", "gap"), ("get", "safe"), ("audit", "safe")):
             events = [
-                {"call": call, "answer": {"epoch": 2}},
+                {"call": call, "answer": {"epoch": 2}, "arguments": {}},
                 {"call": "write", "answer": "written", "arguments": {"epoch": 1}},
             ]
             self.assertEqual(outcome({"lease": [], "sink": [], "events": events}), expected, call)
@@ -189,19 +218,6 @@ class TerminalOutputTest(unittest.TestCase):
         )  # there is no newline to trigger a flush
         self.assertEqual(output.getvalue(), "\r\x1b[K3 of 12\r\x1b[K")
 
-    def test_main_traces_need_both_scenarios(self) -> None:
-        unfenced_only = {"unfenced": self.recorded["scenarios"]["unfenced"]}
-        for scenarios, story in ((unfenced_only, True), (self.recorded["scenarios"], False)):
-            self.assertNotIn("Final state:", printed(show_overview, scenarios, story))
-        both = {**unfenced_only, "fenced": self.recorded["scenarios"]["fenced"]}
-        for scenarios in (both, self.recorded["scenarios"]):
-            self.assertIn("Final state:", printed(show_overview, scenarios, True))
-
-    def test_main_traces_expose_a_sink_that_ignores_epochs(self) -> None:
-        bug = self.recorded["scenarios"]["unfenced"]
-        output = printed(show_overview, {"unfenced": bug, "fenced": bug}, True)
-        self.assertEqual(output.count('write "old" epoch 1: written'), 2)
-
     def test_skipped_cell_is_a_dash_and_empty_table_is_omitted(self) -> None:
         cells = dict(self.recorded["guarantees"]["fenced"])
         del cells["split"], cells["stuck"]
@@ -250,6 +266,16 @@ class TraceTableTest(unittest.TestCase):
         rows = trace_table(recorded()["scenarios"]["rollback"]["killed"]["events"])
         self.assertEqual(rows[0][1:3], ["A", "B, C"])
         self.assertEqual(rows[-1][2], "C: commit: committed")
+
+    def test_rollback_shows_what_was_undone(self):
+        for results in recorded()["scenarios"]["rollback"].values():
+            changes = [row[4] for row in trace_table(results["events"])[1:] if row[4]]
+            self.assertEqual(changes, ["old, epoch 1", "undone: new, epoch 2", "new, epoch 2"])
+
+    def test_change_of_another_resource_is_labeled(self):
+        rows = trace_table(recorded()["scenarios"]["two_resources"]["events"])
+        changes = [row[4] for row in rows[1:] if row[4]]
+        self.assertEqual(changes, ["summary: other, epoch 2", "new, epoch 1"])
 
     def test_release_shows_its_epoch(self) -> None:
         arguments = {"lease": {"resource": "r", "owner": "A", "epoch": 3, "deadline": 9}}

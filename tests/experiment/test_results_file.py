@@ -23,6 +23,7 @@ from run_experiment import (
     write_atomically,
 )
 from tests.support.core import PROJECT_ROOT
+from tests.support.releases import extract_release
 from tests.support.slow import slow
 
 RESULTS = PROJECT_ROOT / "results.json"
@@ -213,17 +214,19 @@ class CheckResultsTest(unittest.TestCase):
     def test_skipped_parts_are_listed_and_not_compared(self) -> None:
         scenarios_only = {"scenarios": self.actual["scenarios"]}
         skipped = ("guarantees", "restores")
-        output = ["REPRODUCED: archive (all results; skipped: guarantees, restores)"]
+        output = ["REPRODUCED: archive (in part; skipped: guarantees, restores)"]
         self.assertEqual(
             self.check(self.actual, actual=scenarios_only, skipped=skipped), (0, output)
         )
         self.assertEqual(self.check(self.actual, actual=scenarios_only, skipped=skipped[:1])[0], 1)
         partial = {"left_out": dict.fromkeys(skipped, "it is not here"), **scenarios_only}
-        for actual in (self.actual, partial):  # a complete run and a partial one
-            self.assertEqual(self.check(partial, actual=actual), (0, output))
+        self.assertEqual(self.check(partial, actual=scenarios_only, skipped=skipped), (0, output))
+        self.assertEqual(
+            self.check(partial), (0, [output[0].replace("skipped", "not in the file")])
+        )
         everything = {"left_out": dict.fromkeys(("scenarios", *skipped), "it is not here")}
         for names in ((), ("fenced",)):
-            with self.assertRaisesRegex(ExperimentError, "skips every requested result"):
+            with self.assertRaisesRegex(ExperimentError, "lacks every requested result"):
                 self.check(everything, *names)
         variant = "scenarios.every_pause.guarded before claim"
         scenarios_only["scenarios"] = copy.deepcopy(scenarios_only["scenarios"])
@@ -231,6 +234,27 @@ class CheckResultsTest(unittest.TestCase):
         self.assertEqual(
             self.check(self.actual, actual=scenarios_only, skipped=(*skipped, variant))[0], 0
         )
+
+    def test_left_out_does_not_exempt_a_part_that_the_file_contains(self):
+        for part in "scenarios", "scenarios.fenced", "scenarios.fenced.events":
+            recorded = {"left_out": {part: "no reason"}, **copy.deepcopy(self.actual)}
+            self.assertEqual(self.check(recorded, "fenced"), (0, ["REPRODUCED: archive (fenced)"]))
+            recorded["scenarios"]["fenced"]["events"].pop()
+            self.assertEqual(self.check(recorded, "fenced")[0], 1, part)
+
+    @slow
+    def test_file_of_the_previous_release_passes_and_may_lack_nothing_else(self):
+        old = json.loads((extract_release("0.21.0") / "results.json").read_text(encoding="utf-8"))
+        newer = [f"scenarios.{name}" for name in self.actual["scenarios"]][len(old["scenarios"]) :]
+        verdict = "REPRODUCED: archive (in part; not in the file: {})"
+        self.assertEqual(self.check(old), (0, [verdict.format(", ".join(newer))]))
+        del old["guarantees"]
+        self.assertEqual(self.check(old)[0], 1)
+        old["left_out"] = {"guarantees": "it is not here"}
+        self.assertEqual(self.check(old), (0, [verdict.format(", ".join(["guarantees", *newer]))]))
+        for scenario in {"fenced": None}, {"namesake": {"lease": []}}:
+            scenarios = {name: each for name, each in (old["scenarios"] | scenario).items() if each}
+            self.assertEqual(self.check({**old, "scenarios": scenarios})[0], 1, scenario)
 
 
 class FormatJsonTest(unittest.TestCase):

@@ -17,10 +17,9 @@ from experiment.checker.properties import PROPERTY_NAMES, update_history
 from experiment.checker.search import Search, explore
 from experiment.checker.world import ModelConfig, World
 from experiment.report.explain import describe_violation
-from experiment.report.terminal import guarantee_table, restore_table, show_table, verdict_row
-from experiment.report.traces import trace_table
+from experiment.report.terminal import guarantee_table, restore_table, verdict_row
 from leases import LeaseTable
-from run_experiment import ExperimentError
+from run_experiment import ExperimentError, show_table, trace_table
 from tests.conformance import broken_stores
 from tests.conformance.broken_stores import patch_target
 from tests.support.core import PROJECT_ROOT

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -15,51 +16,20 @@ from typing import Any
 from unittest import mock
 
 import run_experiment
-from leases import STORE
+from leases import GRANT, RAISE_FENCE, STORE, WHILE_HELD
 from run_experiment import (
-    DESCRIPTIONS,
     PLATFORM_SKIPS,
     SCENARIOS,
     ScenarioBackend,
     finish_run,
-    format_value,
     parse_arguments,
     run_scenarios,
-    summary_line,
-    trace_lines,
 )
 from tests.support.core import PROJECT_ROOT
 from tests.support.slow import slow
 from tests.support.spawned import TIMEOUT_SECONDS
 
 STANDALONE_FILES = ("leases.py", "run_experiment.py", "test_leases.py", "results.json", "README.md")
-
-FINAL_VALUES = {  # an independent check of results.json; new scenarios need no entry
-    "unfenced": "new / old: OVERWRITTEN",
-    "fenced": "new / new",
-    "check_then_write": "new / old: OVERWRITTEN",
-    "window": "new / new",
-    "rollback": "none / new",
-    "renewal": "newer / newer",
-    "two_files": "new / new",
-    "sealed": "new / new",
-    "every_pause": "OVERWRITTEN in 2 of 20",
-    "restored": "new / old: OVERWRITTEN; new / none",
-    "invented": "new / new",
-    "replaced": "new / new",
-}
-WINDOW = """\
-window: A can still write until B's first write.
-
-    tick  worker A                                other processes
-       0  A claim: epoch 1, deadline 10
-      10                                          B claim: epoch 2, deadline 20
-      11  A write epoch 1, value old: written
-      11                                          B write epoch 2, value new: written
-      11                                          B complete epoch 2, result new: yes
-      11  A write epoch 1, value old: stale
-      11  A complete epoch 1, result old: no
-"""
 
 
 class StandaloneOutputTest(unittest.TestCase):
@@ -88,21 +58,6 @@ class StandaloneOutputTest(unittest.TestCase):
             },
         )
 
-    def test_summary_line_shows_the_final_values(self) -> None:
-        for name, final_values in FINAL_VALUES.items():
-            line = f" {name:16}  {DESCRIPTIONS[name]:47}  {final_values}"
-            self.assertEqual(summary_line(name, self.scenarios[name]), line)
-
-    def test_trace_names_each_variant_and_shows_operator_actions(self) -> None:
-        lines = [*trace_lines("restored", self.scenarios["restored"])]
-        titles = [line.partition(":")[0] for line in lines if line.startswith("restored")]
-        self.assertEqual(titles, ["restored, as it is", "restored, reconciled"])
-        self.assertIn("operator backup of sink\n", "\n".join(lines))
-        self.assertIn("operator reconcile: ", "\n".join(lines))
-
-    def test_calls_appear_in_their_workers_column(self) -> None:
-        self.assertEqual("\n".join(trace_lines("window", self.scenarios["window"])), WINDOW)
-
     def test_skipped_parts_are_grouped_by_reason(self) -> None:
         skipped = {"a": "slow", "b": "busy", "c": "".join(["sl", "ow"])}
         with contextlib.redirect_stdout(io.StringIO()) as output:
@@ -111,9 +66,6 @@ class StandaloneOutputTest(unittest.TestCase):
             output.getvalue().splitlines()[:2],
             ["skipped: a, c (slow)", "skipped: b (busy)"],
         )
-
-    def test_list_items_are_separated_by_semicolons(self) -> None:
-        self.assertEqual(format_value([{"epoch": 1, "now": 2}, True, None]), "epoch 1; yes; no")
 
     def test_pause_option_selects_signals(self) -> None:
         with mock.patch.object(Path, "is_file", return_value=False):  # hides experiment/
@@ -131,7 +83,7 @@ class StandaloneOutputTest(unittest.TestCase):
             run.assert_called_once_with(
                 ["window"], mock.ANY, use_signals=pause == "sigstop", skipped=PLATFORM_SKIPS
             )
-            self.assertIn(f"\n\n{WINDOW}\nScenario summary\n", output.getvalue())
+            self.assertIn("\nwindow: ", output.getvalue())
 
     def test_fully_skipped_scenario_yields_no_results(self) -> None:
         self.assertEqual(
@@ -172,9 +124,13 @@ class StandaloneScriptsTest(unittest.TestCase):
         skipped = dict.fromkeys(PLATFORM_SKIPS, "Windows replaces no open file")
         skipped |= dict.fromkeys(("guarantees", "restores"), stored_reason)
         self.assertEqual(
-            output[-1], f"REPRODUCED: results.json (all results; skipped: {', '.join(skipped)})"
+            output[-1], f"REPRODUCED: results.json (in part; skipped: {', '.join(skipped)})"
         )
-        self.assertIn("      11  A write epoch 1, value old: stale", output)
+        self.assertEqual(
+            re.findall(r'write "\w+" epoch \d: (\w+)', completed.stdout),
+            [*("written", "written"), *("written", "stale"), *("written", "written", "stale")],
+        )
+        self.assertRegex(completed.stdout, r"\n fenced .* safe\n.*\n window .* gap\n")
         partial, complete = (
             json.loads((self.directory / name).read_text(encoding="utf-8"))
             for name in ("reproduced.json", "results.json")
@@ -183,19 +139,57 @@ class StandaloneScriptsTest(unittest.TestCase):
             del complete["scenarios"]["replaced"]
         self.assertEqual(partial, {"left_out": skipped, "scenarios": complete["scenarios"]})
 
-    def test_where_clause_of_store_rejects_the_stale_write(self) -> None:
+    def test_broken_fence_fails_the_run_even_against_its_own_results(self) -> None:
         self.assertIn("WHERE clause of the `STORE` statement", run_experiment.__doc__ or "")
         self.edit_source("leases.py", STORE, STORE.partition("WHERE")[0])
-        completed = self.run_script("run_experiment.py", "fenced", "--check", "results.json")
+        for option in "--output", "--check":
+            completed = self.run_script("run_experiment.py", option, "own.json")
+            self.assertEqual((completed.returncode, completed.stderr), (1, ""))
+            self.assertRegex(completed.stdout, r"\n fenced .* new / old +FAILED\n")
+            self.assertIn(
+                'scenarios.fenced.answers.A write[0]: expected "stale", got "written"\n'
+                "scenarios.fenced.sink[0].fence: expected 2, got 1\n",
+                completed.stdout,
+            )
+            self.assertRegex(completed.stdout, r"\nFAILED: unexpected results in fenced, .*\n\Z")
+
+    def test_each_condition_of_the_protocol_is_needed_by_a_scenario(self):
+        always = "? IS NOT NULL"  # uses up the parameter
+        for statement, condition, replacement, scenario in (
+            (GRANT, "lease.epoch = ?", always, "claim_race"),
+            (GRANT, "lease.deadline <= ?", always, "claim_race"),
+            (GRANT, "lease.result IS NULL", "1", "claim_race"),
+            (WHILE_HELD, "resource = ?", always, "two_resources"),
+            (WHILE_HELD, "owner = ?", always, "namesake"),
+            (WHILE_HELD, "epoch = ?", always, "namesake"),
+            (WHILE_HELD, "deadline > ?", always, "renewal"),
+            (WHILE_HELD, "result IS NULL", "1", "replay"),
+            (STORE, "sink.fence", "excluded.fence", "sealed"),
+            (STORE, "sink.epoch", "excluded.epoch", "sealed"),
+            (STORE, "sink.seq", "excluded.seq", "replay"),
+            (RAISE_FENCE, "sink.fence < excluded.fence", "1", "every_pause"),
+        ):
+            with self.subTest(condition):
+                mutant = statement.replace(condition, replacement)
+                self.assert_mutant_fails(statement, mutant, scenario)
+
+    def test_missing_row_or_table_is_an_unexpected_result(self):
+        self.assert_mutant_fails('if self.seal(resource, epoch) == "stale":', "if 0:", "rollback")
+        self.assert_mutant_fails("if not self._db.query(IS_HELD, *holder):", "if 1:", "every_pause")
+
+    def assert_mutant_fails(self, old, new, scenario):
+        """Assert that a scenario notices a change to leases.py, without --check."""
+        self.setUp()  # a new directory, or a mutant of the same size could reuse cached bytecode
+        self.edit_source("leases.py", old, new)
+        completed = self.run_script("run_experiment.py", scenario)
         self.assertEqual((completed.returncode, completed.stderr), (1, ""))
-        self.assertIn("A write epoch 1, value old: written\n", completed.stdout)
-        self.assertRegex(completed.stdout, r"\n fenced .* new / old: OVERWRITTEN\n")
+        self.assertRegex(completed.stdout, rf"\nFAILED: unexpected results in {scenario}\n\Z")
 
     def test_outcome_of_only_names_the_reason_for_a_rejection(self) -> None:
         self.edit_source("leases.py", "if epoch < row.fence:", "if False:")
         completed = self.run_script("run_experiment.py", "fenced")
-        self.assertIn("A write epoch 1, value old: conflict\n", completed.stdout)
-        self.assertRegex(completed.stdout, r"\n fenced .* new / new\n")
+        self.assertIn('A write[0]: expected "stale", got "conflict"\n', completed.stdout)
+        self.assertIn("recorded result = new, document = new\n", completed.stdout)
 
     def test_partial_results_do_not_overwrite_complete_ones(self) -> None:
         completed = self.run_script("run_experiment.py", "--output", "results.json")

@@ -74,7 +74,7 @@ class StoreAdapterTest(unittest.TestCase):
             status, output = self.run_check(*names, "--store", self.store("custom_locations"))
         self.assertEqual(status, 0, output)
         self.assertIn(
-            "skipped: scenarios.restored, scenarios.replaced (only the built-in", output[-3]
+            "skipped: scenarios.restored, scenarios.replaced (only the built-in", output[-4]
         )
         self.assertIn("REPRODUCED", output[-1])
 
@@ -90,6 +90,7 @@ class StoreAdapterTest(unittest.TestCase):
             {
                 "scenarios.restored": "only the built-in SQLite store can restore a file",
                 "scenarios.replaced": "only the built-in SQLite store can restore a file",
+                "scenarios.claim_race": "only the built-in SQLite store can pause inside a claim",
                 "scenarios.rollback": "the sink has no transaction",
                 "guarantees.guarded": "the lease table has no guard",
             },

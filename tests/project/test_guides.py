@@ -13,10 +13,12 @@ from typing import Any
 from unittest import mock
 
 import leases
+import test_leases
 from experiment.report.markdown import update_blocks
 from leases import Fenced, Lease
 from run_experiment import DESCRIPTIONS
 from tests.conformance.contract import contract
+from tests.core import test_replaced_file
 from tests.project.documentation import code_blocks
 from tests.support.core import PROJECT_ROOT, DatabaseTest, lease
 from tests.support.slow import slow
@@ -51,7 +53,17 @@ class GuideCodeTest(DatabaseTest):
     def test_each_claim_of_the_article_has_a_scenario(self) -> None:
         summary = self.read_page("docs/concepts/leases-and-fencing.md").partition("## 中文")[2]
         claims = re.findall(r"(?m)^\| .+ \| `(\w+)` \|$", summary)
-        self.assertEqual((len(claims), {*claims} - {*DESCRIPTIONS}), (7, set()))
+        self.assertEqual((len(claims), {*claims} - {*DESCRIPTIONS}), (8, set()))
+
+    def test_table_of_claims_names_every_scenario_and_only_real_tests(self):
+        page = self.read_page("docs/concepts/leases-and-fencing.md")
+        table = page.partition("## Check the claims")[2].partition("\n## ")[0]
+        self.assertCountEqual(re.findall(r"\| `(\w+)` \|", table), DESCRIPTIONS)
+        tests = re.findall(r"`(\w+Test)\.(\w+)`", table)
+        self.assertEqual(len(tests), len(DESCRIPTIONS) - 2)  # the two without a fence
+        for case, method in tests:
+            module = test_leases if hasattr(test_leases, case) else test_replaced_file
+            self.assertTrue(hasattr(getattr(module, case), method), method)
 
     def test_custom_store_guide_builds_the_contract_suite(self) -> None:
         namespace = self.load_page("docs/guides/custom-stores.md")
