@@ -50,7 +50,6 @@ def unsupported_operations(store: ModuleType) -> dict[str, str]:
     if store is not sqlite_store:
         for operation in ("copy", "put_back"):
             reasons[operation] = "only the built-in SQLite store can restore a file"
-        reasons["grant"] = "only the built-in SQLite store can pause inside a claim"
     if not hasattr(store.LeaseTable, "guard"):
         reasons["guard"] = "the lease table has no guard"
     if not hasattr(store.LeaseTable, "together"):
@@ -70,7 +69,10 @@ def omitted_calls(store_name: str) -> tuple[str, ...]:
 
 def skipped_results(store_name: str) -> Skips:
     """Return the parts of results.json that a store cannot produce, with the reason for each."""
-    unsupported = unsupported_operations(load_store(store_name))
+    store = load_store(store_name)
+    unsupported = unsupported_operations(store)
+    if store is not sqlite_store:
+        unsupported["grant"] = "only the built-in SQLite store can pause inside a claim"
     skipped = dict(PLATFORM_SKIPS)
     for path, operations in (*scenario_requirements(), *checker_requirements()):
         reasons = [unsupported[operation] for operation in operations if operation in unsupported]

@@ -44,7 +44,7 @@ A restore case starts after an earlier worker has written "p" with epoch 1 and r
 "put_back" is the step that restores the backup.
 """
 EXPLAIN_HINT = "To see a counterexample, run this script with --explain STRATEGY PROPERTY."
-VERBOSE_HINT = "Add --verbose for every verdict, including those after a restore."
+VERBOSE_HINT = "Add --verbose to define these strategies, and to print every verdict."
 MAIN_PROPERTIES = {
     "overwrite": "after a newer write",
     "window": "after a takeover",
@@ -69,7 +69,7 @@ def show_model_legend() -> None:
 
 def show_main_verdicts(tables: JsonObject) -> None:
     """Print the strategies under which each of the main failures can and cannot occur."""
-    table = [["an old write is accepted", "possible with", "impossible with"]]
+    table = [["a write is accepted", "possible with", "impossible with"]]
     for name, when in MAIN_PROPERTIES.items():
         possible = strategies_with("broken", name, tables["guarantees"])
         impossible = strategies_with("holds", name, tables["guarantees"])

@@ -80,32 +80,53 @@ class SQLiteBackend:
 
     def __init__(self, address: str) -> None:
         self.address = address
-        self._was_opened = False
+        self._was_found = False
+        self._was_opened = False  # for writing
 
     def exists(self) -> bool:
         """Return whether the file exists."""
-        try:
-            is_file = stat.S_ISREG(os.stat(self.address).st_mode)
-        except (FileNotFoundError, NotADirectoryError):
-            return False
+        with self._reporting_outage(self._was_found):
+            is_file = stat.S_ISREG(_mode_of(self.address))
         if is_file and is_mounted(self.address):
             raise sqlite3.OperationalError(f"{MOUNTED_ALONE} (database: {self.address})")
+        self._was_found |= is_file
         return is_file
 
     def session(
         self, timeout_seconds: float, max_connect_seconds: float = math.inf
     ) -> SQLiteSession:
         """Open a session, and create the file if it is missing."""
-        if self._was_opened:  # a path that has worked is in an outage, rather than misconfigured
-            identify_file(self.address)
-        _check_writable(self.address)
-        session = SQLiteSession(self, timeout_seconds)
-        self._was_opened = True
+        with self._reporting_outage(self._was_opened):
+            _check_writable(self.address)
+            session = SQLiteSession(self, timeout_seconds)
+        self._was_found = self._was_opened = True
         return session
+
+    @contextmanager
+    def _reporting_outage(self, has_worked: bool) -> Iterator[None]:
+        """Report an error of the file system as an outage, if the same access has worked before.
+
+        The first time, it is more likely a mistake in the configuration, and should not be retried.
+        """
+        try:
+            yield
+        except OSError as error:
+            # An error without a number is not the file system's: a signal handler can raise one.
+            if not has_worked or error.errno in (None, errno.ENOENT, errno.ENOTDIR):
+                raise
+            message = f"disk I/O error: {error.strerror} (database: {self.address})"
+            raise sqlite3.OperationalError(message) from error
+        except sqlite3.OperationalError:
+            if has_worked:  # SQLite does not say why it was unable to open a file
+                identify_file(self.address)
+            raise
 
     def read(self, *queries: Query) -> Snapshot:
         """Run queries on one snapshot, without creating a table or a file."""
-        return Snapshot(*self._query(queries, sqlite3.Cursor.fetchall))
+        with self._reporting_outage(self._was_found):
+            snapshot = Snapshot(*self._query(queries, sqlite3.Cursor.fetchall))
+        self._was_found = True
+        return snapshot
 
     def scan(self, *queries: Query) -> tuple[int, list[RowSpool]]:
         """Like `read`, for queries that can have any number of rows."""
@@ -344,9 +365,7 @@ def _execute(connection: sqlite3.Connection, query: Query, now: int) -> sqlite3.
 
 def _check_writable(path: str) -> None:
     """Raise OSError unless this user can write the database and its WAL."""
-    if not os.path.isdir(directory := os.path.dirname(path)):
-        with suppress(FileNotFoundError, NotADirectoryError):
-            os.stat(directory)  # raises the real error, if the directory may exist
+    if not stat.S_ISDIR(_mode_of(directory := os.path.dirname(path))):
         raise FileNotFoundError(errno.ENOENT, "no such directory", directory)
     if os.path.exists(path) and not _can_write(path):
         # SQLite would try anyway, and leave a WAL that the database's owner cannot write.
@@ -357,6 +376,14 @@ def _check_writable(path: str) -> None:
     if not os.path.exists(f"{real_path}-shm") and not _can_write(directory):
         message = "cannot create the WAL because the database directory is not writable"
         raise PermissionError(errno.EACCES, message, directory)
+
+
+def _mode_of(path: str) -> int:
+    """Return a file's `st_mode`, or 0 if it is missing. Unlike `os.path`, raise any other error."""
+    try:
+        return os.stat(path).st_mode
+    except (FileNotFoundError, NotADirectoryError):
+        return 0
 
 
 def _can_write(path: str) -> bool:

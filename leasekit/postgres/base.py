@@ -136,7 +136,7 @@ class PostgresTable(Generic[_Row]):
         self._check_owner()
         self._check_no_open_block()
         if self._is_closed:
-            raise psycopg.ProgrammingError("cannot operate on a closed object")
+            raise psycopg.ProgrammingError(f"cannot operate on a closed object: {self!r}")
 
     def _check_owner(self) -> None:
         if os.getpid() != self._pid or threading.get_ident() != self._thread_id:

@@ -1,5 +1,6 @@
 """A failure of `os.stat` on a SQLite database is an outage, and never a missing file."""
 
+import errno
 import os
 import sqlite3
 import time
@@ -44,6 +45,42 @@ class StatErrorTest(QueueTestCase):
         backend.session(0).close()
         with self.failing_directory():
             self.assert_outage(backend.session, 0)
+
+    def test_lost_permission_is_an_outage_only_for_a_writer(self):
+        writer, reader = locate(), locate()
+        writer.session(0).close()
+        self.assertTrue(reader.exists())
+        with mock.patch("os.access", return_value=False):
+            self.assert_outage(writer.session, 0)
+            self.assertRaises(PermissionError, reader.session, 0)
+
+    def test_missing_directory_and_a_signal_handlers_error_are_no_outage(self):
+        backend = locate()
+        backend.session(0).close()
+        with failing_stat(lambda path: True, errno.ENOENT):
+            self.assertRaises(FileNotFoundError, backend.session, 0)
+        with mock.patch("os.access", side_effect=TimeoutError):
+            self.assertRaises(TimeoutError, backend.session, 0)
+
+    def test_reader_reports_an_outage_once_it_has_found_the_file(self):
+        add("a")
+        backend = locate()
+        with failing_stat(lambda path: path == str(self.db)):
+            self.assertRaises(OSError, backend.exists)
+        self.assertTrue(backend.exists())
+        with failing_stat(lambda path: path == str(self.db)):
+            self.assert_outage(backend.exists)
+            self.assert_outage(backend.read, ("SELECT 1", {}))
+
+    def test_fault_that_begins_while_a_session_opens_is_an_outage(self):
+        def fail_to_open(*_, **__):
+            raise sqlite3.OperationalError("unable to open database file")
+
+        backend = locate()
+        backend.session(0).close()
+        with mock.patch("sqlite3.connect", side_effect=fail_to_open) as connect_file:
+            with self.failing_directory(lambda: connect_file.called):
+                self.assert_outage(backend.session, 0)
 
     def test_handle_goes_on_reading_and_reports_an_outage_for_a_write(self):
         with connect() as database:

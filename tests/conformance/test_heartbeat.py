@@ -63,8 +63,10 @@ class WaitingTest(ContractTest):
         self.assertEqual(self.lease_rows(), [("r", "A", 1, 15, None)])
 
     def test_table_that_never_granted_the_lease_is_an_error(self) -> None:
-        for lease in self.lease._replace(resource="no row"), self.lease._replace(epoch=2):
-            self.lease, self.clock.now = lease, 3
+        granted = self.lease
+        for change in {"resource": "no row"}, {"epoch": 2}, {"owner": "B"}:
+            self.lease = lease = granted._replace(**change)
+            self.clock.now = 3
             with self.assertRaisesRegex(LookupError, f"{lease.resource}.*epoch {lease.epoch}"):
                 with self.make_heartbeat() as beat:
                     self.wait_for_loss(beat)
@@ -405,6 +407,37 @@ class TableArgumentTest(DatabaseTest):
             self.clock.move(4)
             self.clock.now = 13  # a later expiry does not bring the earlier error back
         self.assertEqual(beat.lease.deadline, 13)
+
+    def test_subclass_is_refused_only_if_the_thread_would_bypass_it(self):
+        class Extended(LeaseTable):
+            pass
+
+        class Vetoing(LeaseTable):
+            def renew(self, lease, *, now, ttl):
+                return None
+
+        with self.make_heartbeat(self.enter(Extended(self.path))) as beat:
+            self.clock.move(3)
+        self.assertEqual(beat.lease.deadline, 12)
+        with self.assertRaisesRegex(TypeError, "pass a function"):
+            with self.make_heartbeat(self.enter(Vetoing(self.path))):
+                self.fail("the block ran, but should have been refused")
+
+    def test_clock_in_another_unit_is_an_error_once_a_renewal_is_missed(self):
+        seconds = 1_800_000_000
+        lease = self.leases.claim("s", "A", now=seconds * 1000, ttl=30_000)
+        with heartbeat(self.leases, lease, ttl=30_000, clock=lambda: seconds):
+            pass
+        with self.assertRaisesRegex(ValueError, f"clock returned {seconds}"):
+            with heartbeat(self.leases, lease, ttl=3, clock=lambda: seconds) as beat:
+                self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
+
+    def test_table_is_closed_after_a_programming_error(self):
+        table = mock.Mock(**{"renew.side_effect": RuntimeError("a bug")})
+        self.clock.now = 3
+        with self.assertRaises(RuntimeError), self.make_heartbeat(lambda: table) as beat:
+            self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
+        table.close.assert_called_once()
 
     def test_function_that_opens_another_database_is_an_error(self):
         wrong = re.escape(os.path.join("build", "leases.db"))

@@ -413,13 +413,13 @@ class ExperimentCommandTest(unittest.TestCase):
             for options, status in ((), 1), (("--quiet",), 1), (("--store", "leases"), 0):
                 completed = self.call_main(*options)
                 self.assertEqual(completed.returncode, status)
+                *_, difference, verdict = completed.stdout.splitlines()
                 self.assertEqual(
-                    completed.stdout.splitlines()[-2:],
-                    [
-                        "scenarios.restored.reconciled.lease[0].epoch: expected 2, got 3",
-                        "FAILED: unexpected results in restored",
-                    ],
+                    difference, "scenarios.restored.reconciled.lease[0].epoch: expected 2, got 3"
                 )
+                label = "FAILED" if status else "warning"
+                self.assertRegex(verdict, f"^{label}: unexpected results in restored")
+                self.assertNotIn("Every scenario ended as expected", completed.stdout)
 
     def test_only_internal_errors_produce_a_traceback(self) -> None:
         with mock.patch.object(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import threading
 import unittest
@@ -86,6 +87,21 @@ class BlockedHeartbeatTest(PostgresTestCase):
                 with heartbeat(opens, self.held, ttl=9, clock=lambda: self.now) as beat:
                     self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
         self.assertTrue(self.table.release(self.held, now=3))
+
+    def test_expiry_for_a_permanent_reason_is_an_error(self):
+        def open_closed_table():
+            with LeaseTable(self.lease_schema) as table:
+                return table
+
+        for opens, reason in (
+            (open_closed_table, f"closed object.*{self.lease_schema}"),
+            (lambda: LeaseTable("missing"), "missing"),
+            (lambda: LeaseTable("public", server="dbname=missing"), "missing"),
+        ):
+            clock = itertools.count().__next__
+            with self.assertRaisesRegex(psycopg.Error, reason):
+                with heartbeat(opens, self.held, ttl=9, clock=clock, tick=1e-6) as beat:
+                    self.assertTrue(beat.lost.wait(TIMEOUT_SECONDS))
 
     def test_heartbeat_reconnects_after_its_backend_is_terminated(self) -> None:
         with self.start_heartbeat() as beat:
