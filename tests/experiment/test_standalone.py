@@ -173,10 +173,6 @@ class StandaloneScriptsTest(unittest.TestCase):
                 mutant = statement.replace(condition, replacement)
                 self.assert_mutant_fails(statement, mutant, scenario)
 
-    def test_missing_row_or_table_is_an_unexpected_result(self):
-        self.assert_mutant_fails('if self.seal(resource, epoch) == "stale":', "if 0:", "rollback")
-        self.assert_mutant_fails("if not self._db.query(IS_HELD, *holder):", "if 1:", "every_pause")
-
     def assert_mutant_fails(self, old, new, scenario):
         """Assert that a scenario notices a change to leases.py, without --check."""
         self.setUp()  # a new directory, or a mutant of the same size could reuse cached bytecode

@@ -47,14 +47,6 @@ class LeaseTable(Bare):
 class FencedSink(Bare):
     wrapped_type = leases.FencedSink
 """,
-    "never_claims": """
-import leases
-from leases import FencedSink
-
-class LeaseTable(leases.LeaseTable):
-    def claim(self, *args, **kwargs):
-        return None
-""",
 }
 
 
@@ -111,12 +103,6 @@ class StoreAdapterTest(unittest.TestCase):
         self.assertIn(
             "cannot check guarded window: the lease table has no guard", errors.getvalue()
         )
-
-    def test_store_on_which_a_worker_cannot_continue_exits_with_status_2(self):
-        with contextlib.redirect_stderr(io.StringIO()) as errors:
-            status = run_experiment.main(["rollback", "--store", self.store("never_claims")])
-        self.assertEqual(status, 2)
-        self.assertIn("the sink has no fence", errors.getvalue())
 
     def test_platform_skips_are_reported(self) -> None:
         with mock.patch.dict(run_experiment.PLATFORM_SKIPS, {"scenarios.window": "it can't be"}):

@@ -218,6 +218,18 @@ class ChildSideTest(unittest.TestCase):
             ],
         )
 
+    def test_missing_fence_and_document_are_unexpected_results_only_on_leases_py(self):
+        """Another store gets an error instead, because unexpected results do not fail its run."""
+        with tempfile.TemporaryDirectory(prefix="leases-test-") as directory:
+            databases = Databases(directory, separate_sink_file=False)
+            job = run_experiment.to_json_types(databases.job_for("C", run_experiment.RETRY_FOR_B))
+            run_experiment.run_job(**job)
+            self.assertEqual(self.messages, ["get", ("get", {"resource": RESOURCE}, None)])
+            self.assertEqual(databases.read_table(databases.sink, "document"), [])
+            other_store = mock.Mock(LeaseTable=LeaseTable, FencedSink=FencedSink)
+            with self.assertRaisesRegex(ExperimentError, "no fence"):
+                run_experiment.run_job(store=other_store, **job)
+
     def test_crash_inside_a_transaction_rolls_back(self) -> None:
         with tempfile.TemporaryDirectory(prefix="leases-test-") as directory:
             path = f"{directory}/sink.db"
