@@ -8,6 +8,7 @@ cause only if another worker then took the job over.
 The rules read the history directly, and do not use the library.
 """
 
+import atexit
 import math
 import os
 import signal
@@ -42,15 +43,21 @@ def report_pauses(directory):
             os.write(file, f"{os.getpid()} {start_ms} {end_ms}\n".encode())
         return end_ms
 
-    def watch(previous_ms):
+    def tick():
+        nonlocal previous_ms
+        previous_ms = report_since(previous_ms)
+
+    def watch():
         while True:
             time.sleep(TICK_SECONDS)
-            previous_ms = report_since(previous_ms)
+            tick()
 
     _report_slow_calls(report_since)
+    previous_ms = now_ms()
+    atexit.register(tick)  # a resumed worker that finds no job can exit before the next tick
 
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # for the new thread
-    threading.Thread(target=watch, args=[now_ms()], daemon=True).start()
+    threading.Thread(target=watch, daemon=True).start()
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
