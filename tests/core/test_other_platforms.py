@@ -24,7 +24,7 @@ from tests.core.helpers import (
     open_and_claim,
     requires_posix,
 )
-from tests.support.core import DatabaseTest, FakeTime, patch_time, run_in_thread
+from tests.support.core import DatabaseTest, FakeTime, failing_stat, patch_time, run_in_thread
 from tests.support.slow import slow
 
 
@@ -57,6 +57,13 @@ class NoOfdLocksTest(MultiprocessTestCase):
         patched = mock.patch("struct.pack", side_effect=OSError(errno.EINVAL, ""))
         patched.start()
         self.addCleanup(patched.stop)
+
+    def test_failed_stat_of_the_wal_is_not_a_deletion(self):
+        table = self.table()
+        with failing_stat(lambda path: path.endswith("-shm")):
+            with self.assertRaisesRegex(sqlite3.OperationalError, "^disk I/O error"):
+                table.claim("r", "A", now=0, ttl=10)
+        self.assertEqual(table.claim("r", "A", now=0, ttl=10), Lease("r", "A", 1, 10))
 
     @slow
     def test_writes_fail_after_the_wal_was_deleted(self):
