@@ -129,6 +129,9 @@ class StagedEdit(StagedFile):
         self.input = copies.create(self.path, self.file)
         self._base_digest = file_digest(self.input)
 
+    def create_fence_dir(self) -> None:
+        """Do nothing: the file's content decides whether an edit is published."""
+
     def replace(self) -> None:
         """Replace the file with the copy. Raise Changed if another process has changed it."""
         edited_digest = file_digest(self.path)

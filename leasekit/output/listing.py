@@ -18,7 +18,7 @@ from typing import Final
 STAGING_KIND: Final = "leases"
 MIN_ENTRIES: Final = 500  # a smaller folder is cheap to list
 MAX_FOLDERS: Final = 64
-MAX_NAMES: Final = 1000  # staging directories per folder
+MAX_NAMES: Final = 2000  # directories per folder; each holder has two
 MAX_READS: Final = 64  # per lookup, so that a busy folder cannot delay it indefinitely
 READ_BYTES: Final = 64 * 1024
 # statfs(2) types on which every change passes through this kernel. On NFS, FUSE and the like,

@@ -17,12 +17,28 @@ INVALID_ON_WINDOWS: Final = (
     r'(?i)[\x00-\x1f<>:"|?*]|[. ]$|^(CON|CONIN\$|CONOUT\$|PRN|AUX|NUL|(COM|LPT)[1-9¹²³]) *(\.|$)'
 )
 
+# `pathlib` reduces the two slashes to one. A single letter is a drive of Windows.
+URL_SCHEME: Final = r"([A-Za-z][A-Za-z0-9+.-]+):[/\\]"
 
-def resolve_target(output: str | os.PathLike[str], argument: str) -> str:
-    """Return the real path of a file that can be replaced. Errors refer to it as `argument`."""
+
+def to_local_path(output: str | os.PathLike[str], argument: str) -> str:
+    """Return a path as text, and refuse a URL. Errors refer to it as `argument`."""
+    # Not `fspath`, with which a cloud library's path object can download the file to a cache.
+    url = re.match(URL_SCHEME, str(output))
+    if url and not os.path.isdir(url[0]):
+        raise ValueError(
+            f"{argument} must be a file on this machine, not a URL ({url[1]}://...); "
+            "for a bucket or a git branch, see docs/guides/remote-files.md"
+        )
     path = os.fspath(output)
     if not isinstance(path, str):
         raise TypeError(f"{argument} must be a str or a path of str, not {type(path).__name__}")
+    return path
+
+
+def resolve_target(output: str | os.PathLike[str], argument: str) -> str:
+    """Return the real path of a file that can be replaced. Errors refer to it as `argument`."""
+    path = to_local_path(output, argument)
     if not os.path.basename(path):
         raise ValueError(f"{argument} must name a file: {path!r}")
     check_windows_path(path)

@@ -1,9 +1,13 @@
 """Publish a file atomically, and prevent stale workers from publishing it.
 
 `rename` is unconditional, and a lock around it is not a fence, because the lock can expire while
-its holder is paused. Each holder therefore writes in its own staging directory next to the target,
-and publishes by renaming the file out of that directory. A new holder removes the staging
-directories of earlier holders, so a stale worker's rename fails because its source is gone.
+its holder is paused. Each holder therefore publishes by renaming the file out of a directory of its
+own, next to the target. A new holder removes the directories of earlier holders, so a stale
+worker's rename fails because its source is gone.
+
+The work knows the path of its *staging directory*, and can create it again. The file therefore
+passes through a second one, the *fence directory*, which only this module creates. The two have
+names of the same form, so that a holder of any release removes both.
 """
 
 from __future__ import annotations
@@ -17,7 +21,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from leasekit.backends.base import FILE_SCHEME, Backend
 from leasekit.backends.retry import retry_briefly
@@ -38,6 +42,7 @@ TOKEN_PATTERN: Final = re.compile(f"[a-z0-9_]+{REMOVED_SUFFIX}?")
 TOKEN_LENGTH: Final = 15
 TOKEN_DIGITS: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
 TOKEN_RANDOM_BITS: Final = 35  # the remaining digits hold the time until the year 2183
+FENCE_SUFFIX: Final = "_"  # replaces the last digit of the token
 # Windows refuses to replace an open file. On POSIX, a PermissionError is not transient.
 RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
 RENAME_RETRY_SECONDS: Final = 0.1
@@ -81,8 +86,11 @@ class StagedFile:
         self._directory = os.path.dirname(self.file)
         self._token = token  # chosen in advance by the queue, which stores the staging path
         self._check_work: Callable[[], None] = lambda: None
+        self._fence_dir = ""
+        self._source = Path()  # `path`, until publishing has moved the output to `_fence_dir`
+        self._file_version: tuple[int, int] | None = None  # from before the work
         self._earlier_dirs: list[str] = []
-        self._preserved_dir = ""  # a staging directory with the only copy of finished work
+        self._preserved_dir = ""  # the directory with the only copy of finished work
 
     @property
     def path(self) -> Path:
@@ -109,16 +117,24 @@ class StagedFile:
             raise
 
     def create_staging_dir(self) -> None:
-        """Create a directory whose name has never been used."""
+        """Create the holder's directories, whose names have never been used."""
         self.staging_dir = staging_path(self.file, self._token or new_token(), self.staging_kind)
         self._token = ""
         self.published = False
+        self._source = self.path
+        self._file_version = _read_version(self.file)
+        self.create_fence_dir()
         os.mkdir(self.staging_dir, 0o700)
         # If the ownership cannot be preserved, fail now rather than after the work.
         copy_permissions(self.staging_dir, self.file)
 
+    def create_fence_dir(self) -> None:
+        """Create the directory through which the output is published."""
+        self._fence_dir = fence_path(self.staging_dir)
+        os.mkdir(self._fence_dir, 0o700)
+
     def list_earlier_dirs(self) -> None:
-        """List the staging directories of other holders."""
+        """List the directories of other holders."""
         if not self.client:  # without a lease, their owners may still be entitled to publish
             return
         if self.index:
@@ -130,7 +146,8 @@ class StagedFile:
             ]
         else:
             directories = list_staging_dirs(self.file)
-        self._earlier_dirs = [path for path in directories if path != self.staging_dir]
+        own = self.staging_dir, self._fence_dir
+        self._earlier_dirs = [path for path in directories if path not in own]
 
     def confirm_lease(self) -> None:
         """Verify that no listed directory can belong to a newer holder."""
@@ -147,7 +164,7 @@ class StagedFile:
         if self.published:
             return
         try:
-            if not stat.S_ISREG(os.lstat(self.path).st_mode):
+            if not stat.S_ISREG(os.lstat(self._source).st_mode):
                 raise ValueError(f"the output is not a regular file: {str(self.path)!r}")
             self.replace()
         except FileNotFoundError:
@@ -158,7 +175,7 @@ class StagedFile:
         self.warn_of_siblings()
         # Do not leave this to `clean_up`: once the work is done, no later holder would remove the
         # directory after a crash.
-        shutil.rmtree(self.staging_dir, ignore_errors=True)
+        self._remove_own_dirs()
 
     def warn_of_siblings(self) -> None:
         """Name the other files in the staging directory, which are about to be deleted."""
@@ -177,24 +194,54 @@ class StagedFile:
     def replace(self) -> None:
         """Replace the file with the output; on failure, keep the output and name it."""
         try:
-            with syncing(self.path):
-                copy_permissions(self.path, self.file)
+            if not _exists(self._fence_dir):
+                self._restore_fence()
+            with syncing(self._source):
+                copy_permissions(self._source, self.file)
             with syncing(self._directory):
                 self._rename()
         except OSError as error:
-            if not os.path.exists(self.path):  # fenced off, or only the directory sync failed
+            if not os.path.exists(self._source):  # fenced off, or only the directory sync failed
                 raise
             # The path comes first because a job's stored reason is truncated.
             message = f"{self._keep_output()}; could not publish: {error.strerror or error}"
             winerror = getattr(error, "winerror", None)
             raise type(error)(error.errno, message, self.file, winerror) from error
 
+    def _restore_fence(self) -> None:
+        """Replace a missing fence directory. Raise LeaseLost if another holder has come.
+
+        The work itself may have removed it, as `git clean` does. A later holder finds the new one,
+        as in STAGING_STEPS. One that came in between has claimed the lease or, if it uses another
+        database, still has its directories or has replaced the file.
+        """
+        fence_dir = fence_path(staging_path(self.file, new_token()))
+        os.mkdir(fence_dir, 0o700)
+        try:
+            others = {*list_staging_dirs(self.file)} - {self.staging_dir, fence_dir}
+            self.confirm_lease()
+            self._check_work()
+            if others or _read_version(self.file) not in (None, self._file_version):
+                self._raise_loss()
+            self._fence_dir = fence_dir
+        finally:
+            if self._fence_dir != fence_dir:
+                shutil.rmtree(fence_dir, ignore_errors=True)
+
     def _rename(self) -> None:
         """Rename the output over the file, retrying only while the leases are still held."""
+        fenced = Path(self._fence_dir, self._name)
         for retries_left in range(RENAME_RETRIES, -1, -1):
             try:
-                os.replace(self.path, self.file)
+                if self._source != fenced:
+                    os.rename(self._source, fenced)
+                    self._source = fenced
+                os.replace(fenced, self.file)
                 return
+            except FileNotFoundError:
+                if not _exists(self._fence_dir):
+                    self._raise_loss()
+                raise
             except PermissionError as error:
                 if not retries_left:
                     raise
@@ -214,35 +261,34 @@ class StagedFile:
         try:
             saved.parent.mkdir(0o700)
             try:
-                os.link(self.path, saved)
+                os.link(self._source, saved)
             except OSError:
-                shutil.copyfile(self.path, saved)
+                shutil.copyfile(self._source, saved)
         except OSError:
             shutil.rmtree(saved.parent, ignore_errors=True)
             self.raise_if_fenced()
-            self._preserved_dir = self.staging_dir
-            return f"output kept at {str(self.path)!r} only until the next attempt"
+            self._preserved_dir = os.path.dirname(self._source)
+            return f"output kept at {str(self._source)!r} only until the next attempt"
         return f"output kept at {str(saved)!r}"
 
-    def is_fenced(self) -> bool:
-        """Return whether the staging directory was removed before the file was published.
-
-        Raise FileNotFoundError if the target's directory is gone too, which is not a takeover.
-        """
-        if self.published or os.path.isdir(self.staging_dir):
-            return False
-        check_directory(self._directory)
-        return True
-
     def raise_if_fenced(self) -> None:
-        """Raise LeaseLost if a newer holder or `cancel` has removed the staging directory."""
-        if self.client and self.is_fenced():
-            raise self.client.describe_loss()
+        """Raise LeaseLost if a newer holder or `cancel` has removed the output's directory."""
+        if not (self.published or _exists(self._source.parent)):
+            self._raise_loss()
+
+    def _raise_loss(self) -> NoReturn:
+        """Raise LeaseLost or, if the target's directory is gone too, FileNotFoundError."""
+        check_directory(self._directory)
+        raise self.client.describe_loss() if self.client else LeaseLost(self.resource, 0, 0)
 
     def clean_up(self) -> None:
-        """Remove the staging directory."""
-        if self.staging_dir != self._preserved_dir:
-            shutil.rmtree(self.staging_dir, ignore_errors=True)
+        """Remove the holder's directories."""
+        self._remove_own_dirs()
+
+    def _remove_own_dirs(self) -> None:
+        for directory in self._fence_dir, self.staging_dir:
+            if directory != self._preserved_dir:
+                shutil.rmtree(directory, ignore_errors=True)
 
 
 # These steps follow the claim of the file's lease, and their order is the fence. Confirming the
@@ -274,8 +320,13 @@ def staging_path(file: str, token: str, kind: str = StagedFile.staging_kind) -> 
     return os.path.join(directory, f".{name}.{kind}-{token}")
 
 
+def fence_path(staging_dir: str) -> str:
+    """Return the path of the fence directory that belongs to a staging directory."""
+    return staging_dir[:-1] + FENCE_SUFFIX
+
+
 def list_staging_dirs(file: str, kind: str = StagedFile.staging_kind) -> list[str]:
-    """Return the existing staging directories of `file`."""
+    """Return the existing staging and fence directories of `file`."""
     directory, prefix = os.path.split(staging_path(file, "", kind))
     with os.scandir(directory) as entries:
         return [
@@ -288,9 +339,22 @@ def list_staging_dirs(file: str, kind: str = StagedFile.staging_kind) -> list[st
 
 
 def remove_staging_dir(directory: str) -> None:
-    """Rename a staging directory, which atomically fences off its owner, and then delete it."""
+    """Rename a directory, which atomically fences off its owner, and then delete it."""
     # Another user's directory can be renamed only within its parent.
     renamed = directory.removesuffix(REMOVED_SUFFIX) + REMOVED_SUFFIX
     with suppress(FileNotFoundError):
         os.rename(directory, renamed)
     shutil.rmtree(renamed, ignore_errors=True)
+
+
+def _exists(path: str | Path) -> bool:
+    return _read_version(path) is not None
+
+
+def _read_version(path: str | Path) -> tuple[int, int] | None:
+    """Return a value that changes if a file is replaced, or None. Raise any error but absence."""
+    try:
+        status = os.stat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    return status.st_ino, status.st_mtime_ns

@@ -6,7 +6,7 @@ import os
 
 from leasekit.jobs.names import NAME_PLACEHOLDER, quoted
 from leasekit.output.listing import StagingIndex
-from leasekit.output.paths import check_directory, check_windows_path
+from leasekit.output.paths import check_directory, check_windows_path, to_local_path
 from leasekit.output.publish import new_token, staging_path
 
 
@@ -14,9 +14,7 @@ class OutputPattern:
     """A validated path that contains `{name}`."""
 
     def __init__(self, output: str | os.PathLike[str]) -> None:
-        pattern = os.fspath(output)
-        if not isinstance(pattern, str):
-            raise TypeError(f"output must be a str or a path of str, not {type(pattern).__name__}")
+        pattern = to_local_path(output, "output")
         prefix, placeholder, _ = pattern.partition(NAME_PLACEHOLDER)
         if not placeholder:
             raise ValueError(
