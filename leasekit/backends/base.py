@@ -188,7 +188,7 @@ class Session(Protocol):
         """Return whether the calling thread owns this session, and the file was not replaced."""
 
     def close(self) -> None:
-        """Close the session. Do nothing if it is already closed."""
+        """Close the session, unless it is closed. Any thread can do so while it is not in use."""
 
 
 class Backend(Protocol):

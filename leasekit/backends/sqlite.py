@@ -173,6 +173,8 @@ class _SessionLeaseTable(LeaseTable):
     any thread closes a descriptor of the file, for example after copying it.
     """
 
+    _check_same_thread = False  # for `close`; the other callers ask `is_usable`
+
     def query(self, statement: str, parameters: Parameters) -> list[Row]:
         """Return the rows of a query."""
         return self._db.query(statement, **parameters)

@@ -39,6 +39,7 @@ class SharedSession:
     ) -> None:
         self.backend = backend
         self.owner_session = owner_session
+        self._owner_lock = threading.RLock()  # another thread can end a hold, and close its session
         self._outage = outage
         self._timeout_seconds = timeout_seconds
         self._changed = threading.Condition()  # protects the next three attributes
@@ -51,7 +52,9 @@ class SharedSession:
         """Call `operation` with a session, and return its result. It must be safe to repeat."""
         session = self.owner_session
         if session and session.is_usable():
-            return self._retry_briefly(partial(operation, session))
+            with self._owner_lock:
+                if self.owner_session:
+                    return self._retry_briefly(partial(operation, session))
         return self.submit(operation).result()
 
     def submit(self, operation: Callable[[Session], _Result]) -> Future[_Result]:
@@ -70,6 +73,8 @@ class SharedSession:
 
     def close(self) -> None:
         """Wait for the submitted calls, and stop the thread. A later call starts it once more."""
+        with self._owner_lock:
+            self.owner_session = None
         with self._changed:
             self._is_closed = True
             self._changed.notify()

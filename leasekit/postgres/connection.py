@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import math
 import os
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -112,6 +113,7 @@ class ConnectionManager:
         self._has_response_timeout = has_response_timeout
         self._pid = os.getpid()
         self._notice_sources: set[str | None] = set()  # of the latest round trip
+        self._users_lock = threading.RLock()
         self._user_ids: set[int] = set()
         self._connection: Connection | None = None
         self._prepared = PreparedStatements()
@@ -189,13 +191,15 @@ class ConnectionManager:
 
     def add_user(self, user: object) -> None:
         """Keep the connection open until `user` is removed."""
-        self._user_ids.add(id(user))
+        with self._users_lock:
+            self._user_ids.add(id(user))
 
     def remove_user(self, user: object) -> None:
-        """Remove `user` if it is present, and disconnect if no user remains."""
-        self._user_ids.discard(id(user))
-        if not self._user_ids:
-            self.disconnect()
+        """Remove `user` if it is present, and disconnect if no user remains. It is thread-safe."""
+        with self._users_lock:
+            self._user_ids.discard(id(user))
+            if not self._user_ids:
+                self.disconnect()
 
     # ---- Beginning a transaction
 
