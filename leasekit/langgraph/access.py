@@ -10,6 +10,7 @@ from leasekit.blocks.held import Held, gate_of
 from leasekit.langgraph.savers import KnownSaver
 from leasekit.lease.protected_task import ProtectedTask
 from leasekit.sql import protocol
+from leasekit.sql.adapters.base import Adapter
 from leases import LeaseLost
 
 USE_SNAPSHOT: Final = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"
@@ -57,20 +58,23 @@ class FencedAccess:
             raise
 
     async def _seal(self) -> None:
-        await self.saver.set_up()
-        async with self.saver.borrow() as (adapter, _):
+        async def create_and_fence(adapter: Adapter, saver: Any) -> None:
             await protocol.create_tables(adapter)
             fence = partial(protocol.fence_own_transaction, adapter, self._held)
             await adapter.run_in_transaction(fence)
+
+        await self.saver.set_up()
+        await self.saver.call(create_and_fence)
         self._is_sealed = True
 
     async def _write(self, method: Callable[[Any], Any], needs_snapshot: bool) -> Any:
-        async with self.saver.borrow() as (adapter, saver):
+        async def fence_and_write(adapter: Adapter, saver: Any) -> Any:
+            if needs_snapshot and not self.saver.is_sqlite:
+                await adapter.execute(USE_SNAPSHOT, {})
+            await protocol.fence_own_transaction(adapter, self._held)
+            return await method(saver) if self.saver.is_async else method(saver)
 
-            async def fence_and_write() -> Any:
-                if needs_snapshot and not self.saver.is_sqlite:
-                    await adapter.execute(USE_SNAPSHOT, {})
-                await protocol.fence_own_transaction(adapter, self._held)
-                return await method(saver) if self.saver.is_async else method(saver)
+        async def commit(adapter: Adapter, saver: Any) -> Any:
+            return await adapter.run_in_transaction(partial(fence_and_write, adapter, saver))
 
-            return await adapter.run_in_transaction(fence_and_write)
+        return await self.saver.call(commit)

@@ -10,10 +10,12 @@ import asyncio
 import copy
 import inspect
 import threading
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeVar
 
+from leasekit.lease.private_loop import run_on_private_loop
 from leasekit.sql.adapters import adapt
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.adapters.for_aiosqlite import AiosqliteAdapter
@@ -35,6 +37,8 @@ KINDS: Final = {
 }
 POOL_PACKAGE: Final = "psycopg_pool"
 DRIVER_PACKAGES: Final = frozenset(("sqlite3", "aiosqlite", "psycopg", POOL_PACKAGE))
+
+_Result = TypeVar("_Result")
 
 
 class KnownSaver:
@@ -62,14 +66,19 @@ class KnownSaver:
             with self._lock:
                 self.original.setup()
 
-    @asynccontextmanager
-    async def borrow(self) -> AsyncIterator[tuple[Adapter, Any]]:
-        """Reserve a connection. Yield its adapter, and a copy of the saver that uses only it."""
+    async def call(self, operation: Callable[[Adapter, Any], Awaitable[_Result]]) -> _Result:
+        """Call `operation` with a reserved connection, and a copy of the saver that uses only it.
+
+        An asynchronous one runs on another event loop. A node can block the caller's, even to wait
+        for the lock that `operation` has.
+        """
         async with AsyncExitStack() as stack:
             await self._enter(stack, self._lock)
             connection = self.original.conn
             if self._has_pool:
                 connection = await self._enter(stack, connection.connection())
+            if self.is_async and not self.is_sqlite:
+                await stack.enter_async_context(_reserve(connection))
             saver = copy.copy(self.original)
             saver.lock = self._new_lock()
             saver.conn = _UncommittedConnection(connection) if self.is_sqlite else connection
@@ -79,7 +88,8 @@ class KnownSaver:
                 adapter = adapt(connection, is_async=self.is_async)
             if adapter.has_transaction():
                 raise ValueError("a checkpoint commits on its own; first end the open transaction")
-            yield adapter, saver
+            call = partial(operation, adapter, saver)
+            return await (run_on_private_loop(call) if self.is_async else call())
 
     async def _enter(self, stack: AsyncExitStack, manager: Any) -> Any:
         if self.is_async:
@@ -88,6 +98,36 @@ class KnownSaver:
 
     def _new_lock(self) -> Any:
         return asyncio.Lock() if self.is_async else threading.Lock()
+
+
+@asynccontextmanager
+async def _reserve(connection: Any) -> AsyncIterator[None]:
+    """Make the current loop's other tasks wait for a psycopg connection, but not another loop."""
+    if isinstance(lock := connection.lock, _LentLock):  # by another saver
+        lock = lock.original
+    async with lock:
+        connection.lock = _LentLock(lock)
+        try:
+            yield
+        finally:
+            connection.lock = lock
+
+
+class _LentLock:
+    """Replaces the lock of a reserved connection, which only its own event loop can wait for."""
+
+    def __init__(self, original: Any) -> None:
+        self.original = original
+        self.locked = original.locked
+        self._loop = asyncio.get_running_loop()
+
+    async def __aenter__(self) -> None:
+        if asyncio.get_running_loop() is self._loop:
+            await self.original.acquire()
+
+    async def __aexit__(self, *_: object) -> None:
+        if asyncio.get_running_loop() is self._loop:
+            self.original.release()
 
 
 class _UncommittedConnection:

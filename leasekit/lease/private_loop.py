@@ -1,0 +1,53 @@
+"""Run a coroutine on an event loop of its own, so that the caller's loop cannot hold it up."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from contextvars import copy_context
+from typing import TypeVar
+
+from leasekit.backends.threads import start_with_signals_blocked
+
+_Result = TypeVar("_Result")
+
+
+async def run_on_private_loop(operation: Callable[[], Awaitable[_Result]]) -> _Result:
+    """Await `operation` on a new thread. A cancellation is passed on, and waits for its end."""
+    loop = asyncio.SelectorEventLoop()  # psycopg cannot use the default loop of Windows
+    outcome: Future[_Result] = Future()
+    outcome.set_running_or_notify_cancel()
+
+    async def call() -> _Result:
+        return await operation()
+
+    def run() -> None:
+        try:
+            try:
+                result = loop.run_until_complete(task)
+            finally:
+                loop.run_until_complete(loop.shutdown_asyncgens())
+                loop.close()
+        except BaseException as error:
+            outcome.set_exception(error)
+        else:
+            outcome.set_result(result)
+
+    task = copy_context().run(loop.create_task, call())
+    start_with_signals_blocked(threading.Thread(target=run, name="leasekit-loop", daemon=True))
+    ended = asyncio.wrap_future(outcome)
+    cancellation = None
+    while not ended.done():
+        try:
+            await asyncio.wait([ended])
+        except asyncio.CancelledError as error:
+            cancellation = error
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(task.cancel)
+    if cancellation:
+        ended.exception()  # asyncio would log an exception that is never retrieved
+        raise cancellation
+    return ended.result()
