@@ -231,7 +231,7 @@ class FunctionCall:
 
     def waiting(self) -> AbstractContextManager[object]:
         """Mark a wait for the lease database."""
-        return self._gate.waiting()
+        return self._gate.database_waits.waiting()
 
     def is_stopping(self) -> bool:
         """Return whether `held.lost` is set."""

@@ -22,6 +22,7 @@ from leasekit.errors import (
 )
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.calls import POLL_SECONDS, enclosing_calls
+from leasekit.lease.lock_waits import find_blockage
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
@@ -121,7 +122,7 @@ class ToolCall(FunctionCall):
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
         for each in _unwrap(error):
-            if isinstance(each, DECISIONS) or self._gate.is_outage(each):
+            if isinstance(each, DECISIONS) or self._gate.is_outage(each) or find_blockage(each):
                 self._gate.calls.decide(each)
         if is_outcome_safe:
             self._harmless = error

@@ -54,6 +54,7 @@ TRACEBACK_SEPARATOR: Final = "\f"
 STOPPED_DETAIL: Final = "the worker stopped"
 NOT_STARTED_DETAIL: Final = "the worker did not start it"
 OUTPUT_TAKEN_DETAIL: Final = "cannot start yet"
+BLOCKED_DETAIL: Final = "blocked by a lock"
 POSTPONED_DETAIL: Final = "the handler asked to wait"
 
 NO_RESULT_DETAIL: Final = "the result is not stored"  # part of a success

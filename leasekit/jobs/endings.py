@@ -16,7 +16,7 @@ from leasekit.events.model import (
     NewEvent,
     describe_rejection,
 )
-from leasekit.jobs import transitions
+from leasekit.jobs import blocked, transitions
 from leasekit.jobs.events import FINAL_KINDS, describe_revival, final_event
 from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.jobs.transitions import JobRecord, OpenIntent
@@ -29,6 +29,7 @@ HELD_UP_REASON: Final = "the lease database held it up, and its limit passed"
 HELD_UP_AGAIN_REASON: Final = f"{HELD_UP_REASON} again; check whether the job locks that database"
 OPEN_INTENT_NOTE: Final = "; it counts as a failure because an effect's outcome is unknown"
 HANDLER_FAILURES: Final = VerdictKind.FAILED, VerdictKind.GAVE_UP, VerdictKind.LACKS_RESULT
+LOCK_WAITS: Final = VerdictKind.BLOCKED, VerdictKind.LOCKED
 OUTPUT_LOST: Final = Verdict(VerdictKind.OUTPUT_LOST, "lost the lease on the output file")
 
 
@@ -53,6 +54,8 @@ RULES: Final = {
     VerdictKind.TIMED_OUT: Rule("open", "timed_out", is_counted=True),
     VerdictKind.TIMED_OUT_IN_OUTAGE: _REQUEUE_FOR_OUTAGE,
     VerdictKind.OUTAGE: _REQUEUE_FOR_OUTAGE,
+    VerdictKind.BLOCKED: _REQUEUE_LATER,
+    VerdictKind.LOCKED: _REQUEUE_LATER,
     VerdictKind.OUTPUT_LOST: _REQUEUE_LATER,
     VerdictKind.STOPPED: Rule("open", "requeued"),
     VerdictKind.LOOP_BLOCKED: _REQUEUE_LATER,
@@ -152,7 +155,7 @@ def find_standing(job: JobRecord, epoch: int, lease: Lease) -> Standing:
 def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing) -> Verdict:
     """Return the verdict whose rule applies. It differs if the database contradicts the worker."""
     verdict = ending.verdict
-    kind, reason = verdict.kind, verdict.reason
+    kind, reason, delay_ms = verdict.kind, verdict.reason, verdict.delay_ms
     is_recorded = standing is Standing.RECORDED
     match kind:
         case VerdictKind.SUCCEEDED if is_recorded and not job.is_done():
@@ -172,9 +175,15 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
         # A job that itself locks the database would otherwise never run out of attempts.
         case VerdictKind.TIMED_OUT_IN_OUTAGE if _was_held_up(ending.claimed):
             kind, reason = VerdictKind.TIMED_OUT, HELD_UP_AGAIN_REASON
+        case _ if kind in LOCK_WAITS:
+            number = blocked.count_waits(ending.claimed.reason) + 1
+            reason, delay_ms = blocked.describe_wait(number, reason), blocked.delay_ms(number)
+            is_endless = kind is VerdictKind.LOCKED and number > blocked.MAX_WAITS
+            if is_endless or job.open_intent >= OpenIntent.REPORTED:
+                kind = VerdictKind.FAILED
     if RULES[kind].is_counted:
         reason += ending.note
-    return Verdict(kind, storable_text(reason), delay_ms=verdict.delay_ms)
+    return Verdict(kind, storable_text(reason), delay_ms=delay_ms)
 
 
 def apply_rule(job: JobRecord, now: int, verdict: Verdict, max_attempts: int) -> JobRecord:
@@ -199,10 +208,11 @@ def apply_rule(job: JobRecord, now: int, verdict: Verdict, max_attempts: int) ->
 
 def _reason_after(job: JobRecord, verdict: Verdict) -> str | None:
     """Return the reason to store. Most requeues keep that of the latest failure."""
-    if RULES[verdict.kind].event != "requeued" or verdict.kind is VerdictKind.TIMED_OUT_IN_OUTAGE:
+    is_wait = verdict.kind in (VerdictKind.TIMED_OUT_IN_OUTAGE, *LOCK_WAITS)
+    if RULES[verdict.kind].event != "requeued" or is_wait:
         return verdict.reason
-    has_recovered = verdict.kind is VerdictKind.POSTPONED and _was_held_up(job)
-    return None if has_recovered else job.reason
+    has_waited = _was_held_up(job) or blocked.count_waits(job.reason)
+    return None if has_waited and verdict.kind is VerdictKind.POSTPONED else job.reason
 
 
 def _was_held_up(job: JobRecord) -> bool:

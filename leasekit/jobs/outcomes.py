@@ -27,6 +27,8 @@ class VerdictKind(Enum):
     TIMED_OUT = auto()
     TIMED_OUT_IN_OUTAGE = auto()  # the lease database had held it up when `limit` passed
     OUTAGE = auto()
+    BLOCKED = auto()  # `fence` did not get its lock, because another worker has it
+    LOCKED = auto()  # the same, but the job itself may have the lock
     OUTPUT_LOST = auto()  # another worker took over the output file
     STOPPED = auto()  # the worker is stopping
 

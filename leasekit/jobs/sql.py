@@ -11,6 +11,7 @@ from typing import Final
 
 from leasekit.backends.base import FILE_SCHEME, RowUpdate
 from leasekit.events.model import (
+    BLOCKED_DETAIL,
     NO_EPOCH,
     NOT_STARTED_DETAIL,
     OUTPUT_TAKEN_DETAIL,
@@ -68,6 +69,10 @@ SELECT CASE WHEN lease.result IS NULL THEN state ELSE 'done' END, reason, job.re
 FROM leases_queue AS job LEFT JOIN lease ON resource = name WHERE name = {name}
 """
 GET_RESULT_IF_SUPPORTED: Final = f"{{frequent}} {GET_RESULT} AND {_IS_SUPPORTED}"
+SET_REASON: Final = """
+UPDATE leases_queue SET reason = {reason}
+WHERE name = {name} AND epoch = {epoch} AND owner IS NOT NULL AND state || '' = 'open'
+"""
 
 # ---- Updating a batch of jobs
 #
@@ -471,20 +476,25 @@ _IN_ORDER: Final = f" ORDER BY priority DESC, {_READY_SINCE}, number"
 STATUS_OF_JOB: Final = _JOB_STATUS + "AND name = {name}"
 STATUS_OF_ALL_JOBS: Final = _JOB_STATUS + _IN_ORDER
 STATUS_OF_JOBS_NOT_DONE: Final = _JOB_STATUS + _NOT_DONE + _IN_ORDER
-# The same columns for other names. The caller appends IS_NOT_JOB if the database has a queue.
-_HOLD_STATUS: Final = f"""
+# The same columns for other leases. The caller appends IS_NOT_JOB if the database has a queue.
+_HOLD_STATUS: Final = """
 SELECT resource,
-    CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {{now}} THEN 'held' ELSE 'unknown' END,
+    CASE WHEN result IS NOT NULL THEN 'done' WHEN deadline > {now} THEN 'held' ELSE 'unknown' END,
     0, 0, NULL, NULL, NULL, 0, owner, deadline, NULL
-FROM lease WHERE substr(resource, 1, {len(FILE_SCHEME)}) <> '{FILE_SCHEME}'
+FROM lease
 """
 _IS_HELD: Final = "(deadline > {now} AND result IS NULL)"
-STATUS_OF_HELD_LEASES: Final = f"{_HOLD_STATUS} AND {_IS_HELD}"
+_IS_NAME: Final = f"substr(resource, 1, {len(FILE_SCHEME)}) <> '{FILE_SCHEME}'"
+# The lease of an output file is listed only if no name of its owner stands for it.
+STATUS_OF_HELD_LEASES: Final = f"""
+{_HOLD_STATUS} WHERE {_IS_HELD}
+AND ({_IS_NAME} OR owner NOT IN (SELECT owner FROM lease WHERE {_IS_HELD} AND {_IS_NAME}))
+"""
 STATUS_OF_LEASE: Final = (
-    f"{_HOLD_STATUS} AND resource = {{name}} AND (deadline > {{now}} OR result IS NOT NULL)"
+    f"{_HOLD_STATUS} WHERE resource = {{name}} AND (deadline > {{now}} OR result IS NOT NULL)"
 )
 STATUS_OF_UNKNOWN_HOLDS: Final = f"""
-{_HOLD_STATUS} AND NOT {_IS_HELD} AND resource IN (SELECT intent.name {_FROM_OPEN_INTENTS})
+{_HOLD_STATUS} WHERE NOT {_IS_HELD} AND resource IN (SELECT intent.name {_FROM_OPEN_INTENTS})
 """
 STATUS_OF_UNKNOWN_HOLD: Final = STATUS_OF_UNKNOWN_HOLDS + "AND resource = {name} AND result IS NULL"
 IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE name = resource)"
@@ -513,6 +523,7 @@ AND CASE WHEN epoch > attempts + {MAX_REQUEUES} THEN (
     AND detail NOT IN ('{STOPPED_DETAIL}', '{NOT_STARTED_DETAIL}')
     AND substr(detail, 1, {len(OUTPUT_TAKEN_DETAIL)}) <> '{OUTPUT_TAKEN_DETAIL}'
     AND substr(detail, 1, {len(POSTPONED_DETAIL)}) <> '{POSTPONED_DETAIL}'
+    AND substr(detail, 1, {len(BLOCKED_DETAIL)}) <> '{BLOCKED_DETAIL}'
     AND event.number > (
         SELECT coalesce(max(event.number + 0), 0) {_EVENTS_OF_JOB}
         AND kind IN ('failed', 'timed_out', 'retried', 'resolved', 'forgotten')

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, Literal, TypeVar
 
@@ -16,10 +14,10 @@ from leasekit.events.recorder import report_rejection
 from leasekit.lease.backlog import Backlog
 from leasekit.lease.calls import Calls, enclosing_calls
 from leasekit.lease.client import LeaseClient
+from leasekit.lease.lock_waits import MIN_WAIT_SECONDS, LockWaits, Waits
 from leasekit.lease.shared_session import SharedSession
 from leases import LeaseLost
 
-MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 OUTAGE_MARK: Final = "_leases_gate"  # on each error, because parallel calls can raise several
 NO_WAIT_ERRORS: Final = KeyboardInterrupt, GeneratorExit
 
@@ -44,6 +42,8 @@ class WriteGate:
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the holder must store before it records how the work ended.
         list_child_waits: Returns the seconds that each database call of a child process has taken.
+        database_waits: The calls to the lease database.
+        lock_waits: The calls of `fence` that have yet to get their lock.
     """
 
     def __init__(self, client: LeaseClient, session: SharedSession, kind: WorkKind) -> None:
@@ -59,7 +59,8 @@ class WriteGate:
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = Backlog()
         self.list_child_waits: Callable[[], list[float]] = list
-        self._wait_starts: list[float] = []
+        self.database_waits = Waits()
+        self.lock_waits = LockWaits()
         # By the token of a call, or None for the whole work, and then by database.
         self._commit_checks: dict[object, dict[str, EndCheck]] = {}
 
@@ -176,20 +177,10 @@ class WriteGate:
         if not self.has_ended:  # otherwise, the outcome is already being recorded
             self.client.abandon(error)
 
-    @contextmanager
-    def waiting(self) -> Iterator[None]:
-        """Mark a block that only calls the lease database, or sleeps before it tries again."""
-        started = time.monotonic()
-        self._wait_starts.append(started)
-        try:
-            yield
-        finally:
-            self._wait_starts.remove(started)
-
     def is_waiting(self) -> bool:
         """Return whether the lease database is holding up the user's code."""
-        waits = [time.monotonic() - started for started in self._wait_starts.copy()]
-        return max([*waits, *self.list_child_waits()], default=0) >= MIN_WAIT_SECONDS
+        has_child_wait = max(self.list_child_waits(), default=0) >= MIN_WAIT_SECONDS
+        return has_child_wait or self.database_waits.is_waiting()
 
     async def report_rejection(self, kind: StepKind, detail: str, *, is_async: bool) -> None:
         """Log a write that was rejected because the lease is lost, and try to record it."""
@@ -201,7 +192,7 @@ class WriteGate:
     ) -> _Result:
         """Call `operation` with a session of the lease database. Suspend only if `is_async`."""
         try:
-            with self.waiting():
+            with self.database_waits.waiting():
                 if not is_async:
                     return self.session.call(operation)
                 import asyncio  # slow to import

@@ -14,6 +14,7 @@ from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
 from leasekit.backends.urls import locate_existing
 from leasekit.jobs import schema, sql
+from leasekit.jobs.blocked import is_blocked
 from leasekit.jobs.names import check_queue_name
 from leasekit.queue.details import Details, DetailsReader
 
@@ -180,6 +181,12 @@ class Report:
             has_failed = reason is not None and state != "cancelled"
             if state not in ("done", "running", "held") and (has_failed or name in self._effects):
                 yield self._describe_job(row)
+
+    def blocked_names(self) -> Iterator[str]:
+        """Iterate over the open jobs that have yet to get the lock of their fence."""
+        for name, state, _, _, _, reason, *_ in chain.from_iterable(self._lists):
+            if is_blocked(reason) and state in ("running", "waiting", "free again"):
+                yield name
 
     def ended(self) -> tuple[Job, ...]:
         """Return `Status.ended`."""

@@ -8,6 +8,7 @@ missing privilege, the caller asks the lease database as usual.
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from leasekit.backends.base import Parameters, Row
@@ -17,8 +18,9 @@ from leasekit.jobs.sql import GET_OPERATION_SCOPE, IS_LATEST_ATTEMPT
 from leasekit.lease.write_gate import WriteGate
 from leasekit.replication import DATABASE_IDENTITY
 from leasekit.sql.adapters.base import Adapter
-from leasekit.sql.state import state_of
+from leasekit.sql.state import FencedTransaction, state_of
 from leasekit.sql.statements import LOCK_FENCE
+from leasekit.sql.waiting import ServerLock
 
 HELD: Final = "held"
 
@@ -86,15 +88,19 @@ class LockedFence(NamedTuple):
     arguments: Parameters | None  # that are set for CONFIRM; None in another database
 
 
-async def lock_fence(adapter: Adapter, gate: WriteGate) -> LockedFence:
+async def lock_fence(
+    adapter: Adapter, gate: WriteGate, enclosing: Sequence[FencedTransaction]
+) -> LockedFence:
     """Run LOCK_FENCE, and prepare for `confirm_in_transaction` in the same statement."""
-    location = gate.session.backend.location
-    if location is None or adapter.engine != "postgresql":
-        name = gate.client.lease.resource
-        (row,) = await adapter.execute(LOCK_FENCE[adapter.engine], {"name": name})
+    query = LOCK_FENCE[adapter.engine], {"name": gate.client.lease.resource}
+    if adapter.engine != "postgresql":
+        (row,) = await adapter.execute(*query)
         return LockedFence(row, None)
+    lock = ServerLock(adapter, gate, enclosing)
+    if (location := gate.session.backend.location) is None:
+        return LockedFence(await lock.acquire(*query), None)
     arguments = {"schema": location.quoted_schema.encode().hex(), **_describe_lease(gate)}
-    (row,) = await adapter.execute(LOCK_WITH_ARGUMENTS, arguments)
+    row = await lock.acquire(LOCK_WITH_ARGUMENTS, arguments)
     location = gate.session.backend.location or location  # the wait can outlast a switchover
     # psycopg returns bytes if the client's encoding is SQL_ASCII.
     return LockedFence(row, arguments if os.fsdecode(row[-1]) == location.database else None)

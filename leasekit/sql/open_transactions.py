@@ -29,16 +29,22 @@ class OpenTransactions:
     def add(
         self, gate: WriteGate, identity: int, adapter: Adapter, watch: TransactionWatch
     ) -> None:
-        """Fail the work if this transaction is still open when it ends."""
+        """Watch a transaction, and fail the work if it is still open when the work ends."""
         for key, watched in self._by_connection.copy().items():
             # Do not keep connections alive. Another thread may be about to replace its own entry.
             is_own = watched.thread_id == threading.get_ident()
             if is_own and not _is_true(watched.watch.may_be_open):
                 self._by_connection.pop(key, None)
         self._by_connection[identity] = _Watched(adapter, watch, threading.get_ident())
-        if not self._is_checked:
+        # A recurring hold records nothing that a rollback could contradict.
+        if not self._is_checked and gate.kind != "recurring":
             self._is_checked = True
             gate.end_checks.append(partial(self._check, gate))
+
+    def list_connections(self) -> list[int]:
+        """Return the identity of each connection whose transaction may be open."""
+        watched = self._by_connection.copy().items()
+        return [identity for identity, each in watched if _is_true(each.watch.may_be_open)]
 
     def _check(self, gate: WriteGate) -> RuntimeError | None:
         error = None

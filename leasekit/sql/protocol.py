@@ -12,10 +12,11 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext, suppress
+from contextvars import ContextVar
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from leasekit.backends.base import Backend, Parameters, Session, clock
 from leasekit.backends.sqlite import connect
@@ -24,11 +25,16 @@ from leasekit.errors import Superseded
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
 from leasekit.lease.write_gate import WriteGate
-from leasekit.sql import durability, statements
+from leasekit.sql import durability, statements, waiting
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.one_database import confirm_in_transaction, lock_fence
 from leasekit.sql.state import FencedTransaction, state_of
 from leases import LeaseLost, check_name
+
+MAX_REMEMBERED: Final = 8
+# The latest transactions that the current thread or task has fenced. LangGraph copies the context
+# of the code that runs a graph into the threads and tasks that write its checkpoints.
+_fenced_here: Final[ContextVar[tuple[FencedTransaction, ...]]] = ContextVar("fenced", default=())
 
 _Result = TypeVar("_Result")
 
@@ -47,7 +53,8 @@ async def seal(adapter: Adapter, held: Held) -> None:
     """Implement `leasekit.sql.seal`."""
     if adapter.has_transaction() or adapter.would_join_transaction():
         raise ValueError("seal commits a transaction of its own; first end the one that is open")
-    await adapter.run_in_transaction(partial(fence, adapter, held))
+    commit_fence = partial(adapter.run_in_transaction, partial(_fence, adapter, held))
+    await _abort_and_report(adapter, held, commit_fence)  # BEGIN and COMMIT can wait for locks too
 
 
 async def fence(adapter: Adapter, held: Held) -> None:
@@ -59,16 +66,31 @@ async def fence_own_transaction(adapter: Adapter, held: Held) -> None:
     """Like `fence`, for a transaction that this library has begun and is sure to end.
 
     The end of the work does not examine the connection, which another job may be using by then.
+    Raise RuntimeError if the caller's own fenced transaction blocks this one.
     """
-    await _abort_and_report(adapter, held, partial(_admit, adapter, gate_of(held)))
+    enclosing = _fenced_here.get()
+    admit = partial(_admit, adapter, gate_of(held), enclosing)
+    await _abort_and_report(adapter, held, admit, enclosing)
 
 
 async def _abort_and_report(
-    adapter: Adapter, held: Held, operation: Callable[[], Awaitable[_Result]]
+    adapter: Adapter,
+    held: Held,
+    operation: Callable[[], Awaitable[_Result]],
+    enclosing: Sequence[FencedTransaction] = (),
 ) -> _Result:
     """Run `operation`. After an error, first abort the transaction, which frees the fence row."""
+
+    async def run() -> _Result:
+        try:
+            return await operation()
+        except Exception as error:
+            if waiting.is_locked_file(error):
+                await waiting.explain_locked_file(adapter, gate_of(held), error, enclosing)
+            raise
+
     try:
-        return await adapter.abort_on_error(operation)
+        return await adapter.abort_on_error(run)
     except LeaseLost as error:
         await gate_of(held).report_rejection(
             "transaction_rejected", str(error), is_async=adapter.is_async
@@ -83,22 +105,29 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     previous = state.transactions.get(identity)
     if previous is None or transaction.id is None or transaction.id != previous.id:
         state.transactions[identity] = transaction
-        if gate.kind != "recurring":  # which records nothing that a rollback could contradict
-            watch = await adapter.watch_transaction(transaction.id or state.token)
-            state.open_transactions.add(gate, identity, adapter, watch)
+        watch = await adapter.watch_transaction(transaction.id or state.token)
+        state.open_transactions.add(gate, identity, adapter, watch)
+        _fenced_here.set((transaction, *_fenced_here.get())[:MAX_REMEMBERED])
 
 
-async def _admit(adapter: Adapter, gate: WriteGate) -> tuple[int, FencedTransaction]:
+async def _admit(
+    adapter: Adapter, gate: WriteGate, enclosing: Sequence[FencedTransaction] = ()
+) -> tuple[int, FencedTransaction]:
     """Lock and confirm. Return the identity of the connection, and its transaction."""
     gate.check_is_running()
     state = state_of(gate)
     name = gate.client.lease.resource
 
-    locked = await lock_fence(adapter, gate)
+    may_wait_for_itself = state.list_open(besides=(await adapter.describe_connection()).identity)
+    with nullcontext() if may_wait_for_itself else gate.lock_waits.waiting():
+        locked = await lock_fence(adapter, gate, enclosing)
     token, location, transaction_id, *settings = locked.row
     connection = await adapter.describe_connection()
     if not connection.is_in_transaction:
-        raise ValueError("fence requires a transaction, but the connection is in autocommit mode")
+        raise ValueError(waiting.AUTOCOMMIT_MESSAGE)
+    if transaction_id:
+        state.lock_ids[connection.identity] = transaction_id
+    gate.lock_waits.report(None)
     file = os.fsdecode(location) if adapter.engine == "sqlite" else ""
     _refuse_lease_database(file, gate.session.backend)
     # An in-memory database has no location, and belongs to its connection.

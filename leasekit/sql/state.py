@@ -14,7 +14,7 @@ from leasekit.sql.open_transactions import OpenTransactions
 from leases import LARGEST
 
 
-@dataclass
+@dataclass(eq=False)
 class FencedTransaction:
     """The transaction in which `fence` last succeeded on one connection.
 
@@ -39,6 +39,7 @@ class HolderState:
         first_tokens: For each database, the token that the holder's first `fence` call found.
         transactions: The latest fenced transaction of each driver connection, by its identity.
         open_transactions: Those that the work must have ended before it completes.
+        lock_ids: PostgreSQL's ID of the latest transaction that got the lock on each connection.
         scope: Determines the operation IDs. The first `record_once` call reads it.
         inserted_steps: The steps for which `record_once` returned True, committed or not.
     """
@@ -47,8 +48,14 @@ class HolderState:
     first_tokens: dict[Hashable, int] = field(default_factory=dict)
     transactions: dict[int, FencedTransaction] = field(default_factory=dict)
     open_transactions: OpenTransactions = field(default_factory=OpenTransactions)
+    lock_ids: dict[int, int] = field(default_factory=dict)
     scope: OperationScope | None = None
     inserted_steps: set[str] = field(default_factory=set)
+
+    def list_open(self, *, besides: int) -> list[FencedTransaction]:
+        """Return the fenced transactions that may be open on all connections but one."""
+        identities = self.open_transactions.list_connections()
+        return [self.transactions[each] for each in identities if each != besides]
 
 
 _states: Final[WeakKeyDictionary[WriteGate, HolderState]] = WeakKeyDictionary()

@@ -18,7 +18,7 @@ from leasekit.effects.intents import raise_if_intent_is_open
 from leasekit.errors import Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.model import NO_RESULT_DETAIL
-from leasekit.jobs import values
+from leasekit.jobs import blocked, values
 from leasekit.jobs.claims import Claim
 from leasekit.jobs.endings import HELD_UP_REASON, RULES, Ending, Standing, find_standing
 from leasekit.jobs.outcomes import Verdict, VerdictKind
@@ -26,6 +26,7 @@ from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
+from leasekit.lease.lock_waits import Blockage
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
@@ -38,6 +39,7 @@ from leases import LeaseLost
 # The job's name cannot be the path of a file, on any worker.
 INVALID_PATH_ERRNOS: Final = errno.ENAMETOOLONG, errno.ENOTDIR, errno.EEXIST, errno.EISDIR
 STAGING_REMOVED_REASON: Final = "its staging directory was removed before the output was published"
+LIMIT_PASSED: Final = Blockage("its limit passed while it waited for its fence", may_be_own=True)
 SKIPPED: Final = Verdict(VerdictKind.SKIPPED, "it is a directory that contains other jobs")
 PROVISIONAL: Final = Verdict(VerdictKind.PROVISIONAL)
 
@@ -94,6 +96,7 @@ class Attempt:
         self._cancellation = Cancellation()
         self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
         self._gate = WriteGate(self._client, session, "job")
+        self._gate.lock_waits.report = blocked.ReasonWriter(claim.job, session).report
         self.backlog = self._gate.backlog
         self.calls = self._gate.calls
         self._user_code = UserCodeRun(
@@ -231,6 +234,8 @@ class Attempt:
                 return Verdict(VerdictKind.LOOP_BLOCKED, "the event loop is blocked")
             if self._gate.is_waiting() or self.was_stopped_by_outage():
                 return Verdict(VerdictKind.TIMED_OUT_IN_OUTAGE, HELD_UP_REASON)
+            if self._gate.lock_waits.is_waiting() and not cause:
+                return exits.blocked(LIMIT_PASSED).verdict
             own = Verdict(VerdictKind.TIMED_OUT, self._user_code.describe_timeout())
         else:
             own, error, _ = handler_exit

@@ -9,6 +9,7 @@ from leasekit.errors import EffectResultUnavailable, GiveUp, Retry
 from leasekit.events.exceptions import describe_exception
 from leasekit.events.model import POSTPONED_DETAIL, STOPPED_DETAIL, format_seconds
 from leasekit.jobs.outcomes import JobResult, Verdict, VerdictKind
+from leasekit.lease.lock_waits import Blockage, find_blockage
 
 
 class HandlerExit(NamedTuple):
@@ -37,6 +38,12 @@ def stopped(error: BaseException | None = None) -> HandlerExit:
     return HandlerExit(Verdict(VerdictKind.STOPPED, reason), error, stops_worker=error is not None)
 
 
+def blocked(blockage: Blockage, error: Exception | None = None) -> HandlerExit:
+    """Describe a handler whose `fence` did not get its lock."""
+    kind = VerdictKind.LOCKED if blockage.may_be_own else VerdictKind.BLOCKED
+    return HandlerExit(Verdict(kind, blockage.detail), error)
+
+
 def raised(error: Exception) -> HandlerExit:
     """Describe a handler that raised an ordinary exception, `Retry` or `GiveUp`."""
     kind, summary, delay_ms = VerdictKind.FAILED, "", 0
@@ -48,6 +55,8 @@ def raised(error: Exception) -> HandlerExit:
         kind, summary = VerdictKind.GAVE_UP, str(error) or "the handler gave up"
     elif isinstance(error, EffectResultUnavailable):
         kind = VerdictKind.LACKS_RESULT
+    elif blockage := find_blockage(error):
+        return blocked(blockage, error)
     elif isinstance(error, TimeoutError):  # its message says so
         summary = str(error)
     verdict = Verdict(kind, describe_exception(error, summary), delay_ms=delay_ms)

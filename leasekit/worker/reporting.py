@@ -15,10 +15,13 @@ from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.client import CANCEL_OWNER
 
 _OUTAGE_MESSAGE: Final = "{name} was stopped by a database outage and will be retried: {reason}"
+_BLOCKED_MESSAGE: Final = "{name} was requeued, because it is {reason}"
 # For the attempts that do not count. The other kinds of those are routine.
 MESSAGES: Final = {
     VerdictKind.OUTAGE: _OUTAGE_MESSAGE,
     VerdictKind.TIMED_OUT_IN_OUTAGE: _OUTAGE_MESSAGE,
+    VerdictKind.BLOCKED: _BLOCKED_MESSAGE,
+    VerdictKind.LOCKED: _BLOCKED_MESSAGE,
     VerdictKind.OUTPUT_LOST: "lost the lease on the output file of {name}; job requeued",
     VerdictKind.LOOP_BLOCKED: (
         "{name} could not start because the event loop is blocked; job requeued"

@@ -9,7 +9,7 @@ from heapq import nlargest
 from itertools import islice
 from typing import Final
 
-from leasekit.events.model import format_seconds
+from leasekit.events.model import BLOCKED_DETAIL, format_seconds
 from leasekit.jobs.names import quoted
 from leasekit.queue.status import STATES, Job, Report
 from leasekit.text import escape_unprintable
@@ -23,6 +23,8 @@ def list_problems(report: Report, max_age_seconds: float | None) -> Iterator[str
     """Yield a line for each kind of problem in the report that needs an operator."""
     for state in "given up", "unknown":
         yield from describe_problem(state, (job.name for job in report.jobs(state)))
+    for problem in describe_problem(BLOCKED_DETAIL, report.blocked_names()):
+        yield f"{problem}; `leases status NAME` shows by whom"
     if max_age_seconds is None or max(report.due_seconds.values(), default=0) <= max_age_seconds:
         return
 
