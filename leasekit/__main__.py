@@ -11,7 +11,7 @@ from importlib import import_module
 from typing import Final
 
 from leasekit.backends.suspension import defer_suspension
-from leasekit.cli.display.messages import describe_error, print_message
+from leasekit.cli.display.messages import describe_error, flush_output, print_message
 from leasekit.cli.display.verbose import printing_events
 from leasekit.cli.exits import CommandError, ExitStatus, Interrupted, exit_by_signal
 from leasekit.cli.options import ENVIRONMENT_HELP
@@ -67,7 +67,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run the subcommand in `argv` (default: the command line) and return its exit status."""
     status = _run(sys.argv[1:] if argv is None else argv)
     try:
-        print(end="", flush=True)
+        flush_output()
     except OSError:  # already reported; the interpreter's final flush would report it again
         os._exit(status)
     return status
@@ -80,7 +80,7 @@ def _run(argv: Sequence[str]) -> int:
             with defer_suspension(), printing_events():
                 return _dispatch(argv)
         finally:
-            print(end="", flush=True)
+            flush_output()
     except BrokenPipeError:
         return EXIT_BROKEN_PIPE  # for example, in `leases status | head`
     except CommandError as error:

@@ -159,9 +159,10 @@ def cancel(name: str, *, db: DatabaseArgument = None) -> None:
         return
     is_on_other_machine = backend.is_server and not os.path.isdir(os.path.dirname(job.staging_dir))
     if not is_on_other_machine:
-        from leasekit.output.publish import remove_staging_dir  # slow to import
+        from leasekit.output.publish import fence_path, remove_staging_dir  # slow to import
 
         remove_staging_dir(job.staging_dir)
+        remove_staging_dir(fence_path(job.staging_dir))
 
 
 def _cancel(name: str, store: JobStore) -> JobRecord | None:
@@ -228,6 +229,7 @@ def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> No
 
 
 def _retry_given_up(queue: str | None, store: JobStore) -> list[str]:
+    retry_briefly(store.check_row_security)
     # A job can be cancelled, completed or retried after it is listed.
     names = retry_briefly(partial(store.list_given_up, queue))
     return [name for name in names if _retry_one(store, name, _is_given_up).events]
@@ -386,6 +388,7 @@ def forget(
 
 
 def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
+    retry_briefly(partial(store.check_row_security, deletes=True))
     for name in names:
         check_name("name", name)
         if not retry_briefly(partial(store.forget, [name])):

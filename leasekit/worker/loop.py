@@ -34,6 +34,7 @@ from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.data_loss import DataLossWatch
+from leasekit.worker.descriptors import has_spare_descriptors, require_spare_descriptors
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.polling import Poller
@@ -44,6 +45,7 @@ from leases import LARGEST
 # Between the turns of a waiting worker; see `Poller`. On a server, `add` itself takes longer.
 FILE_POLL_SECONDS: Final = 0.05
 SERVER_POLL_SECONDS: Final = 0.04
+CHECK_ACCESS_SECONDS: Final = 60.0  # row-level security can be enabled while a worker waits
 MAX_BATCH_SIZE: Final = 32  # endings, and claims, per transaction
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
@@ -125,6 +127,8 @@ class Worker:
         self._queues = list(settings.queues)  # the one that was served longest ago comes first
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
+        self._lacks_descriptors = False
+        self._check_access_at = 0.0
         self._is_stopping = False
         self._is_interrupted = False
 
@@ -166,6 +170,8 @@ class Worker:
                 self._check_running()
                 self._detach_stuck(executor)
             has_more = self._start_jobs(executor)
+            if self._lacks_descriptors:
+                self._check_descriptors()
             if self._running:
                 is_full = len(self._running) == self._settings.concurrency
                 executor.wait(0 if has_more and not is_full else self._poll_seconds)
@@ -186,11 +192,19 @@ class Worker:
         if attempt not in self._concluded:  # its timeout is recorded, but a backlog can remain
             self._stuck.append(attempt)
         verdict, error, stops_worker = handler_exit
+        if verdict.kind is not VerdictKind.SUCCEEDED:
+            self._lacks_descriptors = not has_spare_descriptors()
         is_setup_failure = verdict.kind is VerdictKind.SETUP_FAILED
         self._setup_failures = self._setup_failures + 1 if is_setup_failure else 0
         if error is not None and (stops_worker or self._setup_failures == MAX_SETUP_FAILURES):
             return error
         return None
+
+    def _check_descriptors(self) -> None:
+        """Claim jobs again once there are descriptors. Raise OSError if no job can free any."""
+        if not (self._running or self._has_unrecorded()):
+            require_spare_descriptors()
+        self._lacks_descriptors = not has_spare_descriptors()
 
     def _conclude(self, attempt: Attempt) -> None:
         if attempt.conclusion is None:
@@ -355,7 +369,7 @@ class Worker:
             raise
 
     def _count_free_slots(self) -> int:
-        if self._is_stopping or self.is_draining():
+        if self._is_stopping or self.is_draining() or self._lacks_descriptors:
             return 0
         return self._settings.concurrency - len(self._running)
 
@@ -368,7 +382,11 @@ class Worker:
     def _poll(self) -> QueueState:
         store = self._open_store()
         may_exit = not (self._settings.forever or self._running)
-        return self.retry.call(lambda: store.poll(self._request(1), checks_drained=may_exit))
+        state = self.retry.call(lambda: store.poll(self._request(1), checks_drained=may_exit))
+        if state.is_drained or time.monotonic() >= self._check_access_at:
+            self.retry.call(store.check_row_security)
+            self._check_access_at = time.monotonic() + CHECK_ACCESS_SECONDS
+        return state
 
     def _request(self, slots: int) -> ClaimRequest:
         own = {attempt.name for attempt in (*self._running, *self._concluded)}

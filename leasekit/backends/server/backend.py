@@ -19,6 +19,7 @@ from leasekit.backends.base import (
     Snapshot,
 )
 from leasekit.backends.retry import call_in_new_session
+from leasekit.backends.row_security import READ_TABLES, list_hidden, refuse_hidden
 from leasekit.backends.server.errors import translate_errors
 from leasekit.backends.server.schema_choice import OLD_SCHEMA, choose_schema
 from leasekit.backends.server.session import PostgresSession, read_snapshot, scan_snapshot
@@ -55,7 +56,11 @@ class _ThreadConnections:
         """Ask the server for the schema. A new connection is kept for that schema's manager."""
         for (other, _), manager in self._managers.items():
             if other == conninfo and manager.is_connected():
-                return choose_schema(manager, path, timeout_seconds)
+                manager.add_user(self)  # another thread may be about to end its only hold
+                try:
+                    return choose_schema(manager, path, timeout_seconds)
+                finally:
+                    manager.remove_user(self)
         manager = ConnectionManager(conninfo, OLD_SCHEMA, has_response_timeout=True)
         try:
             manager.select_schema(choose_schema(manager, path, timeout_seconds))
@@ -104,7 +109,8 @@ class PostgresBackend:
 
     def exists(self) -> bool:
         """Return whether the schema has a lease table or a queue, without creating either."""
-        (rows,) = self.read((HAS_TABLES, {})).results
+        rows, hidden = self.read((HAS_TABLES, {}), list_hidden("SELECT", READ_TABLES)).results
+        refuse_hidden(hidden)
         return bool(rows)
 
     def session(

@@ -35,6 +35,7 @@ POOL_HINT: Final = (
 HINTS: Final = {  # each is appended to a message that contains its key
     "permission denied for schema": "ask its owner to GRANT USAGE, CREATE ON SCHEMA",
     "permission denied for table": "ask its owner to GRANT SELECT, INSERT, UPDATE, DELETE",
+    "permission denied for function": "ask its owner to GRANT EXECUTE ON FUNCTION",
     "must be owner of": "run `leases add` or `leases work` once as the owner, to migrate the queue",
     "index row": "the name is too long",
     "unsupported startup parameter": "pgbouncer needs ignore_startup_parameters = options",

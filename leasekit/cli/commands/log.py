@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 from leasekit.backends.retry import MAX_OUTAGE_SECONDS, POLL_SECONDS, RetryPolicy
 from leasekit.backends.suspension import allow_suspension
 from leasekit.backends.urls import locate_existing
-from leasekit.cli.display.messages import describe_error
+from leasekit.cli.display.messages import describe_error, flush_output
 from leasekit.cli.display.verbose import format_event, format_time
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import usage_errors
@@ -92,7 +92,7 @@ def _follow(
     def print_new_events() -> None:
         for event in filter(options.selects, reader.read_new()):
             print(to_line(event))
-        print(end="", flush=True)
+        flush_output()
 
     def report_outage(error: Exception) -> None:
         nonlocal is_in_outage

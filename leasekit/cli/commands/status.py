@@ -18,7 +18,7 @@ from leasekit.backends.urls import locate
 from leasekit.cli.commands.log import to_json_object
 from leasekit.cli.display.health import describe_problem, format_metrics, list_problems
 from leasekit.cli.display.job_details import format_job
-from leasekit.cli.display.messages import print_message
+from leasekit.cli.display.messages import flush_output, print_message
 from leasekit.cli.display.overview import format_overview
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import ExitStatus, usage_errors
@@ -99,7 +99,7 @@ def status(argv: Sequence[str]) -> int:
         print(format_metrics(report, options.queue or DEFAULT_QUEUE), end="")
     else:
         _print_text(report, options)
-    print(end="", flush=True)  # so that the problems come last
+    flush_output()  # so that the problems come last
     problems = []
     if options.check:
         problems = [*list_problems(report, options.max_age), *_check_requeues(options)]
@@ -148,8 +148,8 @@ def _parse(argv: Sequence[str]) -> StatusOptions:
     parser.add_argument(
         "--check",
         action="store_true",
-        help="exit with status 1 if a name is given up, unknown or repeatedly requeued, or exceeds "
-        "--max-age",
+        help="exit with status 1 if a name is given up, unknown, blocked by a lock or repeatedly "
+        "requeued, or exceeds --max-age",
     )
     parser.add_argument(
         "--max-age",

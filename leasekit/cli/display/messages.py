@@ -1,4 +1,4 @@
-"""Format messages and print them to standard error."""
+"""Format messages, print them to standard error, and flush standard output."""
 
 from __future__ import annotations
 
@@ -20,6 +20,12 @@ def print_message(text: str) -> None:
     line = f"leases: {text}\n".encode(sys.stderr.encoding, "backslashreplace")
     with suppress(OSError):  # the terminal may be gone
         os.write(2, line)
+
+
+def flush_output() -> None:
+    """Flush standard output. Unlike an empty `print`, this leaves an unused stream alone."""
+    if sys.stdout is not None:  # it was closed at startup
+        sys.stdout.flush()
 
 
 def describe_error(error: Exception) -> str:

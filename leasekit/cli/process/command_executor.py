@@ -102,8 +102,9 @@ class CommandExecutor:
             self._resume(attempt, signum)
 
     def _check_grace(self) -> None:
+        """End the grace period at its deadline, or for Ctrl-C or another shutdown signal."""
         deadline = self._signals.grace_deadline
-        if deadline is not None and time.monotonic() >= deadline:
+        if deadline is not None and (self._signals.received or time.monotonic() >= deadline):
             self._worker.interrupt()
 
     def _resume(self, attempt: Attempt, signum: int | None) -> None:
