@@ -130,7 +130,8 @@ class DocumentedCommandsTest(unittest.TestCase):
         etcd_options = {"--auto-compaction-retention", "--max-request-bytes"}
         ci_options = {"--full", "--group"}  # of .ci/run and pip
         uwsgi_options = {"--lazy-apps"}
-        known = etcd_options.union(ci_options, uwsgi_options, *map(options, programs))
+        git_options = {"--force-with-lease"}
+        known = etcd_options.union(ci_options, uwsgi_options, git_options, *map(options, programs))
         for path, text in pages():
             quoted = re.findall(r"`(.*?)`", re.sub(r"(?s)```.*?```", "", text))
             named = set(re.findall(r"(--[a-z][\w-]*)", " ".join(quoted)))

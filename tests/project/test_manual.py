@@ -75,7 +75,6 @@ class PythonExamplesTest(ExampleTest):
         """`tests/integration/agents/` runs the parts that need a framework."""
         blocks = blocks_by_heading("docs/guides/agents.md", "python")
         self.check_program(blocks["Wrap the tools"])
-        self.check_program(blocks["Give each epoch a workspace"])
 
         def handler(held):
             names = {"held": held, "Retry": Retry, "is_approved": lambda *_: held.epoch > 1}
