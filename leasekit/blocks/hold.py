@@ -112,8 +112,8 @@ def hold(
             was already replaced, the message says where the output was kept.
         TypeError: From the call itself, if an argument has the wrong type.
         ValueError: From the call itself, if an argument is invalid, no database is specified, or
-            `output` cannot be replaced, for example because it is a directory. On leaving, if
-            `held.output` is not a regular file.
+            `output` cannot be replaced, for example because it is a directory or a URL. On leaving,
+            if `held.output` is not a regular file.
         RuntimeError: On entering, if this context manager is already in use. On leaving, in a child
             process that was forked inside the block, or with `once=True` if a transaction that the
             block has fenced is still open. Nothing is published or recorded.

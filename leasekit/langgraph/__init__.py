@@ -27,7 +27,8 @@ def fenced(saver: BaseCheckpointSaver[str], held: Held) -> BaseCheckpointSaver[s
 
     Before its first read or write, it calls `leasekit.sql.create_tables` and `leasekit.sql.seal`.
     Those calls and every write can raise the exceptions of `leasekit.sql.fence`. Once a tool has
-    decided the work, a write raises that exception instead.
+    decided the work, a write raises that exception instead. If the graph runs inside a fenced
+    transaction of `held` on the same database, a write raises `RuntimeError`.
 
     The fence is that of `held.name`, so all who write one LangGraph thread must hold the same name.
 

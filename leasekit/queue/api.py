@@ -138,7 +138,8 @@ def cancel(name: str, *, db: DatabaseArgument = None) -> None:
     worker that has already passed that check.
 
     Args:
-        name: Name of the job or lease, or the path of a file that is being edited.
+        name: Name of the job or lease as `status` lists it, or the path of a file that is being
+            edited.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:

@@ -69,7 +69,8 @@ class Job(_JobFields):
     - `"ended"`: the name is not a job, and its last hold has ended. Only in `Status.ended`.
 
     Attributes:
-        name: Name of the job or lease. An edit is listed under the path of its file.
+        name: Name of the job or lease. An edit is listed under the path of its file. The lease of
+            an output file is listed, as `file://...`, if its owner holds no name.
         state: One of the states above.
         owner: The current holder, as `HOST:PID` for workers of `leasekit`. If a job's lease expired
             during an attempt, the worker that made the attempt. Otherwise `None`.

@@ -104,6 +104,10 @@ def fence(connection: object, held: Held) -> None:
     still commit after a later takeover or `cancel`, but always before the successor's first fenced
     transaction.
 
+    If another worker has that lock, a job is requeued without counting the attempt: on SQLite after
+    the connection's timeout, and on PostgreSQL after one `ttl`. The exception is the driver's. On
+    PostgreSQL, a hold, an effect or a tool logs a warning instead, and keeps waiting.
+
     Commit before the block or handler ends. If the transaction is still open then, a hold with
     `once=True` raises `RuntimeError`. A job fails its attempt, and the transaction is rolled back.
 

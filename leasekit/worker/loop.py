@@ -17,7 +17,7 @@ from functools import partial
 from operator import methodcaller
 from typing import Final, Protocol
 
-from leasekit.backends.base import MAX_BATCH_BYTES, worker_id
+from leasekit.backends.base import MAX_BATCH_BYTES, clock, worker_id
 from leasekit.backends.retry import DATABASE_ERRORS, Sleep, retry_briefly
 from leasekit.events.model import ERROR_KINDS
 from leasekit.jobs import transitions
@@ -45,7 +45,7 @@ from leases import LARGEST
 # Between the turns of a waiting worker; see `Poller`. On a server, `add` itself takes longer.
 FILE_POLL_SECONDS: Final = 0.05
 SERVER_POLL_SECONDS: Final = 0.04
-CHECK_ACCESS_SECONDS: Final = 60.0  # row-level security can be enabled while a worker waits
+CHECK_ACCESS_MS: Final = 60_000  # row-level security can be enabled while a worker waits
 MAX_BATCH_SIZE: Final = 32  # endings, and claims, per transaction
 MAX_SETUP_FAILURES: Final = 3  # in a row; the remaining jobs would probably fail in the same way
 STOP_SECONDS: Final = 0.5  # for a handler to return after its limit; it then counts as stuck
@@ -128,7 +128,7 @@ class Worker:
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
         self._lacks_descriptors = False
-        self._check_access_at = 0.0
+        self._check_access_at_ms = 0
         self._is_stopping = False
         self._is_interrupted = False
 
@@ -383,9 +383,9 @@ class Worker:
         store = self._open_store()
         may_exit = not (self._settings.forever or self._running)
         state = self.retry.call(lambda: store.poll(self._request(1), checks_drained=may_exit))
-        if state.is_drained or time.monotonic() >= self._check_access_at:
+        if state.is_drained or clock() >= self._check_access_at_ms:
             self.retry.call(store.check_row_security)
-            self._check_access_at = time.monotonic() + CHECK_ACCESS_SECONDS
+            self._check_access_at_ms = clock() + CHECK_ACCESS_MS
         return state
 
     def _request(self, slots: int) -> ClaimRequest:

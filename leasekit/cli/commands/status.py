@@ -51,7 +51,8 @@ states:
   given up    failed permanently; `leases retry` requeues it
   cancelled   cancelled or skipped; `leases retry NAME` requeues it
   unknown     an effect may or may not have happened; see `leases resolve`
-  held        not a job, but leased, for example by `leases run`
+  held        not a job, but leased, for example by `leases run`; a file://
+              name is an output file whose owner holds no name
   ended       not a job, and no longer leased; shown only for a NAME
 
 The "time left" column shows when the lease expires unless it is renewed
