@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import builtins
 from typing import Any, Final
 
 from leasekit.effects import protocol, refusals
@@ -22,12 +21,11 @@ from leasekit.errors import (
 )
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.calls import POLL_SECONDS, enclosing_calls
-from leasekit.lease.lock_waits import find_blockage
+from leasekit.lease.lock_waits import EXCEPTION_GROUP, find_blockage
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 DECISIONS: Final = Retry, GiveUp, EffectUnknown, EffectResultUnavailable, LeaseLost
-EXCEPTION_GROUP: Final[Any] = getattr(builtins, "ExceptionGroup", ())  # since Python 3.11
 
 
 class ToolCall(FunctionCall):

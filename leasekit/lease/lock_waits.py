@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import builtins
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 BLOCKAGE_MARK: Final = "_leases_blockage"
+EXCEPTION_GROUP: Final[Any] = getattr(builtins, "ExceptionGroup", ())  # since Python 3.11
 
 
 class Blockage(NamedTuple):
@@ -31,9 +33,8 @@ def find_blockage(error: BaseException | None) -> Blockage | None:
             seen.add(id(each))
             if isinstance(blockage := vars(each).get(BLOCKAGE_MARK), Blockage):
                 return blockage
-            members = getattr(each, "exceptions", ())  # of an exception group
             pending += each.__cause__, each.__context__
-            pending += members if isinstance(members, tuple) else ()
+            pending += each.exceptions if isinstance(each, EXCEPTION_GROUP) else ()
     return None
 
 

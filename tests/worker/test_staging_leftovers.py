@@ -12,13 +12,13 @@ from leasekit import add, hold, status, work
 from tests.support.holds import ROOT, TIMEOUT_SECONDS, HoldTestCase, write_output
 from tests.support.slow import slow
 
-# It pauses just before it creates its staging directory, and dies at the step after that.
+# It pauses just before it creates its directories, and dies at the step after that.
 WORKER_PROGRAM = """
 import os, signal, sys
 from leasekit import work
 
 def disrupt(event, arguments):
-    if event == "os.mkdir" and ".leases-" in arguments[0]:
+    if event == "os.mkdir" and ".leases-" in arguments[0] and arguments[0].endswith("_"):
         os.kill(os.getpid(), signal.SIGSTOP)
     elif event == "os.scandir":
         os.kill(os.getpid(), signal.SIGKILL)
@@ -31,7 +31,7 @@ work(lambda held: held.output.write_text("stale"), output="{name}.md", ttl=30)
 @unittest.skipUnless(hasattr(signal, "SIGSTOP"), "it requires SIGSTOP")
 class PausedAndKilledWorkerTest(HoldTestCase):
     @slow
-    def test_only_an_empty_directory_remains_until_the_next_holder_of_the_file(self):
+    def test_only_empty_directories_remain_until_the_next_holder_of_the_file(self):
         add("a")
         target = self.folder / "a.md"
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
@@ -49,7 +49,7 @@ class PausedAndKilledWorkerTest(HoldTestCase):
         self.assertEqual(worker.wait(TIMEOUT_SECONDS), -signal.SIGKILL)
 
         self.assertEqual((status().counts["done"], target.read_text()), (1, "current"))
-        self.assertEqual([os.listdir(path) for path in self.folder.glob(".a.md.*")], [[]])
+        self.assertEqual([os.listdir(path) for path in self.folder.glob(".a.md.*")], [[], []])
 
         with hold("next", output=target) as held:
             write_output(held, "next")
