@@ -11,7 +11,6 @@ import signal
 import tempfile
 import time
 import unittest
-from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -313,7 +312,7 @@ class IdleTimeoutTest(TakeoverTestCase):
         self.assert_completed_by(b)
 
 
-class ContentionTest(ProcessTestCase):
+class ContentionTest(contention.JournalAssertions, ProcessTestCase):
     """Queue workers with a short TTL are stopped, resumed and killed at random.
 
     The seed determines the signals and the simulated work, but not the scheduling.
@@ -360,14 +359,7 @@ class ContentionTest(ProcessTestCase):
         for worker in self.supervisor.current:
             self.assertIn(worker.wait(), (0, -signal.SIGTERM))  # the latter if it was starting
 
-        self.assertEqual(self.reports.read("unexpected"), [])
-        jobs = self.leases.execute("SELECT name, state FROM leases_queue")
-        self.assertEqual(dict(jobs), dict.fromkeys(self.jobs, "done"))
-        journal = self.read_journal()
-        self.assert_steps_are_stored_once(journal)
-        self.assert_attempts_do_not_interleave(journal)
-        self.assert_no_increment_is_lost(journal)
-        self.assert_acknowledgements_match(journal)
+        self.assert_jobs_are_done_and_stored()
 
     def launch_worker(self) -> WorkerProcess:
         number = len(self.supervisor.started)
@@ -408,28 +400,3 @@ class ContentionTest(ProcessTestCase):
         attempts = {(entry.job, entry.epoch) for entry in self.read_journal()}
         has_takeover = len(attempts) > len({job for job, _ in attempts})
         return bool(self.killed and self.reports.read("rejected") and has_takeover)
-
-    def read_journal(self) -> list[contention.Entry]:
-        rows = self.database.execute("SELECT job, epoch, worker, action FROM journal ORDER BY id")
-        return [contention.Entry(*row) for row in rows]
-
-    def assert_steps_are_stored_once(self, journal: list[contention.Entry]) -> None:
-        steps = [(each.job, each.action) for each in journal if each.action != contention.INCREMENT]
-        self.assertCountEqual(steps, product(self.jobs, contention.STEPS))
-
-    def assert_attempts_do_not_interleave(self, journal: list[contention.Entry]) -> None:
-        for job in self.jobs:
-            epochs = [entry.epoch for entry in journal if entry.job == job]
-            self.assertEqual(epochs, sorted(epochs), job)
-
-    def assert_no_increment_is_lost(self, journal: list[contention.Entry]) -> None:
-        increments = Counter(each.job for each in journal if each.action == contention.INCREMENT)
-        counters = self.database.execute("SELECT job, value FROM counter")
-        self.assertEqual(dict(counters), dict(increments))
-
-    def assert_acknowledgements_match(self, journal: list[contention.Entry]) -> None:
-        """Assert that all acknowledged writes are stored, and only killed workers stored more."""
-        stored = Counter(journal)
-        acknowledged = Counter(contention.Entry(*each) for each in self.reports.read("committed"))
-        self.assertEqual(acknowledged - stored, Counter())
-        self.assertLessEqual({entry.worker for entry in stored - acknowledged}, self.killed)

@@ -10,7 +10,9 @@ import json
 import logging
 import random
 import time
+from collections import Counter
 from contextlib import closing
+from itertools import product
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from unittest import mock
@@ -70,9 +72,9 @@ def main(database: Database, reports: Reports, worker: int, seed: int) -> None:
     def handler(held: Held) -> None:
         try:
             with closing(database.connect()) as connection:
-                _JobRun(database, connection, reports, held, worker, seed).run()
+                JobRun(database, connection, reports, held, worker, seed).run()
         except Exception as error:
-            reports.append(_classify(error), f"{held.name}: {error!r}")
+            reports.append(classify(error), f"{held.name}: {error!r}")
             raise
 
     logging.disable()  # takeovers are expected, and the handler reports its own errors
@@ -88,14 +90,14 @@ def main(database: Database, reports: Reports, worker: int, seed: int) -> None:
         )
 
 
-def _classify(error: Exception) -> str:
+def classify(error: Exception) -> str:
     if isinstance(error, LeaseLost):
         return "rejected"
     # A stopped worker can hold a lock in the lease database, or exceed its own timeouts.
     return "unavailable" if is_transient(error) else "unexpected"
 
 
-class _JobRun:
+class JobRun:
     """One attempt. It ignores `held.lost`, so that only `fence` can stop it.
 
     If the payload is true, it seals the database and then reads the counter only once. Otherwise it
@@ -129,6 +131,9 @@ class _JobRun:
             self._increment()
             self._perform(step)
 
+    def before_commit(self, entry: Entry) -> None:
+        """Called inside each fenced transaction that has written an entry. It does nothing."""
+
     def _increment(self) -> None:
         self._begin()
         if not self._held.payload:
@@ -156,6 +161,7 @@ class _JobRun:
     def _commit_entry(self, action: str) -> None:
         entry = Entry(self._held.name, self._held.epoch, self._worker, action)
         self._execute(INSERT_ENTRY, *entry)
+        self.before_commit(entry)
         self._connection.commit()
         self._reports.append("committed", entry)
 
@@ -165,3 +171,48 @@ class _JobRun:
     def _spend(self, max_seconds: float) -> None:
         """Simulate work, during which a signal can arrive."""
         time.sleep(self._random.uniform(0, max_seconds))
+
+
+class JournalAssertions:
+    """A mixin for test cases that compares the journal with the queue and the workers' reports."""
+
+    leases: Database
+    database: Database
+    reports: Reports
+    jobs: list[str]
+    killed: set[int]  # worker numbers
+
+    def assert_jobs_are_done_and_stored(self) -> None:
+        self.assertEqual(self.reports.read("unexpected"), [])
+        jobs = self.leases.execute("SELECT name, state FROM leases_queue")
+        self.assertEqual(dict(jobs), dict.fromkeys(self.jobs, "done"))
+        journal = self.read_journal()
+        self.assert_steps_are_stored_once(journal)
+        self.assert_attempts_do_not_interleave(journal)
+        self.assert_no_increment_is_lost(journal)
+        self.assert_acknowledgements_match(journal)
+
+    def read_journal(self) -> list[Entry]:
+        rows = self.database.execute("SELECT job, epoch, worker, action FROM journal ORDER BY id")
+        return [Entry(*row) for row in rows]
+
+    def assert_steps_are_stored_once(self, journal: list[Entry]) -> None:
+        steps = [(each.job, each.action) for each in journal if each.action != INCREMENT]
+        self.assertCountEqual(steps, product(self.jobs, STEPS))
+
+    def assert_attempts_do_not_interleave(self, journal: list[Entry]) -> None:
+        for job in self.jobs:
+            epochs = [entry.epoch for entry in journal if entry.job == job]
+            self.assertEqual(epochs, sorted(epochs), job)
+
+    def assert_no_increment_is_lost(self, journal: list[Entry]) -> None:
+        increments = Counter(each.job for each in journal if each.action == INCREMENT)
+        counters = self.database.execute("SELECT job, value FROM counter")
+        self.assertEqual(dict(counters), dict(increments))
+
+    def assert_acknowledgements_match(self, journal: list[Entry]) -> None:
+        """Assert that all acknowledged writes are stored, and only killed workers stored more."""
+        stored = Counter(journal)
+        acknowledged = Counter(Entry(*each) for each in self.reports.read("committed"))
+        self.assertEqual(acknowledged - stored, Counter())
+        self.assertLessEqual({entry.worker for entry in stored - acknowledged}, self.killed)
