@@ -21,8 +21,6 @@ from pathlib import Path
 from typing import NamedTuple
 from unittest import mock
 
-import psycopg
-
 from leasekit import add, work
 from tests.integration.support import sql_process_contention as contention
 from tests.integration.support.fork_server import forked
@@ -83,21 +81,12 @@ def serve(database, reports, folder, worker, seed):
             with closing(connect()) as connection:
                 PausingJobRun(database, connection, reports, held, worker, seed).run()
         except Exception as error:
-            if is_lock_timeout(error):
-                reports.append("blocked", held.name)
-            else:
-                reports.append(contention.classify(error), f"{held.name}: {error!r}")
+            contention.report_error(reports, held, error)
             raise
 
     logging.disable()  # takeovers are expected, and the handler reports its own errors
     report_pauses(folder)
     work(handler, forever=True, grace=TIMEOUT_SECONDS, attempts=ATTEMPTS, ttl=TTL_SECONDS)
-
-
-def is_lock_timeout(error):
-    if isinstance(error, sqlite3.OperationalError):
-        return str(error) == "database is locked"
-    return isinstance(error, psycopg.errors.LockNotAvailable)
 
 
 class PausedTransactionTest(contention.JournalAssertions, unittest.TestCase):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import logging
 import random
+import sqlite3
 import time
 from collections import Counter
 from contextlib import closing
@@ -16,6 +17,8 @@ from itertools import product
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from unittest import mock
+
+import psycopg
 
 from leasekit import Held, LeaseLost, work
 from leasekit.backends.retry import is_transient
@@ -74,7 +77,7 @@ def main(database: Database, reports: Reports, worker: int, seed: int) -> None:
             with closing(database.connect()) as connection:
                 JobRun(database, connection, reports, held, worker, seed).run()
         except Exception as error:
-            reports.append(classify(error), f"{held.name}: {error!r}")
+            report_error(reports, held, error)
             raise
 
     logging.disable()  # takeovers are expected, and the handler reports its own errors
@@ -90,7 +93,21 @@ def main(database: Database, reports: Reports, worker: int, seed: int) -> None:
         )
 
 
-def classify(error: Exception) -> str:
+def report_error(reports: Reports, held: Held, error: Exception) -> None:
+    """Report a handler's exception. For a lock timeout, report only the job's name."""
+    if _is_lock_timeout(error):
+        reports.append("blocked", held.name)
+    else:
+        reports.append(_classify(error), f"{held.name}: {error!r}")
+
+
+def _is_lock_timeout(error: Exception) -> bool:
+    if isinstance(error, sqlite3.OperationalError):
+        return str(error) == "database is locked"
+    return isinstance(error, psycopg.errors.LockNotAvailable)
+
+
+def _classify(error: Exception) -> str:
     if isinstance(error, LeaseLost):
         return "rejected"
     # A stopped worker can hold a lock in the lease database, or exceed its own timeouts.
