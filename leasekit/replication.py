@@ -23,13 +23,10 @@ WHEN 'error' THEN set_config('client_min_messages', 'warning', true) END
 
 HAS_NOT_WRITTEN: Final = "pg_current_xact_id_if_assigned() IS NULL"
 # A commit waits only if its transaction wrote to the log. A message does that without a table or a
-# lock, and the rollback hides it from the application's logical decoding. A query would
-# need the privilege to call the function even if its condition were false.
+# lock, and the rollback hides it from the application's logical decoding.
 WRITE_TO_LOG: Final = (
     "SAVEPOINT leases_wait",
-    f"""DO $$ BEGIN
-        IF {HAS_NOT_WRITTEN} THEN PERFORM pg_logical_emit_message(true, 'leases', ''); END IF;
-    END $$""",
+    f"SELECT pg_logical_emit_message(true, 'leases', '') IS NULL WHERE {HAS_NOT_WRITTEN}",
     "ROLLBACK TO leases_wait",
     "RELEASE leases_wait",
 )

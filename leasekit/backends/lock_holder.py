@@ -42,6 +42,12 @@ def describe_lock_holder(database: str, *, only_stopped: bool = False) -> str:
 
     With `only_stopped`, ignore a holder that is running.
     """
+    pid = find_lock_holder(database, only_stopped=only_stopped)
+    return describe_process(pid) if pid else ""
+
+
+def find_lock_holder(database: str, *, only_stopped: bool = False) -> int | None:
+    """Return the ID of that process, or None."""
     locations = [*_write_lock_locations(os.path.realpath(database))]
     for lock in _list_locks():
         if " WRITE " not in lock or not any(location in lock for location in locations):
@@ -50,16 +56,23 @@ def describe_lock_holder(database: str, *, only_stopped: bool = False) -> str:
         is_descriptor_lock = owner == "-1"  # an open file description lock has no PID
         candidates = filter(str.isdigit, os.listdir("/proc")) if is_descriptor_lock else [owner]
         for pid in candidates:
-            is_stopped = _read_proc(f"/proc/{pid}/stat").rpartition(")")[2].startswith(" T ")
-            if only_stopped and not is_stopped:
+            if only_stopped and not _is_stopped(pid):
                 continue
-            if is_descriptor_lock and not _owns_lock(pid, lock):
-                continue
-            description = f"process {pid} ({_command_summary(pid)}) holds the write lock"
-            if is_stopped:
-                description += f" and is stopped; resume it with `kill -CONT {pid}`"
-            return description
-    return ""
+            if not is_descriptor_lock or _owns_lock(pid, lock):
+                return int(pid)
+    return None
+
+
+def describe_process(pid: int) -> str:
+    """Describe a process that holds the write lock."""
+    description = f"process {pid} ({_command_summary(str(pid))}) holds the write lock"
+    if _is_stopped(str(pid)):
+        description += f" and is stopped; resume it with `kill -CONT {pid}`"
+    return description
+
+
+def _is_stopped(pid: str) -> bool:
+    return _read_proc(f"/proc/{pid}/stat").rpartition(")")[2].startswith(" T ")
 
 
 def _list_locks() -> Iterator[str]:

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Literal
 
-from leasekit.backends.base import QUEUE_TABLE, Query, Row
+from leasekit.backends.base import QUEUE_TABLE, Query, Row, Session
 from leasekit.errors import ServerError
 
 POLICY_COMMANDS: Final = {"SELECT": "r", "UPDATE": "w", "DELETE": "d"}  # see pg_policy.polcmd
 READ_TABLES: Final = "lease", QUEUE_TABLE, "leases_effect"  # which give a name its state
+WORK_TABLES: Final = *READ_TABLES, "leases_generation", "leases_installation"  # and its steps
 UPDATED_TABLES: Final = "lease", QUEUE_TABLE, "sink"  # by each claim
 LIST_HIDDEN_TABLES: Final = """
 SELECT relname::text, current_user::text, {command}::text FROM pg_catalog.pg_class AS class
@@ -29,6 +30,16 @@ ORDER BY relname
 """
 
 Command = Literal["SELECT", "UPDATE", "DELETE"]
+
+
+def check_row_security(session: Session, *, deletes: bool = False) -> None:
+    """Raise ServerError if this role's work would silently miss jobs or their steps."""
+    if session.backend.is_server:
+        queries = [list_hidden("SELECT", WORK_TABLES), list_hidden("UPDATE", UPDATED_TABLES)]
+        if deletes:
+            queries.append(list_hidden("DELETE", [QUEUE_TABLE, "leases_effect"]))
+        for rows in session.read(*queries).results:
+            refuse_hidden(rows)
 
 
 def list_hidden(command: Command, tables: Sequence[str]) -> Query:

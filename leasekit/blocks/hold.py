@@ -390,8 +390,10 @@ class HoldContextManager:
 
 def _check_job_is_open(session: Session, name: str) -> None:
     """Raise Closed if `name` is a queue job that was cancelled or given up, or is unknown."""
+    from leasekit.backends.row_security import check_row_security
     from leasekit.jobs import schema, sql
 
+    check_row_security(session)
     for (state,) in schema.select_jobs(session, sql.GET_CLOSED_STATE, {"name": name}):
         raise Closed(name, state)
 

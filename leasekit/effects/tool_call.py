@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from typing import Any, Final
 
 from leasekit.effects import protocol, refusals
@@ -21,11 +22,11 @@ from leasekit.errors import (
 )
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.calls import POLL_SECONDS, enclosing_calls
-from leasekit.lease.lock_waits import EXCEPTION_GROUP, find_blockage
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
 
 DECISIONS: Final = Retry, GiveUp, EffectUnknown, EffectResultUnavailable, LeaseLost
+EXCEPTION_GROUP: Final[Any] = getattr(builtins, "ExceptionGroup", ())  # since Python 3.11
 
 
 class ToolCall(FunctionCall):
@@ -120,7 +121,7 @@ class ToolCall(FunctionCall):
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
         for each in _unwrap(error):
-            if isinstance(each, DECISIONS) or self._gate.is_outage(each) or find_blockage(each):
+            if isinstance(each, DECISIONS) or self._gate.is_outage(each):
                 self._gate.calls.decide(each)
         if is_outcome_safe:
             self._harmless = error

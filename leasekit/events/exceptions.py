@@ -26,13 +26,19 @@ def describe_exception(error: BaseException, summary: str = "") -> str:
     return text
 
 
+def list_members(error: BaseException) -> tuple[BaseException, ...]:
+    """Return the members of an exception group, or of its backport, and otherwise nothing."""
+    is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
+    return error.exceptions if is_group else ()  # type: ignore[attr-defined]
+
+
 def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:
     """Follow the chain that Python prints, and the first member of an exception group."""
     causes: list[tuple[str, BaseException]] = []
     seen = {id(error)}
     while True:
-        if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
-            relation, error = "caused by", error.exceptions[0]  # type: ignore[attr-defined]
+        if members := list_members(error):
+            relation, error = "caused by", members[0]
         elif error.__cause__ is not None:
             relation, error = "caused by", error.__cause__
         elif error.__context__ is not None and not error.__suppress_context__:

@@ -7,7 +7,6 @@ from functools import partial, reduce
 from typing import NamedTuple
 
 from leasekit.backends.base import (
-    QUEUE_TABLE,
     BulkChange,
     Parameters,
     Query,
@@ -17,7 +16,6 @@ from leasekit.backends.base import (
     clock,
     worker_id,
 )
-from leasekit.backends.row_security import READ_TABLES, UPDATED_TABLES, list_hidden, refuse_hidden
 from leasekit.errors import EffectResultUnavailable, TransactionConflict
 from leasekit.events.logger import log_event
 from leasekit.events.model import NO_EPOCH, NOT_STARTED_DETAIL, NewEvent
@@ -360,15 +358,6 @@ class JobStore:
         if has_claimable and (admission := self._make_room(request)):
             (has_claimable,) = select(sql.HAS_ADMITTED_JOB, **admission._asdict())
         return QueueState(bool(has_claimable), is_drained=not has_open)
-
-    def check_row_security(self, *, deletes: bool = False) -> None:
-        """Raise ServerError if this role's queries would silently miss every job."""
-        if self.session.backend.is_server:
-            queries = [list_hidden("SELECT", READ_TABLES), list_hidden("UPDATE", UPDATED_TABLES)]
-            if deletes:
-                queries.append(list_hidden("DELETE", [QUEUE_TABLE, schema.EFFECT_TABLE]))
-            for rows in self.session.read(*queries).results:
-                refuse_hidden(rows)
 
     def count_open_jobs(self, queue: str) -> int:
         """Return the number of jobs that are waiting or running."""

@@ -43,7 +43,7 @@ class FencedAccess:
         self._gate.check_process()
 
         async def run() -> _Result:
-            with calls.running(is_async=is_async):
+            with calls.running(is_async=is_async, is_step=False):
                 await self._check_may_write()
                 return await operation()
 
@@ -58,13 +58,10 @@ class FencedAccess:
             raise
 
     async def _seal(self) -> None:
-        async def create_and_fence(adapter: Adapter, saver: Any) -> None:
-            await protocol.create_tables(adapter)
-            fence = partial(protocol.fence_own_transaction, adapter, self._held)
-            await adapter.run_in_transaction(fence)
-
         await self.saver.set_up()
-        await self.saver.call(create_and_fence)
+        await self.saver.call(
+            lambda adapter, _: protocol.create_tables_and_seal(adapter, self._held)
+        )
         self._is_sealed = True
 
     async def _write(self, method: Callable[[Any], Any], needs_snapshot: bool) -> Any:

@@ -26,6 +26,7 @@ class _Flight(NamedTuple):
     thread_id: int
     loop: AbstractEventLoop | None
     cancel: Callable[[], object] | None  # only for a task that this library has created
+    is_step: bool  # an effect or a tool, and not a checkpoint
 
 
 class Calls:
@@ -69,9 +70,13 @@ class Calls:
         """Return whether any call is in flight."""
         return bool(self._flights)
 
+    def are_steps_running(self) -> bool:
+        """Return whether any effect or tool is in flight."""
+        return any(flight.is_step for flight in self._flights.copy().values())
+
     @contextmanager
     def running(
-        self, *, is_async: bool, cancel: Callable[[], object] | None = None
+        self, *, is_async: bool, cancel: Callable[[], object] | None = None, is_step: bool = True
     ) -> Iterator[None]:
         """Mark a call. It must ask the gate inside the block, or the wait could miss it."""
         token, loop = object(), None
@@ -79,7 +84,7 @@ class Calls:
             import asyncio  # slow to import
 
             loop = asyncio.get_running_loop()
-        self._flights[token] = _Flight(threading.get_ident(), loop, cancel)
+        self._flights[token] = _Flight(threading.get_ident(), loop, cancel, is_step)
         try:
             yield
         finally:
@@ -122,7 +127,7 @@ class Calls:
         while self._flights and not self.is_overdue(started):
             yield
         cancelled = set()
-        for token, (_, loop, cancel) in self._flights.copy().items():
+        for token, (_, loop, cancel, _) in self._flights.copy().items():
             if cancel and loop and not loop.is_closed():
                 loop.call_soon_threadsafe(cancel)
                 cancelled.add(token)

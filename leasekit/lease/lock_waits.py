@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import builtins
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
+
+from leasekit.events.exceptions import list_members
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 BLOCKAGE_MARK: Final = "_leases_blockage"
-EXCEPTION_GROUP: Final[Any] = getattr(builtins, "ExceptionGroup", ())  # since Python 3.11
 
 
 class Blockage(NamedTuple):
@@ -34,7 +34,7 @@ def find_blockage(error: BaseException | None) -> Blockage | None:
             if isinstance(blockage := vars(each).get(BLOCKAGE_MARK), Blockage):
                 return blockage
             pending += each.__cause__, each.__context__
-            pending += each.exceptions if isinstance(each, EXCEPTION_GROUP) else ()
+            pending += list_members(each)
     return None
 
 

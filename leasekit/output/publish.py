@@ -17,7 +17,9 @@ import os
 import re
 import shutil
 import stat
+import sys
 import time
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -87,6 +89,8 @@ class StagedFile:
         self._token = token  # chosen in advance by the queue, which stores the staging path
         self._check_work: Callable[[], None] = lambda: None
         self._fence_dir = ""
+        self._fence_descriptor: int | None = None
+        self._close_fence: Callable[[], object] = lambda: None
         self._source = Path()  # `path`, until publishing has moved the output to `_fence_dir`
         self._file_version: tuple[int, int] | None = None  # from before the work
         self._earlier_dirs: list[str] = []
@@ -132,6 +136,9 @@ class StagedFile:
         """Create the directory through which the output is published."""
         self._fence_dir = fence_path(self.staging_dir)
         os.mkdir(self._fence_dir, 0o700)
+        if sys.platform == "linux":
+            self._fence_descriptor = os.open(self._fence_dir, os.O_PATH)
+            self._close_fence = weakref.finalize(self, os.close, self._fence_descriptor)
 
     def list_earlier_dirs(self) -> None:
         """List the directories of other holders."""
@@ -212,8 +219,8 @@ class StagedFile:
         """Replace a missing fence directory. Raise LeaseLost if another holder has come.
 
         The work itself may have removed it, as `git clean` does. A later holder finds the new one,
-        as in STAGING_STEPS. One that came in between has claimed the lease or, if it uses another
-        database, still has its directories or has replaced the file.
+        as in STAGING_STEPS. One that came in between has claimed the lease, if it uses the same
+        database.
         """
         fence_dir = fence_path(staging_path(self.file, new_token()))
         os.mkdir(fence_dir, 0o700)
@@ -221,12 +228,27 @@ class StagedFile:
             others = {*list_staging_dirs(self.file)} - {self.staging_dir, fence_dir}
             self.confirm_lease()
             self._check_work()
-            if others or _read_version(self.file) not in (None, self._file_version):
+            if others or self._has_successor_in_other_database():
                 self._raise_loss()
             self._fence_dir = fence_dir
         finally:
             if self._fence_dir != fence_dir:
                 shutil.rmtree(fence_dir, ignore_errors=True)
+        self.warn(
+            f"the staging directories of {self.file!r} were removed during the work; "
+            "only what it wrote afterwards is published"
+        )
+
+    def _has_successor_in_other_database(self) -> bool:
+        """Return whether a holder has removed the fence directory, which renames it first.
+
+        Only Linux keeps the last name of a directory. Elsewhere, assume so if the file has changed.
+        """
+        if self._fence_descriptor is not None:
+            with suppress(OSError):
+                last_name = os.readlink(f"/proc/self/fd/{self._fence_descriptor}")
+                return last_name.removesuffix(" (deleted)").endswith(REMOVED_SUFFIX)
+        return _read_version(self.file) not in (None, self._file_version)
 
     def _rename(self) -> None:
         """Rename the output over the file, retrying only while the leases are still held."""
@@ -286,6 +308,8 @@ class StagedFile:
         self._remove_own_dirs()
 
     def _remove_own_dirs(self) -> None:
+        self._fence_descriptor = None
+        self._close_fence()
         for directory in self._fence_dir, self.staging_dir:
             if directory != self._preserved_dir:
                 shutil.rmtree(directory, ignore_errors=True)

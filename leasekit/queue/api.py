@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 from leasekit.backends.base import Backend, Session, clock
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
+from leasekit.backends.row_security import check_row_security
 from leasekit.backends.urls import locate_existing, locate_pooled
 from leasekit.effects.intents import list_open_intents
 from leasekit.effects.store import accept_step, check_step_name, resolve_step
@@ -230,7 +231,7 @@ def retry_if_given_up(name: str, reason: str | None, db: DatabaseArgument) -> No
 
 
 def _retry_given_up(queue: str | None, store: JobStore) -> list[str]:
-    retry_briefly(store.check_row_security)
+    retry_briefly(partial(check_row_security, store.session))
     # A job can be cancelled, completed or retried after it is listed.
     names = retry_briefly(partial(store.list_given_up, queue))
     return [name for name in names if _retry_one(store, name, _is_given_up).events]
@@ -389,7 +390,7 @@ def forget(
 
 
 def _forget(names: Sequence[str], before: float | None, store: JobStore) -> int:
-    retry_briefly(partial(store.check_row_security, deletes=True))
+    retry_briefly(partial(check_row_security, store.session, deletes=True))
     for name in names:
         check_name("name", name)
         if not retry_briefly(partial(store.forget, [name])):

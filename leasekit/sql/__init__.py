@@ -106,7 +106,7 @@ def fence(connection: object, held: Held) -> None:
 
     If another worker has that lock, a job is requeued without counting the attempt: on SQLite after
     the connection's timeout, and on PostgreSQL after one `ttl`. The exception is the driver's. On
-    PostgreSQL, a hold, an effect or a tool logs a warning instead, and keeps waiting.
+    PostgreSQL, a hold logs a warning and keeps waiting, and so does a job while it runs an effect.
 
     Commit before the block or handler ends. If the transaction is still open then, a hold with
     `once=True` raises `RuntimeError`. A job fails its attempt, and the transaction is rolled back.

@@ -29,15 +29,14 @@ class OpenTransactions:
     def add(
         self, gate: WriteGate, identity: int, adapter: Adapter, watch: TransactionWatch
     ) -> None:
-        """Watch a transaction, and fail the work if it is still open when the work ends."""
+        """Fail the work if this transaction is still open when it ends."""
         for key, watched in self._by_connection.copy().items():
             # Do not keep connections alive. Another thread may be about to replace its own entry.
             is_own = watched.thread_id == threading.get_ident()
             if is_own and not _is_true(watched.watch.may_be_open):
                 self._by_connection.pop(key, None)
         self._by_connection[identity] = _Watched(adapter, watch, threading.get_ident())
-        # A recurring hold records nothing that a rollback could contradict.
-        if not self._is_checked and gate.kind != "recurring":
+        if not self._is_checked:
             self._is_checked = True
             gate.end_checks.append(partial(self._check, gate))
 

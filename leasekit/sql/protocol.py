@@ -73,6 +73,17 @@ async def fence_own_transaction(adapter: Adapter, held: Held) -> None:
     await _abort_and_report(adapter, held, admit, enclosing)
 
 
+async def create_tables_and_seal(adapter: Adapter, held: Held) -> None:
+    """Like `create_tables` and `seal`, before calls of `fence_own_transaction`."""
+    enclosing = _fenced_here.get()
+
+    async def create_and_seal() -> None:
+        await create_tables(adapter)  # which can need SQLite's write lock even if they exist
+        await adapter.run_in_transaction(partial(_admit, adapter, gate_of(held), enclosing))
+
+    await _abort_and_report(adapter, held, create_and_seal, enclosing)
+
+
 async def _abort_and_report(
     adapter: Adapter,
     held: Held,
@@ -105,8 +116,9 @@ async def _fence(adapter: Adapter, held: Held) -> None:
     previous = state.transactions.get(identity)
     if previous is None or transaction.id is None or transaction.id != previous.id:
         state.transactions[identity] = transaction
-        watch = await adapter.watch_transaction(transaction.id or state.token)
-        state.open_transactions.add(gate, identity, adapter, watch)
+        if gate.kind != "recurring":  # which records nothing that a rollback could contradict
+            watch = await adapter.watch_transaction(transaction.id or state.token)
+            state.open_transactions.add(gate, identity, adapter, watch)
         _fenced_here.set((transaction, *_fenced_here.get())[:MAX_REMEMBERED])
 
 

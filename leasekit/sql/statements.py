@@ -72,26 +72,20 @@ CREATE_TABLES: Final[Mapping[str, tuple[str, ...]]] = {
 # This must be a real update. If another holder has written since a REPEATABLE READ transaction took
 # its snapshot, an update fails, whereas an advisory lock would succeed. No token changes yet, so
 # the statement is harmless in autocommit mode. A new row has the token 0, which no holder uses.
-_OR_LOCK_FENCE: Final = "ON CONFLICT (name) DO UPDATE SET token = leases_fence.token"
-# The statement lowers lock_timeout before it waits, and restores the caller's value afterwards,
-# which the release of a savepoint would not do.
-_LOWER_TIMEOUT: Final = """set_config('lock_timeout', CASE
-    WHEN CAST(set_config('leases.lock_timeout', current_setting('lock_timeout'), true) AS interval)
-        BETWEEN '1ms' AND CAST(CAST({timeout} AS text) AS interval)
-    THEN current_setting('lock_timeout') ELSE CAST({timeout} AS text)
-END, true)"""
+_LOCK_FENCE: Final = """
+INSERT INTO leases_fence (name, token) VALUES ({name}, 0)
+ON CONFLICT (name) DO UPDATE SET token = leases_fence.token
+"""
+# It undoes LOWER_TIMEOUT, which the release of a savepoint would not do.
 _RESTORE_TIMEOUT: Final = "set_config('lock_timeout', current_setting('leases.lock_timeout'), true)"
 # Each returns the token, the location of the table, and the transaction's ID. SQLite has no IDs.
 # The remaining columns are for `leasekit.sql.durability`.
 LOCK_FENCE: Final[Mapping[str, str]] = {
-    "sqlite": f"""
-INSERT INTO leases_fence (name, token) VALUES ({{name}}, 0) {_OR_LOCK_FENCE}
+    "sqlite": f"""{_LOCK_FENCE}
 RETURNING token, (SELECT file FROM pragma_database_list WHERE seq = 0), NULL,
     (SELECT * FROM pragma_synchronous), (SELECT * FROM pragma_journal_mode)
 """,
-    "postgresql": f"""
-INSERT INTO leases_fence (name, token)
-SELECT CAST({{name}} AS text), 0 WHERE {_LOWER_TIMEOUT} IS NOT NULL {_OR_LOCK_FENCE}
+    "postgresql": f"""{_LOCK_FENCE}
 RETURNING token, current_database() || '/' || tableoid, txid_current(),
     current_database(), current_setting('fsync') = 'on', {HAS_STANDBYS}, {REQUIRE_DURABLE_COMMIT},
     {_RESTORE_TIMEOUT}
@@ -103,6 +97,13 @@ SET_TOKEN: Final = "UPDATE leases_fence SET token = {token} WHERE name = {name}"
 BEGIN_LOCK: Final = "SAVEPOINT leases_lock"
 ROLL_BACK_LOCK: Final = "ROLLBACK TO leases_lock"
 KEEP_LOCK: Final = "RELEASE leases_lock"
+LOWER_TIMEOUT: Final = """
+SELECT set_config('lock_timeout', CASE
+    WHEN CAST(set_config('leases.lock_timeout', current_setting('lock_timeout'), true) AS interval)
+        BETWEEN '1ms' AND CAST(CAST({timeout} AS text) AS interval)
+    THEN current_setting('lock_timeout') ELSE CAST({timeout} AS text)
+END, true)
+"""
 # The shorter of the caller's two timeouts, or NULL.
 GET_TIMEOUT_SECONDS: Final = """
 SELECT CAST(extract(epoch FROM least(
@@ -110,13 +111,14 @@ SELECT CAST(extract(epoch FROM least(
     nullif(CAST(current_setting('statement_timeout') AS interval), '0')
 )) AS double precision)
 """
-# pg_blocking_pids() works only during the wait, and pg_locks lists no row locks. The row's xmax is
-# the ID of the blocking transaction, or of its savepoint, which got the next ID. If that
-# transaction has inserted the row, any that has used the table since before the wait can be it.
-LIST_BLOCKERS: Final = """
-WITH fence AS (SELECT age(xmax) AS age FROM leases_fence WHERE name = CAST({name} AS text)),
-locks AS (SELECT * FROM pg_locks WHERE granted AND pid IS DISTINCT FROM pg_backend_pid())
-SELECT pid, CAST(CAST(transactionid AS text) AS bigint), state, application_name, host(client_addr)
+# pg_blocking_pids() works only during the wait, and pg_locks lists no row locks. It shows who is
+# writing to the table, and the row's xmax helps to choose among them.
+GET_XMAX_AGE: Final = "SELECT age(xmax) FROM leases_fence WHERE name = {name}"
+LIST_WRITERS: Final = """
+WITH locks AS (SELECT * FROM pg_locks WHERE granted AND pid IS DISTINCT FROM pg_backend_pid())
+SELECT pid, CAST(CAST(transactionid AS text) AS bigint), age(transactionid),
+    xact_start > clock_timestamp() - CAST(CAST({waited} AS text) AS interval),
+    state, application_name, host(client_addr)
 FROM (
     SELECT DISTINCT ON (virtualtransaction) pid, transactionid FROM locks
     WHERE locktype = 'transactionid' AND virtualtransaction IN (
@@ -126,12 +128,7 @@ FROM (
     )
     ORDER BY virtualtransaction, age(transactionid) DESC
 ) AS writer LEFT JOIN pg_stat_activity USING (pid)
-WHERE coalesce(
-    age(transactionid) >= (SELECT age FROM fence),
-    xact_start <= clock_timestamp() - CAST(CAST({waited} AS text) AS interval),
-    TRUE
-)
-ORDER BY age(transactionid) LIMIT (SELECT 1 FROM fence)
+ORDER BY state_change, age(transactionid) DESC
 """
 LIST_FILES: Final = "PRAGMA database_list"  # which needs no lock
 

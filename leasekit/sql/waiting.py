@@ -1,4 +1,4 @@
-"""Wait for the lock on the fence, and find out who has it if that takes too long.
+"""Wait for the lock on the fence, and decide what to do if that takes too long.
 
 A worker that is paused in a fenced transaction keeps its lock. SQLite ends the wait after the
 connection's timeout. PostgreSQL waits indefinitely by default, so this module sets a timeout for
@@ -11,17 +11,16 @@ import math
 import os
 import sqlite3
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 from leasekit.backends.base import Parameters, Row
-from leasekit.backends.lock_holder import describe_lock_holder
+from leasekit.backends.lock_holder import describe_process, find_lock_holder
 from leasekit.events.logger import get_logger
-from leasekit.lease.calls import enclosing_calls
 from leasekit.lease.lock_waits import Blockage, find_blockage
 from leasekit.lease.write_gate import WriteGate
-from leasekit.sql import statements
+from leasekit.sql import blockers, statements
 from leasekit.sql.adapters.base import Adapter
 from leasekit.sql.state import FencedTransaction, state_of
 
@@ -30,31 +29,13 @@ QUERY_CANCELLED: Final = "57014"
 NO_TRANSACTION: Final = "25P01"
 ENCLOSED_WAIT_SECONDS: Final = 2.0  # for a transaction that has started a graph in the background
 MIN_LATER_WAIT_SECONDS: Final = 5.0  # the server looks for a deadlock only after a second
-MAX_TIMEOUT_MS: Final = 2**31 - 1
-TRANSACTION_IDS: Final = 2**32  # pg_locks shows the lower half of an ID
-MAX_LISTED_BACKENDS: Final = 3
+MAX_TIMEOUT_SECONDS: Final = 2_000_000  # lock_timeout has 31 bits for milliseconds
 AUTOCOMMIT_MESSAGE: Final = "fence requires a transaction, but the connection is in autocommit mode"
 SERVER_REMEDY: Final = (
-    "resume or kill that worker, or end its session with pg_terminate_backend(); "
-    "set idle_in_transaction_session_timeout to let the server do so"
+    "if its worker is paused, resume or kill that; "
+    "set idle_in_transaction_session_timeout to let the server end such transactions"
 )
-
-
-class _Backend(NamedTuple):
-    """A row of LIST_BLOCKERS. The server hides the state and the address from other roles."""
-
-    pid: int | None  # None for a prepared transaction
-    transaction_id: int
-    state: str | None
-    application: str | None
-    address: str | None
-
-    def __str__(self) -> str:
-        details = [os.fsdecode(each) for each in (self.state, self.address) if each]
-        if self.application:
-            details.append(repr(os.fsdecode(self.application)))
-        name = f"backend {self.pid}" if self.pid else "a prepared transaction"
-        return f"{name} ({', '.join(details)})" if details else name
+ENCLOSED_REMEDY: Final = "commit before you run the graph, and call fence inside its nodes"
 
 
 class ServerLock:
@@ -72,8 +53,6 @@ class ServerLock:
         self._adapter = adapter
         self._gate = gate
         self._enclosing_ids = [transaction.id for transaction in enclosing if transaction.id]
-        # A requeue would leave the outcome of an enclosing effect unknown.
-        self._may_stop = gate.kind == "job" and not enclosing_calls.get()
         self._ttl_seconds = gate.client.ttl_ms / 1000
         self._timeout_seconds = self._ttl_seconds  # of the next try
         if self._enclosing_ids:
@@ -85,62 +64,60 @@ class ServerLock:
     async def acquire(self, template: str, parameters: Parameters) -> Row:
         """Run a form of LOCK_FENCE until it returns its row."""
         decision = self._gate.calls.decision
-        if self._may_stop and decision and find_blockage(decision):
+        if decision and find_blockage(decision) and self._may_stop():
             raise decision  # the handler has caught it, and must not wait again
-        await self._set_savepoint()
+        script = [statements.BEGIN_LOCK, statements.LOWER_TIMEOUT, template, statements.KEEP_LOCK]
         while True:
-            timeout = f"{min(math.ceil(self._timeout_seconds * 1000), MAX_TIMEOUT_MS)}ms"
+            timeout = f"{math.ceil(min(self._timeout_seconds, MAX_TIMEOUT_SECONDS) * 1000)}ms"
+            tried_at = time.monotonic()
             try:
-                (row,) = await self._adapter.execute(template, {**parameters, "timeout": timeout})
+                results = await self._adapter.execute_all(
+                    script, {**parameters, "timeout": timeout}
+                )
+                return results[-2][0]
             except Exception as error:
+                if _sqlstate_of(error) == NO_TRANSACTION:
+                    raise ValueError(AUTOCOMMIT_MESSAGE) from None
                 is_timeout = _sqlstate_of(error) in (LOCK_TIMEOUT, QUERY_CANCELLED)
-                if not (is_timeout and await self._should_try_again(error)):
+                if not (is_timeout and await self._should_try_again(error, tried_at)):
                     raise
-            else:
-                await self._adapter.execute(statements.KEEP_LOCK, {})
-                return row
+            await self._adapter.execute(statements.KEEP_LOCK, {})
             self._gate.check_is_running()
 
-    async def _set_savepoint(self) -> None:
-        try:
-            await self._adapter.execute(statements.BEGIN_LOCK, {})
-        except Exception as error:
-            if _sqlstate_of(error) == NO_TRANSACTION:
-                raise ValueError(AUTOCOMMIT_MESSAGE) from None
-            raise
+    def _may_stop(self) -> bool:
+        """A requeue could leave the outcome of a running effect unknown."""
+        return self._gate.kind == "job" and not self._gate.calls.are_steps_running()
 
-    async def _should_try_again(self, error: Exception) -> bool:
-        waited = time.monotonic() - self._started
-        await self._adapter.execute(statements.ROLL_BACK_LOCK, {})
-        ((callers_timeout,),) = await self._adapter.execute(statements.GET_TIMEOUT_SECONDS, {})
-        remaining = (callers_timeout or math.inf) - waited
-        backends = await self._list_blockers(min(waited, self._timeout_seconds))
-        if _has_any(backends, self._enclosing_ids):
-            raise _enclosed_error(self._gate) from error
-        is_own = _has_any(backends, state_of(self._gate).lock_ids.copy().values())
-        blockage = _describe_backends(backends, is_own=is_own)
+    async def _should_try_again(self, error: Exception, tried_at: float) -> bool:
+        gate, now = self._gate, time.monotonic()
+        waited = now - self._started
+        _, ((callers_timeout,),) = await self._adapter.execute_all(
+            [statements.ROLL_BACK_LOCK, statements.GET_TIMEOUT_SECONDS], {}
+        )
+        callers_timeout = callers_timeout or math.inf
+        writers = await blockers.list_writers(self._adapter, now - tried_at)
+        if blockers.has_any(writers, self._enclosing_ids):
+            raise _enclosed_error(gate) from error
+        is_own = blockers.has_any(writers, state_of(gate).lock_ids.copy().values())
+        writers = await blockers.select_suspects(self._adapter, gate.client.lease.resource, writers)
+        remedy = "it is another fenced transaction of the same work" if is_own else SERVER_REMEDY
+        detail = f"the lock is held by {blockers.describe(writers)}; {remedy}"
+        blockage = Blockage(detail, may_be_own=len(writers) != 1)
         if not is_own:
             blockage.attach_to(error)
-        if remaining <= 0 or _sqlstate_of(error) == QUERY_CANCELLED:
+        if now - tried_at >= callers_timeout or _sqlstate_of(error) == QUERY_CANCELLED:
             return False
         # If no backend is found once, it has probably just committed.
-        if waited >= self._ttl_seconds and (backends or self._had_no_blocker):
-            if self._may_stop and not is_own:
-                self._gate.calls.decide(error)  # a handler that caught it would skip its writes
+        if waited >= self._ttl_seconds and (writers or self._had_no_blocker):
+            if not is_own and self._may_stop():
+                gate.calls.decide(error)  # a handler that caught it would skip its writes
                 return False
             self._report(blockage, is_own=is_own)
-        self._had_no_blocker = not backends
-        self._timeout_seconds = min(max(self._ttl_seconds, MIN_LATER_WAIT_SECONDS), remaining)
+        self._had_no_blocker = not writers
+        self._timeout_seconds = max(self._ttl_seconds, MIN_LATER_WAIT_SECONDS)
+        if waited + self._timeout_seconds >= callers_timeout:
+            self._timeout_seconds = math.inf  # so that the caller gets its own exception
         return True
-
-    async def _list_blockers(self, seconds: float) -> list[_Backend]:
-        parameters = {"name": self._gate.client.lease.resource, "waited": f"{seconds:.3f}s"}
-        try:
-            rows = await self._adapter.execute(statements.LIST_BLOCKERS, parameters)
-        except Exception:  # a hosting service can withhold the views
-            await self._adapter.execute(statements.ROLL_BACK_LOCK, {})
-            return []
-        return [_Backend(*row) for row in rows]
 
     def _report(self, blockage: Blockage, *, is_own: bool) -> None:
         if not is_own:
@@ -149,21 +126,6 @@ class ServerLock:
             self._has_warned = True
             name = self._gate.client.lease.resource
             get_logger().warning("%r is waiting for its fence: %s", name, blockage.detail)
-
-
-def _has_any(backends: Sequence[_Backend], transaction_ids: Iterable[int]) -> bool:
-    found = {backend.transaction_id for backend in backends}
-    return any(each % TRANSACTION_IDS in found for each in transaction_ids)
-
-
-def _describe_backends(backends: Sequence[_Backend], *, is_own: bool) -> Blockage:
-    holder = " or ".join(map(str, backends[:MAX_LISTED_BACKENDS])) or "an unidentified backend"
-    if len(backends) > MAX_LISTED_BACKENDS:
-        holder += " or another"
-    if is_own:
-        return Blockage(f"{holder} has another fenced transaction of the same work open", True)
-    detail = f"{holder} has a fenced transaction of another worker open; {SERVER_REMEDY}"
-    return Blockage(detail, may_be_own=not backends)
 
 
 def is_locked_file(error: Exception) -> bool:
@@ -184,19 +146,23 @@ async def explain_locked_file(
     with suppress(Exception):
         file = os.fsdecode((await adapter.execute(statements.LIST_FILES, {}))[0][2])
         others = state_of(gate).list_open(besides=(await adapter.describe_connection()).identity)
-    own = [transaction for transaction in others if transaction.file == file]
+    # A connection can be in a later transaction than the fenced one, so also ask the kernel.
+    pid = find_lock_holder(file)
+    own = [each for each in others if each.file == file and pid in (None, os.getpid())]
     if any(transaction in enclosing for transaction in own):
         raise _enclosed_error(gate) from error
+    if gate.kind == "recurring" and any(each.file == file for each in enclosing):  # not watched
+        error.args = (f"{error}; if the graph runs inside a fenced transaction, {ENCLOSED_REMEDY}",)
     if not own:
-        holder = describe_lock_holder(file) or "if a worker is paused, resume or kill it"
+        holder = describe_process(pid) if pid else "if a worker is paused, resume or kill it"
+        holder += "; that is this worker itself" if pid == os.getpid() else ""
         Blockage(f"database is locked ({file}); {holder}", may_be_own=True).attach_to(error)
 
 
 def _enclosed_error(gate: WriteGate) -> RuntimeError:
     return RuntimeError(
         f"a checkpoint of {gate.client.lease.resource!r} cannot be written, because its graph runs "
-        "inside a fenced transaction on the same database; commit before you run the graph, and "
-        "call fence inside its nodes"
+        f"inside a fenced transaction on the same database; {ENCLOSED_REMEDY}"
     )
 
 

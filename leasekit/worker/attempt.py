@@ -31,6 +31,7 @@ from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
 from leasekit.worker import exits
+from leasekit.worker.descriptors import SHORTAGE_REASON, DescriptorWatch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.settings import WorkerSettings
@@ -74,6 +75,7 @@ class Attempt:
         scheduler: RenewalScheduler,
         session: SharedSession,
         retry: OutagePolicy,
+        descriptors: DescriptorWatch,
         warn: Callable[[str], None],
     ) -> None:
         self.name = claim.job.name
@@ -92,6 +94,7 @@ class Attempt:
         self._store = store
         self._scheduler = scheduler
         self._retry = retry
+        self._descriptors = descriptors
         self._warn = warn
         self._cancellation = Cancellation()
         self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
@@ -204,6 +207,9 @@ class Attempt:
             handler_exit = exits.raised(self.calls.decision)
         elif unfinished and kind is VerdictKind.SUCCEEDED:
             handler_exit = exits.raised(unfinished)
+        is_failure = handler_exit.verdict.kind is VerdictKind.FAILED
+        if is_failure and not is_stopping and self._descriptors.note_failure():
+            handler_exit = HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
         with self._verdict_lock:
             self.verdict = self.verdict or self._judge(handler_exit)
             self.exit = self.exit or handler_exit

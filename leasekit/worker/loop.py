@@ -19,6 +19,7 @@ from typing import Final, Protocol
 
 from leasekit.backends.base import MAX_BATCH_BYTES, clock, worker_id
 from leasekit.backends.retry import DATABASE_ERRORS, Sleep, retry_briefly
+from leasekit.backends.row_security import check_row_security
 from leasekit.events.model import ERROR_KINDS
 from leasekit.jobs import transitions
 from leasekit.jobs.admission import Admission
@@ -34,7 +35,7 @@ from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.worker.attempt import Attempt
 from leasekit.worker.data_loss import DataLossWatch
-from leasekit.worker.descriptors import has_spare_descriptors, require_spare_descriptors
+from leasekit.worker.descriptors import DescriptorWatch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.polling import Poller
@@ -127,7 +128,7 @@ class Worker:
         self._queues = list(settings.queues)  # the one that was served longest ago comes first
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
-        self._lacks_descriptors = False
+        self._descriptors = DescriptorWatch()
         self._check_access_at_ms = 0
         self._is_stopping = False
         self._is_interrupted = False
@@ -170,8 +171,8 @@ class Worker:
                 self._check_running()
                 self._detach_stuck(executor)
             has_more = self._start_jobs(executor)
-            if self._lacks_descriptors:
-                self._check_descriptors()
+            if self._descriptors.is_short:
+                self._descriptors.check(is_idle=not (self._running or self._has_unrecorded()))
             if self._running:
                 is_full = len(self._running) == self._settings.concurrency
                 executor.wait(0 if has_more and not is_full else self._poll_seconds)
@@ -192,19 +193,11 @@ class Worker:
         if attempt not in self._concluded:  # its timeout is recorded, but a backlog can remain
             self._stuck.append(attempt)
         verdict, error, stops_worker = handler_exit
-        if verdict.kind is not VerdictKind.SUCCEEDED:
-            self._lacks_descriptors = not has_spare_descriptors()
         is_setup_failure = verdict.kind is VerdictKind.SETUP_FAILED
         self._setup_failures = self._setup_failures + 1 if is_setup_failure else 0
         if error is not None and (stops_worker or self._setup_failures == MAX_SETUP_FAILURES):
             return error
         return None
-
-    def _check_descriptors(self) -> None:
-        """Claim jobs again once there are descriptors. Raise OSError if no job can free any."""
-        if not (self._running or self._has_unrecorded()):
-            require_spare_descriptors()
-        self._lacks_descriptors = not has_spare_descriptors()
 
     def _conclude(self, attempt: Attempt) -> None:
         if attempt.conclusion is None:
@@ -369,7 +362,7 @@ class Worker:
             raise
 
     def _count_free_slots(self) -> int:
-        if self._is_stopping or self.is_draining() or self._lacks_descriptors:
+        if self._is_stopping or self.is_draining() or self._descriptors.is_short:
             return 0
         return self._settings.concurrency - len(self._running)
 
@@ -384,7 +377,7 @@ class Worker:
         may_exit = not (self._settings.forever or self._running)
         state = self.retry.call(lambda: store.poll(self._request(1), checks_drained=may_exit))
         if state.is_drained or clock() >= self._check_access_at_ms:
-            self.retry.call(store.check_row_security)
+            self.retry.call(partial(check_row_security, store.session))
             self._check_access_at_ms = clock() + CHECK_ACCESS_MS
         return state
 
@@ -454,6 +447,7 @@ class Worker:
             self._scheduler,
             self._shared_session,
             self.retry,
+            self._descriptors,
             self._reporter.warning,
         )
         attempt.calls.stop_at = lambda: self.stop_at

@@ -44,6 +44,9 @@ class Reporter(Protocol):
 class LogReporter:
     """Logs every message as a warning, which Python prints even if logging is not configured."""
 
+    def __init__(self) -> None:
+        get_logger()  # a handler can use up the descriptors that importing `logging` needs
+
     def event(self, event: NewEvent, message: str = "", error: BaseException | None = None) -> None:
         """Log an event, with the traceback of `error`."""
         log_event(event, message, error)

@@ -206,6 +206,7 @@ class RetryTest(HoldTestCase):
             with (
                 self.subTest(name),
                 mock.patch.object(SQLiteBackend, "is_server", True),
+                mock.patch("leasekit.worker.loop.check_row_security"),
                 mock.patch.object(owner, name, call),
                 mock.patch("leasekit.backends.base.time", self.time),  # for the requeue's delay
             ):

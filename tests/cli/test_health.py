@@ -10,6 +10,7 @@ from unittest import mock
 
 from leasekit import add, cancel, hold, resolve, status
 from leasekit.blocks.held import gate_of
+from leasekit.lease.lock_waits import Blockage
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.synchronous import run_synchronously
 from tests.events.support import HistoryTestCase, fail
@@ -40,6 +41,21 @@ class HealthTestCase(HistoryTestCase):
 
 
 class CheckTest(HealthTestCase):
+    def test_repeatedly_blocked_job_passes_once_it_has_its_lock(self):
+        def handler(held):
+            checks.append(self.check())
+            if len(checks) < 5:
+                error = OSError()
+                Blockage("a paused worker", may_be_own=False).attach_to(error)
+                raise error
+            held._gate.lock_waits.report(None)
+            self.wait_until(lambda: self.check() == 0)
+
+        checks = []
+        add("job")
+        self.assertEqual(self.work(handler, attempts=1), [])
+        self.assertEqual(checks, [0, 1, 1, 1, 1])
+
     def test_given_up_job_fails_the_check_until_it_is_handled(self):
         self.assertEqual(self.check(), 125)
         add("bad", "good")

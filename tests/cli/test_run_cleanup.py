@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import os
 import sys
 import unittest
 from typing import Final
@@ -33,6 +35,29 @@ os.kill = os.killpg = deny"""
 
 @slow
 class CleanupTest(ScriptTestCase):
+    def test_killed_run_leaves_a_file_lease_that_status_shows_and_cancel_accepts(self) -> None:
+        def list_held() -> list[str]:
+            jobs = json.loads(self.run_in_process("status", "--json")[1])["jobs"]
+            return [job["name"] for job in jobs if job["state"] == "held"]
+
+        run = "run", "a", "--ttl", "1h", "--output", "out", "--stdout", "--"
+        self.assertEqual(self.leases(*run, "sh", "-c", "kill -KILL $PPID")[0], -9)
+        self.assertEqual(list_held(), ["a"])
+        self.run_in_process("cancel", "a")
+        self.assertEqual(self.leases(*run, "true")[0], 75)  # no lease is revoked by its owner
+        (file_lease,) = list_held()
+        self.assertEqual(self.run_in_process("status", file_lease)[0], 0)
+        self.assertEqual(self.run_in_process("cancel", file_lease), (0, "", ""))
+        self.assertEqual(self.leases(*run, "true")[0], 0)
+        self.assertEqual((list_held(), list(self.folder.glob(".out*"))), ([], []))
+
+    def test_run_succeeds_after_its_terminal_has_gone(self) -> None:
+        main, terminal = os.openpty()
+        self.addCleanup(os.close, terminal)
+        os.close(main)
+        environment = {**self.environment, "PYTHONUNBUFFERED": "1"}
+        self.assertEqual(self.leases("run", "a", "true", stdout=terminal, env=environment)[0], 0)
+
     def test_background_processes_are_terminated(self) -> None:
         trap = """trap 'echo ended > report.md; exit' TERM"""
         background = f"({trap}; echo > begun; while :; do sleep 0.02; done) & "

@@ -288,9 +288,11 @@ class TerminalTest(WorkerTestCase):
         terminal.expect("status=0")
         self.assertEqual(self.jobs(), [(name, "done", 1) for name in "abc"])
 
-    def test_ctrl_c_during_the_grace_period_stops_every_command(self) -> None:
+    def test_ctrl_c_during_the_grace_period_stops_even_commands_that_ignore_it(self) -> None:
         self.add("a", "b", "c")
-        loop = "echo $PPID > $LEASE_NAME.begun; until [ -e go ]; do sleep 0.02; done"
+        loop = (
+            'trap "" INT; ' + "echo $PPID > $LEASE_NAME.begun; until [ -e go ]; do sleep 0.02; done"
+        )
         terminal = self.type_work(f"-q -j 2 --grace 1h sh -c '{loop}'")
         worker_pid, _ = self.wait_for_commands("a", "b")
         os.kill(worker_pid, signal.SIGTERM)

@@ -7,6 +7,7 @@ import os
 import stat
 import sys
 import unittest
+from functools import partial
 from pathlib import Path
 from typing import Final
 from unittest import mock
@@ -60,6 +61,16 @@ class OutputPathTest(HoldTestCase):
             self.assertRaises(Taken, run_empty_block, hold("second", output="../report.md"))
             write_output(held, "new")
         self.assertEqual(self.file.read_text(), "new")
+
+    def test_url_is_refused(self) -> None:
+        for url in "s3://key:secret@bucket/{name}", Path("gs://bucket/{name}"):
+            for call in partial(hold, "job"), partial(work, print):
+                with (
+                    self.subTest(url),
+                    self.assertRaisesRegex(ValueError, "remote-files") as caught,
+                ):
+                    call(output=url)
+                self.assertNotIn("secret", str(caught.exception))
 
     def test_resource_includes_the_host_on_a_shared_database(self) -> None:
         backend = mock.Mock(local_host="box", address="")

@@ -20,6 +20,8 @@ from tests.support.slow import slow
 HOLDERS: Final = 3
 NEWER_DIR_REMOVED: Final = "the staging directory of a newer holder is removed"
 STALE_PUBLISH: Final = "a superseded holder publishes"
+RECREATE: Final = "creates its directory again"
+TRUST_STAGING: Final = "publish straight from the staging directory"
 ORDER: Final = ("claim", *(step.__name__ for step in STAGING_STEPS))
 
 
@@ -27,7 +29,8 @@ class Holder(NamedTuple):
     """A live process that has claimed the file's lease."""
 
     steps_done: int = 1  # the claim is the first step
-    has_dir: bool = False  # its staging directory exists
+    has_dir: bool = False  # its fence directory exists, and so did its staging directory
+    has_recreated: bool = False  # the work has created the latter again
     listed: frozenset[int] = frozenset()  # indexes of the holders whose directories it listed
     is_listing: bool = False
     is_superseded: bool = False  # a newer holder has started its work
@@ -78,8 +81,11 @@ def holder_transitions(state: State, index: int, order: tuple[str, ...]) -> Iter
     holder = state.holders[index]
     name = order[holder.steps_done] if holder.steps_done < len(order) else "publish"
     if name == "publish":
-        violation = STALE_PUBLISH if holder.has_dir and holder.is_superseded else ""
+        has_source = holder.has_dir or (holder.has_recreated and TRUST_STAGING in order)
+        violation = STALE_PUBLISH if has_source and holder.is_superseded else ""
         yield Transition(name, state.without_holder(index), violation)
+        if not (holder.has_dir or holder.has_recreated):
+            yield Transition(RECREATE, state.with_holder(index, has_recreated=True))
         return
     after = state.with_holder(index, steps_done=holder.steps_done + 1, is_listing=False)
     if holder.steps_done + 1 == len(order):  # its work starts, superseding all older holders
@@ -87,6 +93,8 @@ def holder_transitions(state: State, index: int, order: tuple[str, ...]) -> Iter
             after = after.with_holder(older, is_superseded=True)
     if name == "create_staging_dir":
         yield Transition(name, after.with_holder(index, has_dir=True))
+    elif name == TRUST_STAGING:
+        yield Transition(name, after)
     elif name == "confirm_lease":
         held = state.last_has_lease and index == len(state.holders) - 1
         yield Transition(name, after if held else state.without_holder(index))
@@ -145,7 +153,7 @@ class StagingOrderTest(unittest.TestCase):
     def test_implemented_order_is_safe(self) -> None:
         visited = set()
         self.assertEqual(list(violations(ORDER, visited)), [])
-        self.assertEqual(len(visited), 8_909)  # holders are identified only by claim order
+        self.assertEqual(len(visited), 9_665)  # holders are identified only by claim order
 
     def test_skipping_confirmation_removes_a_newer_directory(self) -> None:
         self.assertIn(NEWER_DIR_REMOVED, violations(order_without("confirm_lease"), set()))
@@ -162,6 +170,9 @@ class StagingOrderTest(unittest.TestCase):
 
     def test_skipping_removal_lets_a_stale_holder_publish(self) -> None:
         self.assertIn(STALE_PUBLISH, violations(order_without("remove_earlier_dirs"), set()))
+
+    def test_publishing_without_the_fence_directory_lets_a_stale_holder_publish(self) -> None:
+        self.assertIn(STALE_PUBLISH, violations(("claim", TRUST_STAGING, *ORDER[1:]), set()))
 
     def test_creating_the_directory_after_confirmation_lets_a_stale_holder_publish(self) -> None:
         order = (
@@ -193,10 +204,12 @@ class ModelFidelityTest(unittest.TestCase):
         """Replay random schedules in which each holder uses one of `indexes`."""
         rng = random.Random(1)
         outcomes = set()
-        for _ in range(50):
+        for _ in range(200):
             with tempfile.TemporaryDirectory() as folder, mock.patch("os.fsync"):
                 outcomes |= self.replay(Path(folder, "report.md"), rng, indexes)
-        self.assertEqual(outcomes, {"published", "lost while staging", "lost while publishing"})
+        self.assertEqual(
+            outcomes, {"published", "lost while staging", "lost while publishing", RECREATE}
+        )
 
     def replay(
         self, file: Path, rng: random.Random, indexes: Sequence[StagingIndex | None]
@@ -215,6 +228,11 @@ class ModelFidelityTest(unittest.TestCase):
             elif rng.random() < 0.1:  # the holder is killed
                 state = state.without_holder(index)
                 outputs.pop(index)
+            elif can_recreate(state, index) and rng.random() < 0.5:
+                state = state.with_holder(index, has_recreated=True)
+                outputs[index].path.parent.mkdir()
+                outputs[index].path.write_text("stale")
+                outcomes.add(RECREATE)
             elif state.holders[index].steps_done == len(ORDER):
                 has_dir = state.holders[index].has_dir
                 state = state.without_holder(index)
@@ -228,12 +246,17 @@ class ModelFidelityTest(unittest.TestCase):
                     self.assertRaises(LeaseLost, step, outputs.pop(index))
                     outcomes.add("lost while staging")
             for holder, output in zip(state.holders, outputs, strict=True):
-                if holder.steps_done > ORDER.index("create_staging_dir"):
+                if (
+                    holder.steps_done > ORDER.index("create_staging_dir")
+                    and not holder.has_recreated
+                ):
                     self.assertEqual(output.path.parent.is_dir(), holder.has_dir)
+        for output in outputs:
+            output.clean_up()
         return outcomes
 
     def publish(self, output: StagedFile, file: Path, has_dir: bool) -> str:
-        """Assert that publishing succeeds only if the staging directory still exists."""
+        """Assert that publishing succeeds only if no other holder has removed the directories."""
         if not has_dir:
             self.assertRaises(LeaseLost, output.publish)
             return "lost while publishing"
@@ -241,6 +264,11 @@ class ModelFidelityTest(unittest.TestCase):
         output.publish()
         self.assertEqual(file.read_text(), str(output.path))
         return "published"
+
+
+def can_recreate(state: State, index: int) -> bool:
+    """Return whether a holder's work is running without its staging directory."""
+    return any(each.name == RECREATE for each in holder_transitions(state, index, ORDER))
 
 
 def finish_step(state: State, index: int) -> State:

@@ -6,8 +6,7 @@ tests/integration/drivers/test_sql_guide.py runs the blocks that need a driver o
 import sqlite3
 from contextlib import closing
 
-from leasekit import add, forget, status, work
-from leasekit.sql import seal
+from leasekit import forget
 from tests.project.documentation import (
     ExampleTest,
     blocks_by_heading,
@@ -57,18 +56,3 @@ class TransactionsGuideTest(ExampleTest):
         self.environment["LEASES_DB"] = str(self.folder / "new.db")
         self.run_sections("Fence a transaction")
         self.assertEqual(self.payments(), JOB_ROWS * 2)
-
-    def test_locked_application_file_costs_an_attempt(self):
-        def handler(held):
-            with closing(sqlite3.connect(self.folder / "shop.db", timeout=0)) as shop:
-                seal(shop, held)
-
-        self.run_sections("Set up")
-        add(JOB, db=self.db)
-        with closing(sqlite3.connect(self.folder / "shop.db")) as paused_writer:
-            paused_writer.execute("BEGIN IMMEDIATE")
-            with self.assertLogs("leasekit", "WARNING"):
-                work(handler, attempts=1, db=self.db)
-        (job,) = status(JOB, db=self.db).jobs
-        self.assertEqual((job.state, job.attempts), ("given up", 1))
-        self.assertIn("database is locked", job.reason)

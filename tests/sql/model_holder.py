@@ -220,6 +220,8 @@ class _ModelAdapter(Adapter):
         self._is_open = True
         if template == statements.LOCK_FENCE[ENGINE]:
             return [(self._call("lock"), "application", self.transaction_id, *SETTINGS)]
+        if template in (statements.BEGIN_LOCK, statements.LOWER_TIMEOUT, statements.KEEP_LOCK):
+            return []  # a wait that times out changes nothing, or aborts the transaction
         if template == statements.SET_TOKEN:
             self._call("set_token", parameters["token"])
             return []

@@ -1,14 +1,20 @@
 """Fixtures for tests of `leasekit.sql`: one interface to the application's database."""
 
 import sqlite3
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
-from leasekit import LeaseLost, hold, sql
+from leasekit import GiveUp, LeaseLost, add, hold, sql
+from leasekit.cli.display.health import list_problems
+from leasekit.queue.status import read_report
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.queues import QueueTestCase
 
 LONG_TTL_SECONDS = 600  # no renewal happens during a test
+
+
+def _raise_interrupted():
+    raise InterruptedError
 
 
 class Application:
@@ -102,6 +108,26 @@ class SqlTestCase(QueueTestCase):
             yield held
             raise InterruptedError
 
+    @contextmanager
+    def paused_writer(self, name="job", *, before=None):
+        """Keep another worker's fenced transaction open. Yield a function that rolls it back."""
+        other = self.connect()
+        with ExitStack() as stack:
+            stack.enter_context(suppress(InterruptedError))
+            held = stack.enter_context(self.hold(name, db=self.folder / "paused.db"))
+            stack.enter_context(other.begin())
+            stack.callback(_raise_interrupted)
+            if before:
+                before(other)
+            other.call("fence", held)
+            yield stack.close
+
+    def do_not_wait_for_locks(self, app):
+        """Make SQLite report a lock at once. PostgreSQL has no timeout by default."""
+        if self.app_address == self.app_file:
+            with app.begin():
+                app.execute("PRAGMA busy_timeout = 0")
+
     def run_job(self, handler, **options):
         """Run a worker, and raise any exception that its handler raised."""
         errors = []
@@ -135,3 +161,29 @@ class OperationTestCase(SqlTestCase):
 
         self.assertEqual(self.work(handler, attempts=1), [name])
         return results.pop()
+
+
+def is_healthy():
+    return not any(list_problems(read_report([], None, None, done=False), None))
+
+
+class WaitingTestCase(SqlTestCase):
+    def setUp(self):
+        super().setUp()
+        self.do_not_wait_for_locks(self.app)
+        self.runs = 0
+        add("job")
+
+    def work_once(self, handler, **options):
+        """Run a worker with one attempt, and count the runs of its handler."""
+
+        def count(held):
+            self.runs += 1
+            if self.runs > 200:
+                raise GiveUp("the job does not end")
+            return handler(held)
+
+        return self.work(count, **{"attempts": 1, "ttl": 0.3, **options})
+
+    def seal(self, held):
+        self.app.call("seal", held)

@@ -27,6 +27,22 @@ class ContractTest(AddContract, SqlTestCase):
                 self.app.write(successor, "second")
         self.assertEqual(self.items(), ["first", "second"])
 
+    def test_job_that_does_not_get_its_lock_uses_no_attempt(self):
+        def handler(held):
+            runs.append(held)
+            if len(runs) == 3:
+                end_pause()
+            if len(runs) == 1 or isinstance(self.app, ManualApplication):  # whose BEGIN would fail
+                self.app.call("seal", held)
+            self.app.write(held, len(runs))
+
+        runs = []
+        add("job")
+        self.do_not_wait_for_locks(self.app)
+        with self.paused_writer() as end_pause:
+            self.assertEqual(self.work(handler, attempts=1, ttl=0.1), [])
+        self.assertEqual((self.jobs(), self.items()), ([("job", "done", 1)], ["3"]))
+
     def test_rejection_discards_the_transaction_even_if_it_is_caught(self):
         with self.losing_hold() as held:
             cancel("job")

@@ -381,7 +381,7 @@ class AttemptsTest(QueueTestCase):
             self.assertEqual(self.work(fail, output=output), [])
         staging_dirs = [call for call in mkdir.call_args_list if ".leases-" in str(call)]
         # If the stale worker created one too and was then killed, nothing would ever remove it.
-        self.assertEqual(len(staging_dirs), 1)
+        self.assertEqual(len(staging_dirs), 2)  # the successor's staging and fence directories
         rows = self.rows("SELECT deadline, result FROM lease WHERE resource <> 'a'")
         self.assertEqual((rows, self.jobs()), ([(0, None)], [("a", "done", 2)]))
 

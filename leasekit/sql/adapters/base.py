@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -63,6 +63,12 @@ class Adapter(ABC):
     @abstractmethod
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         """Run a statement from `leasekit.sql.statements`, and return its rows, if any."""
+
+    async def execute_all(
+        self, templates: Sequence[str], parameters: Parameters
+    ) -> list[list[Row]]:
+        """Run statements until one fails, in one round trip if possible. Return their rows."""
+        return [await self.execute(template, parameters) for template in templates]
 
     @abstractmethod
     async def describe_connection(self) -> DriverConnection:

@@ -6,7 +6,7 @@ placeholder style. A client-side cursor prepares no statement, so it also works 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
 import psycopg
@@ -42,9 +42,19 @@ class PsycopgAdapter(Adapter):
 
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         """Run a statement."""
+        return (await self.execute_all([template], parameters))[0]
+
+    async def execute_all(
+        self, templates: Sequence[str], parameters: Parameters
+    ) -> list[list[Row]]:
+        """Run statements in one round trip."""
+        results = []
         with psycopg.ClientCursor(self._connection, row_factory=tuple_row) as cursor:
-            cursor.execute(template.format_map(PERCENT_PARAMETERS), parameters)
-            return cursor.fetchall() if cursor.description else []
+            cursor.execute(";".join(templates).format_map(PERCENT_PARAMETERS), parameters)
+            for _ in templates:
+                results.append(cursor.fetchall() if cursor.description else [])
+                cursor.nextset()
+        return results
 
     async def describe_connection(self) -> DriverConnection:
         """Describe the connection."""
@@ -93,9 +103,19 @@ class AsyncPsycopgAdapter(Adapter):
 
     async def execute(self, template: str, parameters: Parameters) -> list[Row]:
         """Run a statement."""
+        return (await self.execute_all([template], parameters))[0]
+
+    async def execute_all(
+        self, templates: Sequence[str], parameters: Parameters
+    ) -> list[list[Row]]:
+        """Run statements in one round trip."""
+        results = []
         async with psycopg.AsyncClientCursor(self._connection, row_factory=tuple_row) as cursor:
-            await cursor.execute(template.format_map(PERCENT_PARAMETERS), parameters)
-            return await cursor.fetchall() if cursor.description else []
+            await cursor.execute(";".join(templates).format_map(PERCENT_PARAMETERS), parameters)
+            for _ in templates:
+                results.append(await cursor.fetchall() if cursor.description else [])
+                cursor.nextset()
+        return results
 
     async def describe_connection(self) -> DriverConnection:
         """Describe the connection."""

@@ -23,7 +23,19 @@ from langgraph.graph import StateGraph
 from langgraph.types import Command, interrupt
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
-from leasekit import LeaseLost, Retry, add, cancel, coroutines, history, hold, result, sql, work
+from leasekit import (
+    LeaseLost,
+    Retry,
+    add,
+    cancel,
+    coroutines,
+    history,
+    hold,
+    result,
+    sql,
+    status,
+    work,
+)
 from leasekit.langgraph import fenced
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase
@@ -210,6 +222,42 @@ class SqliteSaverTest(HoldTestCase):
         self.assertEqual(result("job"), ["yes", 2])
 
     @with_saver
+    async def test_node_can_block_the_event_loop_to_fence_during_a_checkpoint(self, saver):
+        def write(state):
+            with self.connect() as connection:
+                sql.fence(connection, held)
+                connection.commit()
+            return {"steps": [1]}
+
+        async def block_loop(state):
+            await asyncio.sleep(0.001 * len(state["steps"]))
+            return write(state)
+
+        node = block_loop if "Async" in type(saver).__name__ else write
+        builder = StateGraph(State).add_sequence([(f"n{number}", node) for number in range(12)])
+        with hold("job", ttl=1, limit=20) as held:
+            graph = builder.set_entry_point("n0").compile(fenced(saver, held))
+            self.assertEqual(await self.invoke(graph, {"steps": []}), {"steps": [1] * 12})
+
+    @with_saver
+    async def test_graph_inside_its_holders_transaction_is_refused(self, saver):
+        async def handler(held):
+            await put(fenced(saver, held))
+            with self.connect() as connection:
+                sql.fence(connection, held)
+                await self.invoke(compile_graph(fenced(saver, held)), {"steps": []})
+
+        if not isinstance(self, PostgresMixin):
+            await self.shorten_timeout(saver)
+        add("job")
+        self.assertEqual(await coroutines.work(handler, attempts=1, ttl=0.5, limit=20), ["job"])
+        self.assertIn("inside a fenced transaction", status("job").jobs[0].reason)
+
+    async def shorten_timeout(self, saver):
+        if inspect.isawaitable(cursor := saver.conn.execute("PRAGMA busy_timeout = 200")):
+            await cursor
+
+    @with_saver
     async def test_unknown_or_changed_saver_is_refused(self, saver):
         subclass = type("Custom", (type(saver),), {})
         with hold("job") as held:
@@ -245,6 +293,22 @@ class PooledSaverTest(PostgresSaverTest):
 class AsyncPostgresSaverTest(PostgresSaverTest):
     async def open_saver(self, stack):
         return await stack.enter_async_context(AsyncPostgresSaver.from_conn_string(self.url))
+
+    @with_saver
+    async def test_other_tasks_can_share_its_connection(self, saver):
+        async def query():
+            while not writing.done():
+                await saver.conn.execute("SELECT pg_sleep(0.001)")
+
+        async def write():
+            for _ in range(20):
+                await put(checkpointer)
+
+        with hold("job") as held:
+            checkpointer = fenced(saver, held)
+            writing = asyncio.create_task(write())
+            await asyncio.wait_for(asyncio.gather(writing, query(), query()), 30)
+        self.assertEqual(len(await list_all(saver)), 20)
 
 
 class AsyncPooledSaverTest(PostgresSaverTest):

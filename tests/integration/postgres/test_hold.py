@@ -26,6 +26,7 @@ from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
 from leasekit.postgres.driver import Connection, connect
 from leases import LeaseLost, reconcile
+from tests.blocks import test_other_thread
 from tests.cli import test_run
 from tests.integration.support.backend import CONNECTIONS, SECRET, PostgresMixin
 from tests.integration.support.postgres import TIMEOUT_SECONDS
@@ -351,3 +352,7 @@ class PostgresHoldTest(PostgresMixin, HoldTestCase):
         with self.assertRaisesRegex(ServerError, '^schema "missing" does not exist$'):
             run_empty_block(hold("job", db=url))
         self.wait_for_connections(0)
+
+
+class OtherThreadTest(PostgresMixin, test_other_thread.OtherThreadTest):
+    pass

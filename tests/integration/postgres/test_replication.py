@@ -9,14 +9,16 @@ import sqlite3
 import threading
 from contextlib import closing
 from functools import partial
+from unittest import mock
 
 import psycopg
 
 import leasekit
 from leasekit import add, hold, sql
 from leasekit.backends.base import clock
+from leasekit.backends.server.session import PostgresTransaction
 from leasekit.backends.urls import locate
-from leasekit.errors import ServerBusy
+from leasekit.errors import ServerBusy, ServerError
 from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
@@ -24,6 +26,10 @@ from leasekit.postgres import FencedSink, LeaseTable
 from leases import Lease, OutcomeUnknown
 from tests.integration.support.failover import FROM_WAITING, ReplicationTestCase
 from tests.support.holds import TIMEOUT_SECONDS, run_empty_block
+
+LIST_EMITTERS = (
+    "SELECT oid::regprocedure::text FROM pg_proc WHERE proname = 'pg_logical_emit_message'"
+)
 
 
 class RetryTest(ReplicationTestCase):
@@ -108,6 +114,33 @@ class RetryTest(ReplicationTestCase):
             ):
                 self.assert_outcome_unknown(partial(locate().call, operation))
                 self.assertEqual(self.ask("SELECT epoch FROM lease"), [1])
+
+    def test_jobs_that_keep_becoming_due_do_not_delay_a_takeover(self):
+        def step(store):
+            add(f"delayed/{len(steps)}", delay=0.001)
+            self.wait_until(lambda: not leasekit.status(f"delayed/{len(steps)}").jobs[0].seconds)
+            steps.append(store.complete_and_claim([], ClaimRequest(claim)))
+            return steps[-1].claims
+
+        steps, claim = [], partial(transitions.claim, worker="A", max_attempts=2, ttl_ms=1)
+        add("job")
+        locate().call(lambda session: JobStore(session).complete_and_claim([], ClaimRequest(claim)))
+        self.ask("UPDATE leases_queue SET due = 0")
+        has_standbys = property(lambda _: True, lambda _, value: None)  # and they confirm at once
+        with closing(JobStore(locate().session(TIMEOUT_SECONDS))) as store:
+            with mock.patch.object(PostgresTransaction, "has_standbys", has_standbys, create=True):
+                self.assertTrue(any(step(store) for _ in range(3)))
+
+    def test_revoked_function_is_reported_with_its_remedy(self):
+        role = f"{self.schema}_role"
+        add("first")
+        self.ask(f"CREATE ROLE {role} LOGIN IN ROLE pg_read_all_data, pg_write_all_data")
+        self.addCleanup(self.ask, f"DROP ROLE {role}")
+        for function in self.ask(LIST_EMITTERS):
+            self.ask(f"REVOKE EXECUTE ON FUNCTION {function} FROM PUBLIC")
+            self.addCleanup(self.ask, f"GRANT EXECUTE ON FUNCTION {function} TO PUBLIC")
+        with self.standby_away(), self.assertRaisesRegex(ServerError, "GRANT EXECUTE"):
+            leasekit.cancel("first", db=f"postgresql://{role}@")
 
     def test_hold_waits_for_the_installation_id_of_its_steps(self):
         def record():

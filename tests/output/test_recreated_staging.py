@@ -1,0 +1,179 @@
+"""Work that creates the parent of its output again, as many programs do before they write."""
+
+import os
+import shutil
+import subprocess
+import sys
+import unittest
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from unittest import mock
+
+from leasekit import LeaseLost, add, cancel, edit, hold, work
+from leasekit.output.publish import StagedFile
+from tests.support.holds import HoldTestCase, clock_ahead, write_output
+from tests.support.releases import LATEST_RELEASE, extract_release
+from tests.support.slow import slow
+
+PUBLISH = """
+import sys, leasekit
+with leasekit.hold("b", output=sys.argv[1], db=sys.argv[2]) as held:
+    held.output.write_text("B")
+"""
+on_linux = unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+
+
+def create_parent_and_write(held, text="A"):
+    held.output.parent.mkdir(parents=True, exist_ok=True)
+    write_output(held, text)
+
+
+class RecreatedStagingTestCase(HoldTestCase):
+    def setUp(self):
+        super().setUp()
+        self.file = self.folder / "out" / "a.md"
+        self.file.parent.mkdir()
+        self.file.write_text("old")
+        self.other_db = self.folder / "other.db"
+
+    def publish_successor(self, **options):
+        with clock_ahead(hours=1), hold("b", output=self.file, **options) as held:
+            write_output(held, "B")
+
+    def assert_refused_after(self, action):
+        with self.assertRaises(LeaseLost), hold("a", output=self.file, ttl=600) as held:
+            action()
+            create_parent_and_write(held)
+
+    def assert_only_file(self, text):
+        self.assertEqual((os.listdir(self.file.parent), self.file.read_text()), (["a.md"], text))
+
+    def clean(self):
+        shutil.rmtree(self.file.parent)
+
+
+class StaleHolderTest(RecreatedStagingTestCase):
+    def test_successor_is_kept(self):
+        for db in self.db, self.other_db:
+            with self.subTest(db.name):
+                self.assert_refused_after(lambda db=db: self.publish_successor(db=db))
+                self.assert_only_file("B")
+
+    def test_successor_in_another_database_is_kept_without_proc(self):
+        with mock.patch("leasekit.output.publish.sys", platform="darwin"):
+            self.assert_refused_after(lambda: self.publish_successor(db=self.other_db))
+        self.assert_only_file("B")
+
+    def test_successor_is_kept_although_the_stale_work_cleaned_first(self):
+        def clean_and_lose():
+            self.clean()
+            self.file.parent.mkdir()
+            self.publish_successor()
+
+        self.assert_refused_after(clean_and_lose)
+        self.assert_only_file("B")
+
+    def test_running_successor_in_another_database_is_noticed_after_a_clean(self):
+        def clean_and_lose():
+            self.clean()
+            self.file.parent.mkdir()
+            successor = stack.enter_context(hold("b", output=self.file, db=self.other_db))
+            write_output(successor, "B")
+
+        with ExitStack() as stack:
+            self.assert_refused_after(clean_and_lose)
+        self.assert_only_file("B")
+
+    @on_linux
+    def test_file_that_a_consumer_has_taken_is_not_published_again(self):
+        def publish_and_consume():
+            self.publish_successor(db=self.other_db)
+            self.file.unlink()
+
+        self.assert_refused_after(publish_and_consume)
+        self.assertEqual(os.listdir(self.file.parent), [])
+
+    @unittest.skipUnless(os.name == "posix", "edit requires POSIX")
+    def test_edit_is_kept(self):
+        def publish_edit():
+            with clock_ahead(hours=1), edit(self.file) as held:
+                write_output(held, "B")
+
+        self.assert_refused_after(publish_edit)
+        self.assert_only_file("B")
+
+    @slow
+    def test_successor_of_the_latest_release_is_kept(self):
+        environment = {**os.environ, "PYTHONPATH": str(extract_release(LATEST_RELEASE))}
+        command = [sys.executable, "-c", PUBLISH, self.file, self.other_db]
+        self.assert_refused_after(
+            lambda: subprocess.run(command, cwd=self.folder, env=environment, check=True)
+        )
+        self.assert_only_file("B")
+
+    def test_directory_that_is_created_again_just_before_the_rename_is_not_published(self):
+        def lose_and_rename(output, rename=StagedFile._rename):
+            patch.stop()
+            self.publish_successor()
+            create_parent_and_write(held)
+            rename(output)
+
+        patch = mock.patch.object(StagedFile, "_rename", lose_and_rename)
+        self.addCleanup(patch.stop)
+        with self.assertRaises(LeaseLost), hold("a", output=self.file, ttl=600) as held:
+            write_output(held, "A")
+            patch.start()
+        self.assert_only_file("B")
+
+    @slow
+    def test_job_is_requeued_without_an_attempt(self):
+        def handler(held):
+            seen.append(self.file.read_text())
+            if len(seen) == 1:
+                with clock_ahead(hours=1), suppress(KeyError), hold("b", output=self.file):
+                    raise KeyError
+            create_parent_and_write(held, f"run {len(seen)}")
+
+        seen = []
+        add("a")
+        self.assertEqual(work(handler, output=self.file.with_name("{name}.md"), attempts=1), [])
+        self.assertEqual(seen, ["old", "old"])
+
+    def test_job_that_is_cancelled_after_its_last_check_is_not_published(self):
+        def cancel_and_publish(output, publish=StagedFile.publish):
+            cancel("a")
+            output.path.parent.mkdir()
+            output.path.write_text("A")
+            publish(output)
+
+        add("a")
+        with mock.patch.object(StagedFile, "publish", cancel_and_publish):
+            work(create_parent_and_write, output=self.file.with_name("{name}.md"))
+        self.assert_only_file("old")
+
+
+class OnlyHolderTest(RecreatedStagingTestCase):
+    def test_work_can_clear_its_staging_directory(self):
+        with hold("a", output=self.file) as held:
+            shutil.rmtree(held.output.parent)
+            create_parent_and_write(held)
+        self.assert_only_file("A")
+
+    def test_work_can_clear_the_directory_of_the_target(self):
+        with self.assertLogs("leasekit", "WARNING"), hold("a", output=self.file) as held:
+            self.clean()
+            create_parent_and_write(held)
+        self.assert_only_file("A")
+
+    @on_linux
+    def test_work_can_also_restore_the_target_and_leaks_no_descriptor(self):
+        def count_descriptors():
+            paths = map(os.path.realpath, Path("/proc/self/fd").iterdir())
+            return sum(str(self.file.parent) in path for path in paths)
+
+        with hold("a", output=self.file) as held:
+            self.clean()
+            create_parent_and_write(held)
+            self.file.write_text("restored")
+        self.assert_only_file("A")
+        self.assertEqual(count_descriptors(), 0)

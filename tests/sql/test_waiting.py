@@ -1,0 +1,95 @@
+"""A job whose `fence` does not get the lock on the application's SQLite file."""
+
+import sqlite3
+from contextlib import closing, suppress
+
+from leasekit import Retry, status
+from tests.sql.support import WaitingTestCase, is_healthy
+from tests.support.slow import slow
+
+
+class RequeueTest(WaitingTestCase):
+    """`tests.integration.drivers` repeats these on PostgreSQL."""
+
+    def test_health_check_fails_until_the_job_gets_its_lock(self):
+        def handler(held):
+            observed.append(is_healthy())
+            if self.runs == 2:
+                end_pause()
+            self.seal(held)
+            self.wait_until(is_healthy)
+            observed.append("got through")
+
+        observed = []
+        with self.paused_writer() as end_pause:
+            self.assertEqual(self.work_once(handler), [])
+        self.assertEqual(observed, [True, False, "got through"])
+
+    def test_wrapped_error_uses_no_attempt(self):
+        def handler(held):
+            if self.runs == 2:
+                end_pause()
+            try:
+                self.seal(held)
+            except Exception:
+                raise LookupError from None
+
+        with self.paused_writer() as end_pause:
+            self.assertEqual(self.work_once(handler), [])
+
+    def test_retry_after_the_wait_clears_its_reason(self):
+        def handler(held):
+            reasons.append(status("job").jobs[0].reason)
+            if self.runs == 1:
+                self.seal(held)
+            if self.runs == 2:
+                raise Retry
+
+        reasons = []
+        with self.paused_writer():
+            self.work_once(handler)
+        self.assertEqual([reason is None for reason in reasons], [True, False, True])
+
+
+class LockedFileTest(WaitingTestCase):
+    @slow
+    def test_job_that_locks_the_file_itself_ends_after_an_hour(self):
+        def handler(held):
+            self.seal(held)  # getting through once must not reset the count
+            with closing(sqlite3.connect(self.app_file)) as own:
+                own.execute("BEGIN IMMEDIATE")
+                self.seal(held)
+
+        self.assertEqual(self.work_once(handler, attempts=2, ttl=600), ["job"])
+        self.assertEqual(self.runs, 102)
+        self.assertGreater(self.clock.offset_ns, 3600 * 10**9)
+
+    def test_second_fenced_transaction_of_the_job_is_its_own_failure(self):
+        def handler(held):
+            with first.begin():
+                first.call("fence", held)
+                self.seal(held)
+
+        first = self.connect()
+        self.assertEqual((self.work_once(handler), self.runs), (["job"], 1))
+
+    def test_lock_error_of_the_jobs_own_statement_is_a_failure(self):
+        with self.paused_writer():
+            self.assertEqual(self.work_once(lambda held: self.app.insert("unfenced")), ["job"])
+        self.assertEqual(self.runs, 1)
+
+    def test_hold_gets_the_drivers_exception(self):
+        with self.paused_writer(), self.hold("other") as held:
+            with self.assertRaises(sqlite3.OperationalError) as caught:
+                self.seal(held)
+        self.assertIs(type(caught.exception), sqlite3.OperationalError)
+
+    def test_effect_that_a_second_attempt_cannot_confirm_ends_the_requeues(self):
+        def handler(held):
+            with suppress(Exception):
+                held.effect("step", lambda key: 1 / 0)
+            self.seal(held)
+
+        with self.paused_writer():
+            self.work_once(handler)
+        self.assertEqual((self.jobs("state"), self.runs), ([("unknown",)], 2))
