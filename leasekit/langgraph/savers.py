@@ -15,6 +15,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
+from leasekit.backends.threads import are_threads_greenlets
 from leasekit.lease.private_loop import run_on_private_loop
 from leasekit.sql.adapters import adapt
 from leasekit.sql.adapters.base import Adapter
@@ -72,12 +73,14 @@ class KnownSaver:
         An asynchronous one runs on another event loop. A node can block the caller's, even to wait
         for the lock that `operation` has.
         """
+        # Greenlets share one thread, which cannot run a second loop.
+        uses_private_loop = self.is_async and not are_threads_greenlets()
         async with AsyncExitStack() as stack:
             await self._enter(stack, self._lock)
             connection = self.original.conn
             if self._has_pool:
                 connection = await self._enter(stack, connection.connection())
-            if self.is_async and not self.is_sqlite:
+            if uses_private_loop and not self.is_sqlite:
                 await stack.enter_async_context(_reserve(connection))
             saver = copy.copy(self.original)
             saver.lock = self._new_lock()
@@ -89,7 +92,7 @@ class KnownSaver:
             if adapter.has_transaction():
                 raise ValueError("a checkpoint commits on its own; first end the open transaction")
             call = partial(operation, adapter, saver)
-            return await (run_on_private_loop(call) if self.is_async else call())
+            return await (run_on_private_loop(call) if uses_private_loop else call())
 
     async def _enter(self, stack: AsyncExitStack, manager: Any) -> Any:
         if self.is_async:

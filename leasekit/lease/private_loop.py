@@ -10,15 +10,13 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import TypeVar
 
-from leasekit.backends.threads import are_threads_greenlets, start_with_signals_blocked
+from leasekit.backends.threads import start_with_signals_blocked
 
 _Result = TypeVar("_Result")
 
 
 async def run_on_private_loop(operation: Callable[[], Awaitable[_Result]]) -> _Result:
     """Await `operation` on a new thread. A cancellation is passed on, and waits for its end."""
-    if are_threads_greenlets():  # they share one thread, which cannot run a second loop
-        return await operation()
     loop = asyncio.SelectorEventLoop()  # psycopg cannot use the default loop of Windows
     outcome: Future[_Result] = Future()
     outcome.set_running_or_notify_cancel()

@@ -40,6 +40,7 @@ EVIDENCE: Final = {
     "while a result is missing": Evidence(missing_result="a result is missing"),
 }
 COUNTED: Final = {Kind.SUCCEEDED, Kind.FAILED, Kind.GAVE_UP, Kind.LACKS_RESULT, Kind.TIMED_OUT}
+LOCK_WAITS = Kind.BLOCKED, Kind.LOCKED
 GIVING_UP: Final = {Kind.GAVE_UP, Kind.LACKS_RESULT, Kind.INVALID}
 
 
@@ -243,6 +244,9 @@ class _AttemptSearch(EffectSearch):
         kind = _expected_kind(
             own_kind, evidence, old.blocking_intents(), ledger.was_held_up_at_claim
         )
+        is_unconfirmed = any(intent.was_reported for intent in old.blocking_intents())
+        if kind in LOCK_WAITS and (is_unconfirmed or old.is_bypassed()):
+            kind = Kind.FAILED
         may_decide = ledger.phase in ("running", "presumed dead") or kind is Kind.SUCCEEDED
         if ending.lease.epoch != old.lease.epoch:  # the reply to a reclaim may have been lost
             may_decide = ledger.phase == "running"
@@ -268,9 +272,12 @@ class _AttemptSearch(EffectSearch):
         if state == "open" and kind is not Kind.STOPPED:
             self._observe(AttemptViolation.TIGHT_LOOP, decision.job.due <= db.NOW)
         if own_kind is not Kind.SUCCEEDED and (kind in COUNTED or state != "open"):
-            is_own_reason = new.job.reason.startswith(ending.verdict.reason)
+            # A wait for a lock has its number before its cause.
+            has = str.endswith if own_kind in LOCK_WAITS else str.startswith
+            is_own_reason = has(new.job.reason, ending.verdict.reason)
             self._observe(AttemptViolation.FALSE_REASON, not is_own_reason)
-        was_held_up = ledger.was_held_up and kind not in (*COUNTED, Kind.POSTPONED, *GIVING_UP)
+        replace_reason = *COUNTED, Kind.POSTPONED, *GIVING_UP, *LOCK_WAITS
+        was_held_up = ledger.was_held_up and kind not in replace_reason
         if own_kind is Kind.TIMED_OUT_IN_OUTAGE and kind is not Kind.OUTAGE:
             self._observe(AttemptWitness.HELD_UP_AGAIN, kind is Kind.TIMED_OUT)
             was_held_up = True

@@ -5,6 +5,8 @@ import inspect
 import operator
 import signal
 import sqlite3
+import subprocess
+import sys
 from contextlib import AsyncExitStack, closing, suppress
 from functools import wraps
 from typing import Annotated, TypedDict
@@ -38,7 +40,24 @@ from leasekit import (
 )
 from leasekit.langgraph import fenced
 from tests.integration.support.backend import PostgresMixin
-from tests.support.holds import HoldTestCase
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
+
+UNDER_GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import asyncio, sys
+from langgraph.checkpoint.postgres.aio import AsyncPostgresSaver
+from leasekit import hold
+from leasekit.langgraph import fenced
+
+async def main(held):
+    async with AsyncPostgresSaver.from_conn_string(sys.argv[1]) as saver:
+        await saver.setup()
+        await fenced(saver, held).adelete_thread("job")
+
+with hold("job") as held:
+    asyncio.run(main(held))
+"""
 
 
 class State(TypedDict):
@@ -307,7 +326,7 @@ class AsyncPostgresSaverTest(PostgresSaverTest):
         with hold("job") as held:
             checkpointer = fenced(saver, held)
             writing = asyncio.create_task(write())
-            await asyncio.wait_for(asyncio.gather(writing, query(), query()), 30)
+            await asyncio.wait_for(asyncio.gather(writing, query(), query()), TIMEOUT_SECONDS)
         self.assertEqual(len(await list_all(saver)), 20)
 
 
@@ -328,6 +347,12 @@ class ConnectionModeTest(PostgresMixin, HoldTestCase):
                 connection.autocommit = True
                 with connection.transaction(), self.assertRaisesRegex(ValueError, "open"):
                     fenced(saver, held).delete_thread("job")
+
+
+class GeventTest(PostgresMixin, HoldTestCase):
+    def test_asynchronous_saver_works_in_a_patched_process(self):
+        command = [sys.executable, "-c", UNDER_GEVENT, self.url]
+        subprocess.run(command, env=self.environment, check=True, timeout=TIMEOUT_SECONDS)
 
 
 class ShutdownTest(HoldTestCase):
