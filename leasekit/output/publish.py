@@ -138,7 +138,9 @@ class StagedFile:
         os.mkdir(self._fence_dir, 0o700)
         if sys.platform == "linux":
             self._fence_descriptor = os.open(self._fence_dir, os.O_PATH)
-            self._close_fence = weakref.finalize(self, os.close, self._fence_descriptor)
+            finalizer = weakref.finalize(self, os.close, self._fence_descriptor)
+            finalizer.atexit = False  # an exit handler can still leave the hold
+            self._close_fence = finalizer
 
     def list_earlier_dirs(self) -> None:
         """List the directories of other holders."""

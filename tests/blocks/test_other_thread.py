@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from leasekit import Done, LeaseLost, hold
+from leasekit import Done, LeaseLost, history, hold
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
 
 
@@ -23,6 +23,7 @@ class OtherThreadTest(HoldTestCase):
         self.assertRaises(Done, run_empty_block, hold("job"))
         late = self.thread.submit(held.effect, "late", str)
         self.assertIsInstance(late.exception(), LeaseLost)
+        self.assertEqual(history("job")[-1].event, "effect_rejected")
 
     def test_error_propagates_and_the_leases_are_released(self):
         with self.assertRaises(KeyError), ExitStack() as stack:

@@ -141,15 +141,19 @@ class StaleHolderTest(RecreatedStagingTestCase):
 
     def test_job_that_is_cancelled_after_its_last_check_is_not_published(self):
         def cancel_and_publish(output, publish=StagedFile.publish):
-            cancel("a")
+            if name == "cleaned":  # so that `cancel` finds no directory
+                shutil.rmtree(output.path.parents[1])
+                output.path.parents[1].mkdir()
+            cancel(name)
             output.path.parent.mkdir()
             output.path.write_text("A")
             publish(output)
 
-        add("a")
-        with mock.patch.object(StagedFile, "publish", cancel_and_publish):
-            work(create_parent_and_write, output=self.file.with_name("{name}.md"))
-        self.assert_only_file("old")
+        for name in "plain", "cleaned":
+            add(name)
+            with self.subTest(name), mock.patch.object(StagedFile, "publish", cancel_and_publish):
+                work(create_parent_and_write, output=self.file.with_name("{name}"))
+                self.assertFalse(self.file.with_name(name).exists())
 
 
 class OnlyHolderTest(RecreatedStagingTestCase):

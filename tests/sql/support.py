@@ -120,7 +120,11 @@ class SqlTestCase(QueueTestCase):
             if before:
                 before(other)
             other.call("fence", held)
-            yield stack.close
+            end_pause = stack.pop_all().close
+        try:  # outside the stack, which would suppress the test's own failure
+            yield end_pause
+        finally:
+            end_pause()
 
     def do_not_wait_for_locks(self, app):
         """Make SQLite report a lock at once. PostgreSQL has no timeout by default."""

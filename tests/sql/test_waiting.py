@@ -1,11 +1,22 @@
 """A job whose `fence` does not get the lock on the application's SQLite file."""
 
 import sqlite3
+import sys
+import unittest
 from contextlib import closing, suppress
+from subprocess import PIPE, Popen
 
 from leasekit import Retry, status
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.slow import slow
+
+LOCK_UNTIL_END_OF_INPUT = """
+import sqlite3, sys
+connection = sqlite3.connect(sys.argv[1])
+connection.execute("BEGIN IMMEDIATE")
+print(flush=True)
+sys.stdin.read()
+"""
 
 
 class RequeueTest(WaitingTestCase):
@@ -56,6 +67,7 @@ class LockedFileTest(WaitingTestCase):
     def test_job_that_locks_the_file_itself_ends_after_an_hour(self):
         def handler(held):
             self.seal(held)  # getting through once must not reset the count
+            self.wait_until(is_healthy)
             with closing(sqlite3.connect(self.app_file)) as own:
                 own.execute("BEGIN IMMEDIATE")
                 self.seal(held)
@@ -72,6 +84,21 @@ class LockedFileTest(WaitingTestCase):
 
         first = self.connect()
         self.assertEqual((self.work_once(handler), self.runs), (["job"], 1))
+
+    @slow
+    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+    def test_later_read_on_a_sealed_connection_is_not_taken_for_the_lock(self):
+        def handler(held):
+            if self.runs == 1:
+                reader.call("seal", held)
+                reader.execute("BEGIN")
+                command = [sys.executable, "-c", LOCK_UNTIL_END_OF_INPUT, self.app_file]
+                with Popen(command, stdin=PIPE, stdout=PIPE) as writer:
+                    writer.stdout.readline()
+                    self.seal(held)
+
+        reader = self.connect()
+        self.assertEqual((self.work_once(handler), self.runs), ([], 2))
 
     def test_lock_error_of_the_jobs_own_statement_is_a_failure(self):
         with self.paused_writer():

@@ -9,7 +9,7 @@ from tests.support.commands import CommandTest
 from tests.support.slow import slow
 
 PRELUDE = """
-import asyncio, os, resource, leasekit.coroutines
+import os, resource, leasekit
 resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
 def use_all():
     while True:
@@ -20,12 +20,14 @@ LEAK = """
 leasekit.work(lambda held: held.name == "a" and use_all() or open(os.devnull).close(), attempts=1)
 """
 LEAK_BESIDE_OTHERS = """
+import asyncio, leasekit.coroutines
 async def handler(held):
     await asyncio.sleep(0 if held.name == "a" else 0.1)
     held.name == "a" and use_all() or open(os.devnull).close()
 asyncio.run(leasekit.coroutines.work(handler, attempts=1))
 """
 RETURN_THEM_LATER = """
+import asyncio, leasekit.coroutines
 async def handler(held):
     if held.name == "a":
         await asyncio.sleep(0.1)

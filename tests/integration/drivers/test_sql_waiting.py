@@ -5,7 +5,6 @@ python3 -m unittest tests.integration.drivers.test_sql_waiting
 
 import re
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from unittest import mock
 
 from psycopg.errors import LockNotAvailable, QueryCanceled
@@ -64,11 +63,15 @@ class JobTest(ServerTestCase):
             if self.runs == 2:
                 end_pause()
             for step in "ab":
-                with suppress(Exception):
+                try:
                     self.app.write_once(held, step)
+                except LockNotAvailable as error:
+                    errors.add(error)
 
+        errors = set()
         with self.paused_writer() as end_pause:
             self.assertEqual(self.work_once(handler), [])
+        self.assertEqual(len(errors), 1)  # the second call did not wait again
         self.assertEqual(self.items(), ["a", "b"])
 
     def test_requeues_for_an_identified_backend_are_not_limited(self):
@@ -113,6 +116,15 @@ class JobTest(ServerTestCase):
         with self.paused_writer() as end_pause:
             self.assertEqual(self.work_once(handler), [])
         self.assertEqual((self.items(), self.runs), (["written"], 1))
+
+    def test_job_that_waits_for_itself_is_ended_by_its_limit(self):
+        def handler(held):
+            with first.begin():
+                first.call("fence", held)
+                self.seal(held)
+
+        first = self.connect()
+        self.assertEqual((self.work_once(handler, limit=0.3), self.runs), (["job"], 1))
 
     def test_two_transactions_of_one_job_wait_for_each_other(self):
         def handler(held):
