@@ -19,7 +19,7 @@ from leasekit.text import storable_text
 
 MAX_WAITS: Final = 100  # for a lock that may be the job's own; their delays add up to 70 minutes
 MAX_DELAY_MS: Final = 60_000
-_PATTERN: Final = rf"(?:was )?{BLOCKED_DETAIL} \(wait (\d{{1,9}})\)"
+_PATTERN: Final = rf"{BLOCKED_DETAIL} \(wait (\d{{1,9}})\)"
 
 
 def count_waits(reason: str | None) -> int:
@@ -30,17 +30,12 @@ def count_waits(reason: str | None) -> int:
 
 def is_blocked(reason: str | None) -> bool:
     """Return whether a job with this reason has yet to get its lock."""
-    return reason is not None and reason.startswith(BLOCKED_DETAIL)
+    return count_waits(reason) > 0
 
 
 def describe_wait(number: int, detail: str) -> str:
     """Return the reason of a job that is blocked."""
     return f"{BLOCKED_DETAIL} (wait {number}): {detail}"
-
-
-def describe_past_wait(number: int) -> str:
-    """Return the reason of a running job that has got a lock, but may be blocked by its next."""
-    return f"was {BLOCKED_DETAIL} (wait {number})"
 
 
 def delay_ms(number: int) -> int:
@@ -64,11 +59,9 @@ class ReasonWriter:
 
     def _store(self, blockage: Blockage | None, session: Session) -> None:
         number = count_waits(self._claimed.reason)
-        reason = self._claimed.reason
+        reason = None if number else self._claimed.reason  # the attempt still knows the number
         if blockage:
             reason = describe_wait(number + 1, storable_text(blockage.detail))
-        elif number:
-            reason = describe_past_wait(number)
         attempt: Parameters = {"name": self._claimed.name, "epoch": self._claimed.epoch}
         with session.transaction() as transaction:
             reason = reason and transaction.make_storable(reason)

@@ -211,7 +211,7 @@ def _reason_after(job: JobRecord, verdict: Verdict) -> str | None:
     is_wait = verdict.kind in (VerdictKind.TIMED_OUT_IN_OUTAGE, *LOCK_WAITS)
     if RULES[verdict.kind].event != "requeued" or is_wait:
         return verdict.reason
-    has_waited = _was_held_up(job) or blocked.count_waits(job.reason)
+    has_waited = _was_held_up(job) or blocked.is_blocked(job.reason)
     return None if has_waited and verdict.kind is VerdictKind.POSTPONED else job.reason
 
 
