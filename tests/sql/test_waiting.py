@@ -5,8 +5,10 @@ import sys
 import unittest
 from contextlib import closing, suppress
 from subprocess import PIPE, Popen
+from unittest import mock
 
 from leasekit import Retry, status
+from leasekit.jobs import blocked
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.slow import slow
 
@@ -63,8 +65,7 @@ class RequeueTest(WaitingTestCase):
 
 
 class LockedFileTest(WaitingTestCase):
-    @slow
-    def test_job_that_locks_the_file_itself_ends_after_an_hour(self):
+    def test_job_that_locks_the_file_itself_ends(self):
         def handler(held):
             self.seal(held)  # getting through once must not reset the count
             self.wait_until(is_healthy)
@@ -72,9 +73,14 @@ class LockedFileTest(WaitingTestCase):
                 own.execute("BEGIN IMMEDIATE")
                 self.seal(held)
 
-        self.assertEqual(self.work_once(handler, attempts=2, ttl=600), ["job"])
-        self.assertEqual(self.runs, 102)
-        self.assertGreater(self.clock.offset_ns, 3600 * 10**9)
+        with mock.patch.object(blocked, "MAX_WAITS", 4):
+            self.assertEqual(self.work_once(handler, attempts=2, ttl=600), ["job"])
+        self.assertEqual(self.runs, 4 + 2)
+        self.assertGreaterEqual(self.clock.offset_ns, (1 + 2 + 3 + 4) * 10**9)
+
+    def test_uncounted_requeues_last_for_over_an_hour(self):
+        delays_ms = map(blocked.delay_ms, range(1, blocked.MAX_WAITS + 1))
+        self.assertGreater(sum(delays_ms), 3_600_000)
 
     def test_second_fenced_transaction_of_the_job_is_its_own_failure(self):
         def handler(held):
