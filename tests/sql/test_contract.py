@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from unittest import mock
 
-from leasekit import Cancelled, Done, LeaseLost, add, cancel, coroutines, sql
+from leasekit import Cancelled, Done, LeaseLost, add, cancel, coroutines, sql, status
 from tests.sql.add_contract import AddContract
 from tests.sql.support import Application, SqlTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -41,7 +41,8 @@ class ContractTest(AddContract, SqlTestCase):
         self.do_not_wait_for_locks(self.app)
         with self.paused_writer() as end_pause:
             self.assertEqual(self.work(handler, attempts=1, ttl=0.1), [])
-        self.assertEqual((self.jobs(), self.items()), ([("job", "done", 1)], ["3"]))
+        (job,) = status("job").jobs
+        self.assertEqual((job.state, job.attempts, self.items()), ("done", 1, ["3"]))
 
     def test_rejection_discards_the_transaction_even_if_it_is_caught(self):
         with self.losing_hold() as held:

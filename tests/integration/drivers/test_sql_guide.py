@@ -104,7 +104,7 @@ class CoverageTest(unittest.TestCase):
         # tests/project/test_transactions_guide.py runs the blocks that import sqlite3.
         remaining = {heading for heading, block in PYTHON.items() if "import sqlite3" not in block}
         self.assertEqual(remaining, tested_here)
-        self.assertEqual({*SQL}, {"Set up", "Limits"})
+        self.assertEqual({*SQL}, {"Set up", "Wait for a paused worker"})
 
 
 class SQLGuideTest(CommandTest):
@@ -251,7 +251,7 @@ class SQLGuideTest(CommandTest):
 
     def test_idle_timeout_unblocks_the_successor(self):
         self.postgres.execute(SQL["Set up"])
-        self.postgres.execute(SQL["Limits"])
+        self.postgres.execute(SQL["Wait for a paused worker"])
         stalled = self.open(psycopg.connect(user="worker"))
         setting = "idle_in_transaction_session_timeout"
         self.assertEqual(stalled.execute(f"SHOW {setting}").fetchall(), [("30s",)])

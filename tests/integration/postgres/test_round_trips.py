@@ -280,8 +280,8 @@ class FenceTest(RoundTripTestCase):
         self.assertEqual(counts, [3, 2])
 
     def test_lease_that_is_claimed_again_during_the_lock_needs_no_second_connection(self):
-        async def lock_slowly(adapter, gate, lock=protocol.lock_fence):
-            locked = await lock(adapter, gate)
+        async def lock_slowly(adapter, gate, enclosing, lock=protocol.lock_fence):
+            locked = await lock(adapter, gate, enclosing)
             self.expire_leases()
             gate.client.confirm()
             return locked
@@ -294,7 +294,7 @@ class FenceTest(RoundTripTestCase):
         confirm.assert_not_called()
 
     def test_server_that_the_leases_leave_during_the_lock_does_not_confirm(self):
-        async def execute_and_move(*arguments, execute=PsycopgAdapter.execute):
+        async def execute_and_move(*arguments, execute=PsycopgAdapter.execute_all):
             backend = held._gate.session.backend
             backend.location = backend.location._replace(database="the new primary")
             return await execute(*arguments)
@@ -302,7 +302,7 @@ class FenceTest(RoundTripTestCase):
         sql.create_tables(self.admin)
         with (
             self.hold() as held,
-            mock.patch.object(PsycopgAdapter, "execute", execute_and_move),
+            mock.patch.object(PsycopgAdapter, "execute_all", execute_and_move),
             mock.patch.object(protocol, "_confirm") as ask_lease_database,
         ):
             sql.seal(self.admin, held)
