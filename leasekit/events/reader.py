@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from leasekit.backends.base import Backend, Parameters, Query, Row, Snapshot
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.row_security import list_hidden, refuse_hidden
+from leasekit.backends.row_security import list_secured, refuse_hidden
 from leasekit.backends.urls import locate_existing
 from leasekit.events import sql
 from leasekit.events.model import TRACEBACK_SEPARATOR
@@ -107,7 +107,8 @@ class HistoryReader:
         self._names = {*names, *(backend.local_host + real_path(name) for name in names)}
         now, (tables,) = self._read((sql.LIST_TABLES, {}))
         if backend.is_server:
-            refuse_hidden(self._read(list_hidden("SELECT", [sql.EVENT_TABLE])).results[0])
+            (secured,) = self._read(list_secured("SELECT", [sql.EVENT_TABLE])).results
+            refuse_hidden(secured, self._read)
         self._since_ms = _to_milliseconds(since, now)
         self._has_table = len(tables) == len(sql.TABLES)
         self._position: int | None = None  # the highest number that `read_new` has passed

@@ -48,6 +48,27 @@ class RowSecurityTest(PostgresMixin, HoldTestCase):
         forever = partial(work, succeed, forever=True)
         self.assert_refused(status, partial(work, succeed), forever, partial(result, "done"))
 
+    def test_condition_admits_the_role_only_while_it_holds(self):
+        self.secure("leases_queue", "USING (current_setting('app.tenant', true) LIKE '{a%')")
+        self.assert_refused(status, partial(work, succeed))
+        self.execute(f"ALTER ROLE {self.role} SET app.tenant = '{{a}}'")
+        self.assertEqual(work(succeed, db=self.restricted), [])
+        self.assertEqual(status().counts["done"], 2)
+
+    def test_restrictive_policy_that_hides_every_row_is_refused(self):
+        self.secure("leases_queue", "USING (true)", "AS RESTRICTIVE USING (current_user = 'x')")
+        self.assert_refused(status)
+
+    def test_policy_on_a_column_warns_only_if_no_job_is_visible(self):
+        self.secure("leases_queue", "USING (queue = 'tenant')")
+        add("own", queue="tenant")
+        with self.assertNoLogs("leasekit", "WARNING"):
+            self.assertEqual(work(succeed, queue="tenant", db=self.restricted), [])
+        forget("own")
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.assertEqual(work(succeed, db=self.restricted), [])
+        self.assertEqual(["row-level security" in line for line in logs.output], [True])
+
     def test_role_that_can_only_read_sees_the_status_but_changes_nothing(self):
         self.secure("leases_queue", "FOR SELECT USING (true)")
         self.assertEqual(status(db=self.restricted).counts["waiting"], 1)
