@@ -63,6 +63,21 @@ def find_lock_holder(database: str, *, only_stopped: bool = False) -> int | None
     return None
 
 
+def list_writers(database: str) -> Iterator[tuple[str, int]]:
+    """Yield the file and the process ID of each write lock that may have held up this process.
+
+    The writer is another process. It uses `database`, or this one has the locked file open.
+    """
+    own_files = _list_open_files("self")
+    for lock in _list_locks():
+        _index, _kind, _mode, access, pid, *_ = lock.split()
+        if access == "WRITE" and pid != str(os.getpid()):
+            files = _list_open_files(pid)
+            for file in files if os.path.realpath(database) in files else files & own_files:
+                if any(location in lock for location in _write_lock_locations(file)):
+                    yield file, int(pid)
+
+
 def describe_process(pid: int) -> str:
     """Describe a process that holds the write lock."""
     description = f"process {pid} ({_command_summary(str(pid))}) holds the write lock"
@@ -73,6 +88,15 @@ def describe_process(pid: int) -> str:
 
 def _is_stopped(pid: str) -> bool:
     return _read_proc(f"/proc/{pid}/stat").rpartition(")")[2].startswith(" T ")
+
+
+def _list_open_files(pid: str) -> set[str]:
+    files = set()
+    with suppress(OSError):
+        for descriptor in os.listdir(f"/proc/{pid}/fd"):
+            with suppress(OSError):  # it was closed meanwhile
+                files.add(os.readlink(f"/proc/{pid}/fd/{descriptor}"))
+    return files
 
 
 def _list_locks() -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import time
@@ -10,9 +11,9 @@ from contextlib import ExitStack, suppress
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session, worker_id
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep, is_transient, retry_briefly
@@ -22,7 +23,7 @@ from leasekit.blocks.held import Held
 from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.errors import Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
-from leasekit.events.logger import log_event
+from leasekit.events.logger import get_logger, log_event
 from leasekit.events.model import NewEvent
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
@@ -35,6 +36,12 @@ from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.output.publish import StagedFile
+
+OWN_HOLDER_WARNING: Final = (
+    "a thread is waiting for %r, which this same process holds; the wait cannot end if that block "
+    "encloses it, was never left, or needs a thread of the same pool; in an asyncio application, "
+    "use leasekit.coroutines.hold"
+)
 
 _Result = TypeVar("_Result")
 
@@ -240,6 +247,7 @@ class HoldContextManager:
     def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseClient:
         """Poll until `resource` is free. Raise Taken at the policy's deadline."""
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
+        warn_at = time.monotonic() + self._ttl_ms / 1000
         while True:
             try:
                 return retry.call(try_acquire)
@@ -247,6 +255,9 @@ class HoldContextManager:
                 if retry.has_expired():
                     raise
                 self._report_wait(taken)
+                if taken.owner == worker_id() and time.monotonic() >= warn_at:
+                    warn_at = math.inf
+                    get_logger().warning(OWN_HOLDER_WARNING, resource)
             self.sleep(retry.next_delay())
 
     def _release_name(self, client: LeaseClient, error_on_leaving: BaseException | None) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from typing import Final
 
 from leasekit.text import storable_text
@@ -30,6 +31,17 @@ def list_members(error: BaseException) -> tuple[BaseException, ...]:
     """Return the members of an exception group, or of its backport, and otherwise nothing."""
     is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
     return error.exceptions if is_group else ()  # type: ignore[attr-defined]
+
+
+def walk_exceptions(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an exception, and all those that it has replaced or contains."""
+    pending, seen = [error], set()
+    while pending:
+        each = pending.pop()
+        if isinstance(each, BaseException) and id(each) not in seen:
+            seen.add(id(each))
+            yield each
+            pending += each.__cause__, each.__context__, *list_members(each)
 
 
 def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:

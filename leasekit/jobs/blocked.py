@@ -1,4 +1,4 @@
-"""The reason of a job whose `fence` has waited for a lock in the application's database.
+"""The reason of a job that has waited for a lock in the application's database.
 
 The reason also counts the attempts that ended in this way, which `attempts` leaves out.
 """

@@ -1,20 +1,26 @@
-"""Tell a queue attempt that `fence` is waiting for its lock, or has failed to get it."""
+"""Tell a queue attempt that it waits for a lock of the application, or has failed to get it."""
 
 from __future__ import annotations
 
+import os
+import sqlite3
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-from leasekit.events.exceptions import list_members
+from leasekit.backends.lock_holder import describe_process, list_writers
+from leasekit.events.exceptions import walk_exceptions
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
 BLOCKAGE_MARK: Final = "_leases_blockage"
 
+# For each running holder in this process, lists the SQLite files that its `fence` has locked.
+fenced_files: Final[set[Callable[[], list[str]]]] = set()
+
 
 class Blockage(NamedTuple):
-    """Why `fence` did not get its lock in the application's database."""
+    """Why the work did not get a lock in the application's database."""
 
     detail: str  # names the holder of the lock, and the remedy
     may_be_own: bool  # whether the work itself could be that holder
@@ -26,15 +32,31 @@ class Blockage(NamedTuple):
 
 def find_blockage(error: BaseException | None) -> Blockage | None:
     """Return the blockage of an exception, or of any that it has replaced or contains."""
-    pending, seen = [error], set()
-    while pending:
-        each = pending.pop()
-        if isinstance(each, BaseException) and id(each) not in seen:
-            seen.add(id(each))
-            if isinstance(blockage := vars(each).get(BLOCKAGE_MARK), Blockage):
-                return blockage
-            pending += each.__cause__, each.__context__
-            pending += list_members(each)
+    marks = (vars(each).get(BLOCKAGE_MARK) for each in walk_exceptions(error))
+    return next((mark for mark in marks if isinstance(mark, Blockage)), None)
+
+
+def is_locked_file(error: BaseException | None) -> bool:
+    """Return whether SQLite has failed to get a lock that another connection has."""
+    return isinstance(error, sqlite3.OperationalError) and "database is locked" in str(error)
+
+
+def find_other_writer(error: BaseException | None, lease_database: str) -> Blockage | None:
+    """Return the blockage of ended work whose own statement has failed to get SQLite's lock.
+
+    The error does not name the file, and work that locks itself out must fail as usual. There is
+    therefore no blockage unless another writer is found.
+    """
+    messages = [str(each) for each in walk_exceptions(error) if is_locked_file(each)]
+    if not messages:
+        return None
+    writers = [(file, describe_process(pid)) for file, pid in list_writers(lease_database)]
+    for list_files in fenced_files.copy():
+        writers += [(file, "other work of this process has fenced it") for file in list_files()]
+    for file, writer in writers:
+        # Workers lock the lease database all the time, and its errors do name the file.
+        if file != os.path.realpath(lease_database) or lease_database in "".join(messages):
+            return Blockage(f"database is locked ({file}); {writer}", may_be_own=True)
     return None
 
 

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from leasekit.backends.base import FILE_SCHEME, Backend
-from leasekit.backends.retry import retry_briefly
+from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.sqlite import database_files
 from leasekit.events.logger import get_logger
 from leasekit.lease.client import LeaseClient
@@ -307,7 +307,26 @@ class StagedFile:
 
     def clean_up(self) -> None:
         """Remove the holder's directories."""
-        self._remove_own_dirs()
+        try:
+            with suppress(OSError, *DATABASE_ERRORS):
+                self._warn_if_successor_left_no_file()
+        finally:
+            self._remove_own_dirs()
+            self._fence_dir = ""
+
+    def _warn_if_successor_left_no_file(self) -> None:
+        """No fence stops stale work that deletes the target itself, and only it can notice."""
+        if self.published or not (self.client and self._fence_dir):
+            return
+        if _exists(self._fence_dir) or _exists(self.file):
+            return
+        others = {*list_staging_dirs(self.file)} if _exists(self._directory) else set()
+        has_successor = self.client.describe_loss().current > self.client.lease.epoch
+        if has_successor and others <= {self.staging_dir}:
+            self.warn(
+                f"{self.file!r} does not exist, although another worker took it over; if this "
+                "work has deleted the file or its directory, that worker's output is lost"
+            )
 
     def _remove_own_dirs(self) -> None:
         self._fence_descriptor = None

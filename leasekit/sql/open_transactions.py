@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from leasekit.lease.lock_waits import fenced_files
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 from leasekit.sql.adapters.base import Adapter, TransactionWatch
@@ -17,6 +18,7 @@ class _Watched(NamedTuple):
     adapter: Adapter
     watch: TransactionWatch
     thread_id: int  # of the caller of `fence`
+    file: str  # empty unless the database is a SQLite file
 
 
 class OpenTransactions:
@@ -27,7 +29,7 @@ class OpenTransactions:
         self._is_checked = False
 
     def add(
-        self, gate: WriteGate, identity: int, adapter: Adapter, watch: TransactionWatch
+        self, gate: WriteGate, identity: int, adapter: Adapter, watch: TransactionWatch, file: str
     ) -> None:
         """Fail the work if this transaction is still open when it ends."""
         for key, watched in self._by_connection.copy().items():
@@ -35,20 +37,26 @@ class OpenTransactions:
             is_own = watched.thread_id == threading.get_ident()
             if is_own and not _is_true(watched.watch.may_be_open):
                 self._by_connection.pop(key, None)
-        self._by_connection[identity] = _Watched(adapter, watch, threading.get_ident())
+        self._by_connection[identity] = _Watched(adapter, watch, threading.get_ident(), file)
         if not self._is_checked:
             self._is_checked = True
             gate.end_checks.append(partial(self._check, gate))
+            fenced_files.add(self._list_files)
 
     def list_connections(self) -> list[int]:
         """Return the identity of each connection whose transaction may be open."""
         watched = self._by_connection.copy().items()
         return [identity for identity, each in watched if _is_true(each.watch.may_be_open)]
 
+    def _list_files(self) -> list[str]:
+        watched = self._by_connection.copy().values()
+        return [each.file for each in watched if each.file and _is_true(each.watch.may_be_open)]
+
     def _check(self, gate: WriteGate) -> RuntimeError | None:
+        fenced_files.discard(self._list_files)
         error = None
         while self._by_connection:
-            _, (adapter, watch, thread_id) = self._by_connection.popitem()
+            _, (adapter, watch, thread_id, _) = self._by_connection.popitem()
             if _is_true(watch.may_be_open) and _is_true(watch.is_same):
                 if gate.kind == "job" and thread_id == threading.get_ident():
                     _roll_back(gate, adapter)

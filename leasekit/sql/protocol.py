@@ -24,6 +24,7 @@ from leasekit.blocks.held import Held, gate_of
 from leasekit.errors import Superseded
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.sql import IS_LATEST_ATTEMPT
+from leasekit.lease.lock_waits import is_locked_file
 from leasekit.lease.write_gate import WriteGate
 from leasekit.sql import durability, statements, waiting
 from leasekit.sql.adapters.base import Adapter
@@ -96,7 +97,7 @@ async def _abort_and_report(
         try:
             return await operation()
         except Exception as error:
-            if waiting.is_locked_file(error):
+            if is_locked_file(error) or is_locked_file(error.__cause__):  # Django wraps it
                 await waiting.explain_locked_file(adapter, gate_of(held), error, enclosing)
             raise
 
@@ -118,7 +119,7 @@ async def _fence(adapter: Adapter, held: Held) -> None:
         state.transactions[identity] = transaction
         if gate.kind != "recurring":  # which records nothing that a rollback could contradict
             watch = await adapter.watch_transaction(transaction.id or state.token)
-            state.open_transactions.add(gate, identity, adapter, watch)
+            state.open_transactions.add(gate, identity, adapter, watch, transaction.file)
         _fenced_here.set((transaction, *_fenced_here.get())[:MAX_REMEMBERED])
 
 

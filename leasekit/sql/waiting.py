@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 import os
-import sqlite3
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -126,14 +125,6 @@ class ServerLock:
             self._has_warned = True
             name = self._gate.client.lease.resource
             get_logger().warning("%r is waiting for its fence: %s", name, blockage.detail)
-
-
-def is_locked_file(error: Exception) -> bool:
-    """Return whether SQLite has failed to get a lock that another connection has."""
-    return any(
-        isinstance(each, sqlite3.OperationalError) and "database is locked" in str(each)
-        for each in (error, error.__cause__)
-    )
 
 
 async def explain_locked_file(

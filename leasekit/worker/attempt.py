@@ -26,7 +26,7 @@ from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
-from leasekit.lease.lock_waits import Blockage
+from leasekit.lease.lock_waits import Blockage, find_other_writer
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
@@ -207,13 +207,22 @@ class Attempt:
             handler_exit = exits.raised(self.calls.decision)
         elif unfinished and kind is VerdictKind.SUCCEEDED:
             handler_exit = exits.raised(unfinished)
-        is_failure = handler_exit.verdict.kind is VerdictKind.FAILED
-        if is_failure and not is_stopping and self._descriptors.note_failure():
-            handler_exit = HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
+        if handler_exit.verdict.kind is VerdictKind.FAILED and not is_stopping:
+            handler_exit = self._find_other_cause(handler_exit.error) or handler_exit
         with self._verdict_lock:
             self.verdict = self.verdict or self._judge(handler_exit)
             self.exit = self.exit or handler_exit
             return self.verdict
+
+    def _find_other_cause(self, error: BaseException | None) -> HandlerExit | None:
+        """Describe a failure that is not the job's fault, and so uses no attempt."""
+        if self._descriptors.note_failure():
+            return HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
+        if self._gate.worker_fault:
+            return exits.stopped(self._gate.worker_fault)
+        if blockage := find_other_writer(error, self._settings.backend.address):
+            return exits.blocked(blockage, error)
+        return None
 
     def time_out(self) -> bool:
         """Note that `limit` has passed, and return whether the handler is still running."""

@@ -38,8 +38,8 @@ def stopped(error: BaseException | None = None) -> HandlerExit:
     return HandlerExit(Verdict(VerdictKind.STOPPED, reason), error, stops_worker=error is not None)
 
 
-def blocked(blockage: Blockage, error: Exception | None = None) -> HandlerExit:
-    """Describe a handler whose `fence` did not get its lock."""
+def blocked(blockage: Blockage, error: BaseException | None = None) -> HandlerExit:
+    """Describe a handler that did not get a lock in the application's database."""
     kind = VerdictKind.LOCKED if blockage.may_be_own else VerdictKind.BLOCKED
     return HandlerExit(Verdict(kind, blockage.detail), error)
 

@@ -2,8 +2,9 @@
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from threading import Event
 
-from leasekit import Done, LeaseLost, history, hold
+from leasekit import Done, LeaseLost, Taken, history, hold
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
 
 
@@ -24,6 +25,28 @@ class OtherThreadTest(HoldTestCase):
         late = self.thread.submit(held.effect, "late", str)
         self.assertIsInstance(late.exception(), LeaseLost)
         self.assertEqual(history("job")[-1].event, "effect_rejected")
+
+    def test_leaving_does_not_close_the_session_under_a_call_of_the_first_thread(self):
+        def read_slowly(session):
+            has_begun.set()
+            has_left.wait(0.2)
+            return has_left.is_set(), session.leases.get("job").epoch
+
+        has_begun, has_left = Event(), Event()
+        with ExitStack() as stack:
+            held = self.enter_on_other_thread(stack)
+            write_output(held, "new")
+            call = self.thread.submit(held._gate.session.call, read_slowly)
+            has_begun.wait()
+        has_left.set()
+        self.assertEqual(call.result(), (False, 1))
+
+    def test_long_wait_for_a_hold_of_the_same_process_warns_once(self):
+        with ExitStack() as stack, self.assertLogs("leasekit", "WARNING") as logs:
+            write_output(self.enter_on_other_thread(stack), "new")
+            self.assertRaises(Taken, run_empty_block, hold("job", wait=0.1))  # shorter than `ttl`
+            self.assertRaises(Taken, run_empty_block, hold("job", ttl=0.1, wait=0.4))
+        self.assertEqual(sum("same process" in line for line in logs.output), 1)
 
     def test_error_propagates_and_the_leases_are_released(self):
         with self.assertRaises(KeyError), ExitStack() as stack:

@@ -35,6 +35,14 @@ class SignalTest(ScriptTestCase):
             self.assertEqual(process.returncode, 7)
 
     @slow
+    def test_success_after_a_shutdown_signal_is_reported(self) -> None:
+        script = "trap 'exit 0' INT; echo > begun; while :; do sleep 0.02; done"
+        process = self.start_script(script, "--once", "--quiet")
+        process.send_signal(signal.SIGINT)
+        self.assertRegex(process.communicate(timeout=TIMEOUT_SECONDS)[1], "warning: .* SIGINT")
+        self.assertEqual(process.returncode, 0)
+
+    @slow
     def test_sigint_that_kills_the_command_also_kills_leases(self) -> None:
         process = self.start_script("echo > begun; exec sleep 60")
         process.send_signal(signal.SIGINT)

@@ -7,10 +7,12 @@ import sys
 import unittest
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from subprocess import PIPE, Popen
 from unittest import mock
 
 from leasekit import LeaseLost, add, cancel, edit, hold, work
 from leasekit.output.publish import StagedFile
+from tests.support.commands import LEASES
 from tests.support.holds import HoldTestCase, clock_ahead, write_output
 from tests.support.releases import LATEST_RELEASE, extract_release
 from tests.support.slow import slow
@@ -92,6 +94,43 @@ class StaleHolderTest(RecreatedStagingTestCase):
 
         self.assert_refused_after(publish_and_consume)
         self.assertEqual(os.listdir(self.file.parent), [])
+
+    def test_work_that_deletes_its_successors_file_warns(self):
+        def lose_and_clean():
+            self.publish_successor()
+            self.clean()
+
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            self.assert_refused_after(lose_and_clean)
+        self.assertEqual(sum("output is lost" in line for line in logs.output), 1)
+
+    def test_missing_file_is_not_reported_unless_a_successor_has_come_and_gone(self):
+        def lose():
+            with clock_ahead(hours=1):
+                write_output(stack.enter_context(hold("b", output=self.file)), "B")
+
+        with mock.patch.object(StagedFile, "warn") as warn:
+            with suppress(KeyError), hold("a", output=self.file):
+                self.clean()
+                raise KeyError
+            self.file.parent.mkdir()
+            with ExitStack() as stack:
+                self.assert_refused_after(lose)
+            self.assert_refused_after(self.publish_successor)
+        warn.assert_not_called()
+
+    @slow
+    @unittest.skipUnless(os.name == "posix", "commands require POSIX")
+    def test_successor_of_a_command_is_kept(self):
+        script = 'echo; read go; mkdir -p "$(dirname "$LEASE_OUTPUT")"; echo A > "$LEASE_OUTPUT"'
+        command = [*LEASES, "run", "a", "--ttl", "600", "--output", self.file, "sh", "-c", script]
+        for db in self.db, self.other_db:
+            with self.subTest(db.name), Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE) as run:
+                run.stdout.readline()
+                self.publish_successor(db=db)
+                run.communicate(b"\n")
+                self.assertEqual(run.returncode, 76)
+                self.assert_only_file("B")
 
     @unittest.skipUnless(os.name == "posix", "edit requires POSIX")
     def test_edit_is_kept(self):

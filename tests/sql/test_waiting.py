@@ -1,24 +1,40 @@
-"""A job whose `fence` does not get the lock on the application's SQLite file."""
+"""A job that does not get the lock on the application's SQLite file."""
 
 import sqlite3
 import sys
 import unittest
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from subprocess import PIPE, Popen
 from unittest import mock
 
-from leasekit import Retry, status
+from leasekit import Retry, history, status
 from leasekit.jobs import blocked
+from leasekit.lease.lock_waits import Blockage, find_other_writer
+from leases import LeaseTable
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.slow import slow
 
 LOCK_UNTIL_END_OF_INPUT = """
 import sqlite3, sys
-connection = sqlite3.connect(sys.argv[1])
+connection, *others = map(sqlite3.connect, sys.argv[1:])
 connection.execute("BEGIN IMMEDIATE")
 print(flush=True)
 sys.stdin.read()
 """
+on_linux = unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+
+
+@contextmanager
+def locked_by_other_process(file, *also_open):
+    command = [sys.executable, "-c", LOCK_UNTIL_END_OF_INPUT, file, *also_open]
+    with Popen(command, stdin=PIPE, stdout=PIPE) as writer:
+        writer.stdout.readline()
+        yield writer
+
+
+def begin_immediate(file):
+    with closing(sqlite3.connect(file, timeout=0)) as connection:
+        connection.execute("BEGIN IMMEDIATE")
 
 
 class RequeueTest(WaitingTestCase):
@@ -63,6 +79,21 @@ class RequeueTest(WaitingTestCase):
             self.work_once(handler)
         self.assertEqual([reason is None for reason in reasons], [True, False, True])
 
+    def test_late_report_leaves_the_reason_of_a_later_attempt_alone(self):
+        def handler(held):
+            gates.append(held._gate)
+            if self.runs == 1:
+                self.seal(held)
+            # The first attempt has ended, and a thread that it left behind is still waiting.
+            gates[0].lock_waits.report(Blockage("late", may_be_own=False))
+            held._gate.session.submit(id).result()
+            reasons.append(status("job").jobs[0].reason)
+
+        gates, reasons = [], []
+        with self.paused_writer():
+            self.work_once(handler)
+        self.assertNotIn("late", *reasons)
+
 
 class LockedFileTest(WaitingTestCase):
     def test_job_that_locks_the_file_itself_ends(self):
@@ -92,24 +123,17 @@ class LockedFileTest(WaitingTestCase):
         self.assertEqual((self.work_once(handler), self.runs), (["job"], 1))
 
     @slow
-    @unittest.skipUnless(sys.platform == "linux", "it requires Linux")
+    @on_linux
     def test_later_read_on_a_sealed_connection_is_not_taken_for_the_lock(self):
         def handler(held):
             if self.runs == 1:
                 reader.call("seal", held)
                 reader.execute("BEGIN")
-                command = [sys.executable, "-c", LOCK_UNTIL_END_OF_INPUT, self.app_file]
-                with Popen(command, stdin=PIPE, stdout=PIPE) as writer:
-                    writer.stdout.readline()
+                with locked_by_other_process(self.app_file):
                     self.seal(held)
 
         reader = self.connect()
         self.assertEqual((self.work_once(handler), self.runs), ([], 2))
-
-    def test_lock_error_of_the_jobs_own_statement_is_a_failure(self):
-        with self.paused_writer():
-            self.assertEqual(self.work_once(lambda held: self.app.insert("unfenced")), ["job"])
-        self.assertEqual(self.runs, 1)
 
     def test_hold_gets_the_drivers_exception(self):
         with self.paused_writer(), self.hold("other") as held:
@@ -126,3 +150,73 @@ class LockedFileTest(WaitingTestCase):
         with self.paused_writer():
             self.work_once(handler)
         self.assertEqual((self.jobs("state"), self.runs), ([("unknown",)], 2))
+
+
+class OwnStatementTest(WaitingTestCase):
+    """The lock error comes from the handler's own SQL, as with Django's IMMEDIATE mode."""
+
+    def fail_in_first_run(self, action, *lock):
+        """Return the names that are given up, if `action` runs while another process has a lock."""
+
+        def handler(held):
+            if self.runs == 1:
+                self.writer = stack.enter_context(locked_by_other_process(*lock))
+                action()
+
+        with ExitStack() as stack:
+            return self.work_once(handler)
+
+    def lock_itself_out(self):
+        self.app.insert("uncommitted")
+        begin_immediate(self.app_file)
+
+    @slow
+    @on_linux
+    def test_writer_of_an_open_file_is_named_and_costs_no_attempt(self):
+        given_up = self.fail_in_first_run(lambda: self.app.insert("unfenced"), self.app_file)
+        self.assertEqual((given_up, self.runs), ([], 2))
+        (requeue,) = (event for event in history("job") if event.event == "requeued")
+        self.assertIn(f"process {self.writer.pid}", requeue.detail)
+
+    @slow
+    @on_linux
+    def test_other_worker_is_found_after_the_file_was_closed(self):
+        def wrap_error():
+            try:
+                begin_immediate(file)
+            except sqlite3.Error as error:
+                raise LookupError from error
+
+        file = self.folder / "closed.db"
+        self.assertEqual((self.fail_in_first_run(wrap_error, file, self.db), self.runs), ([], 2))
+
+    def test_fenced_transaction_of_other_work_in_the_process_costs_no_attempt(self):
+        def handler(held):
+            if self.runs == 2:
+                other.connection.commit()
+            self.app.insert("unfenced")
+            self.app.connection.commit()
+
+        other = self.connect()
+        with self.hold("other", once=True) as held:
+            other.call("fence", held)
+            self.assertEqual((self.work_once(handler), self.runs), ([], 2))
+
+    @slow
+    def test_job_that_locks_itself_out_fails_despite_an_unrelated_writer(self):
+        given_up = self.fail_in_first_run(self.lock_itself_out, self.folder / "unrelated.db")
+        self.assertEqual((given_up, self.runs), (["job"], 1))
+
+    @slow
+    def test_other_error_fails_despite_a_writer(self):
+        self.assertEqual(self.fail_in_first_run(lambda: 1 / 0, self.app_file), ["job"])
+
+    @slow
+    @on_linux
+    def test_writer_of_the_lease_database_explains_only_an_error_that_names_it(self):
+        unnamed = sqlite3.OperationalError("database is locked")
+        with LeaseTable(self.db, timeout=0) as table, locked_by_other_process(self.db):
+            with self.assertRaises(sqlite3.OperationalError) as named:
+                table.claim("other", "owner", now=0, ttl=1)
+            self.assertIsNone(find_other_writer(unnamed, str(self.db)))
+            self.assertIsNotNone(find_other_writer(named.exception, str(self.db)))

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from leasekit.blocks.held import Held
+from leasekit.cli.display.messages import print_message
 from leasekit.cli.durations import parse_duration
 from leasekit.cli.exits import SIGNAL_STATUS_BASE, CommandError, ExitStatus, Interrupted
 from leasekit.cli.options import Options, add_remainder, create_parser, parse_leading_options
@@ -144,6 +145,12 @@ def supervise_command(
     if held.output and not os.path.lexists(held.output):
         message = MISSING_OUTPUT_MESSAGE if held.output.parent.exists() else REMOVED_OUTPUT_MESSAGE
         raise CommandFailed(ExitStatus.FAILED, message)
+    if signum := signals.shutdown_signal():
+        print_message(
+            f"warning: COMMAND exited with status 0 despite {signal.Signals(signum).name}, so "
+            f"{held.name!r} counts as a success; make it exit with another status if its work is "
+            "unfinished"
+        )
 
 
 def raise_for_status(status: int) -> None:

@@ -349,6 +349,43 @@ class ConnectionModeTest(PostgresMixin, HoldTestCase):
                     fenced(saver, held).delete_thread("job")
 
 
+class LostConnectionTest(PostgresMixin, HoldTestCase):
+    def write(self, saver, held):
+        fenced(saver, held).delete_thread(held.name)
+
+    def lose_connection(self, saver):
+        with suppress(psycopg.OperationalError):
+            saver.conn.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+    def test_worker_stops_instead_of_failing_every_job_of_a_shared_saver(self):
+        def handler(held):
+            self.write(saver, held)
+            self.lose_connection(saver)
+
+        add("a", "b", "c")
+        with PostgresSaver.from_conn_string(self.url) as saver:
+            saver.setup()
+            self.assertRaisesRegex(ConnectionError, "saver", work, handler, attempts=1)
+        jobs = [(job.state, job.attempts) for job in status("a", "b", "c").jobs]
+        self.assertEqual(jobs, [("done", 1), ("waiting", 0), ("waiting", 0)])
+
+    def test_job_that_loses_a_saver_of_its_own_fails_as_usual(self):
+        def handler(held):
+            with PostgresSaver.from_conn_string(self.url) as saver:
+                saver.setup()
+                self.write(saver, held)
+                self.lose_connection(saver)
+                self.write(saver, held)
+
+        add("a", "b")
+        self.assertEqual(work(handler, attempts=1), ["a", "b"])
+
+    def test_job_that_fails_with_a_working_shared_saver_fails_as_usual(self):
+        add("a", "b")
+        with PostgresSaver.from_conn_string(self.url) as saver:
+            self.assertEqual(work(lambda held: fenced(saver, held) / 0, attempts=1), ["a", "b"])
+
+
 class GeventTest(PostgresMixin, HoldTestCase):
     def test_asynchronous_saver_works_in_a_patched_process(self):
         command = [sys.executable, "-c", UNDER_GEVENT, self.url]

@@ -10,7 +10,9 @@ import os
 import socket
 import subprocess
 import sys
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing
+from threading import Event, current_thread, main_thread
 from typing import Any
 from unittest import mock
 from urllib.parse import quote
@@ -22,8 +24,10 @@ from leasekit import Done, Taken, coroutines, hold
 from leasekit.backends.retry import is_transient
 from leasekit.backends.server import PostgresBackend
 from leasekit.backends.server.errors import to_server_error
+from leasekit.backends.server.schema_choice import choose_schema
 from leasekit.backends.urls import locate
 from leasekit.errors import ServerError
+from leasekit.postgres.connection import ConnectionManager
 from leasekit.postgres.driver import Connection, connect
 from leases import LeaseLost, reconcile
 from tests.blocks import test_other_thread
@@ -355,4 +359,42 @@ class PostgresHoldTest(PostgresMixin, HoldTestCase):
 
 
 class OtherThreadTest(PostgresMixin, test_other_thread.OtherThreadTest):
-    pass
+    """The first thread's later work shares the connection that leaving the hold closes."""
+
+    def test_session_that_opens_while_the_hold_is_left_keeps_its_connection(self):
+        def query_slowly():
+            with closing(backend.session(5)) as session, session.transaction() as transaction:
+                transaction.execute("SELECT 1", {})
+                has_left.wait(5)
+                transaction.execute("SELECT 1", {})
+
+        def disconnect_slowly(manager, disconnect=ConnectionManager.disconnect):
+            if current_thread() is main_thread() and manager is shared:
+                queries.append(self.thread.submit(query_slowly))
+                wait(queries, timeout=0.3)
+            disconnect(manager)
+
+        queries, has_left = [], Event()
+        with mock.patch.object(ConnectionManager, "disconnect", disconnect_slowly):
+            with ExitStack() as stack:
+                held = self.enter_on_other_thread(stack)
+                write_output(held, "new")
+                backend = held._gate.session.backend
+                shared = held._gate.session.owner_session._manager
+        has_left.set()
+        self.assertEqual([query.exception() for query in queries], [None])
+
+    def test_choice_of_a_schema_keeps_the_connection_of_a_hold_that_is_left(self):
+        def leave_and_choose(manager, *arguments):
+            with ThreadPoolExecutor(1) as other:
+                other.submit(stack.close).result()
+            were_connected.append(manager.is_connected())
+            return choose_schema(manager, *arguments)
+
+        were_connected = []
+        url, options = self.url.partition("?")[0], f"-csearch_path={self.schema}"
+        with mock.patch.dict(os.environ, PGOPTIONS=options), ExitStack() as stack:
+            write_output(self.enter_on_other_thread(stack, db=url), "new")
+            with mock.patch("leasekit.backends.server.backend.choose_schema", leave_and_choose):
+                self.thread.submit(lambda: locate(url).exists()).result()
+        self.assertEqual(were_connected, [True])
