@@ -92,6 +92,8 @@ class _BlockingHold(Protocol[_Held]):
 
     def enter(self, wait_seconds: float) -> _Held: ...
 
+    def check_caller(self) -> None: ...
+
     def __exit__(
         self,
         kind: type[BaseException] | None,
@@ -154,6 +156,7 @@ class _AsyncHold(Generic[_Held]):
         try:
             if entered:
                 try:
+                    entered.check_caller()  # whose frames the other thread cannot see
                     if self._gate:  # on the loop, whose connections and tasks it examines
                         await self._gate.finish(error, is_async=True)
                 except BaseException as interrupt:

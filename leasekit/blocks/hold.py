@@ -20,6 +20,7 @@ from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep, is_tran
 from leasekit.backends.urls import locate
 from leasekit.blocks.ending import describe_failure
 from leasekit.blocks.held import Held
+from leasekit.blocks.late_teardown import warn_if_response_was_sent
 from leasekit.blocks.run import UserCodeRun, open_output
 from leasekit.errors import Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
@@ -296,6 +297,7 @@ class HoldContextManager:
             return
         self._error = error
         with self._cleanup:
+            self.check_caller()
             if self._gate:
                 run_synchronously(self._gate.finish(error, is_async=False))
             unfinished = self._user_code.end()
@@ -313,6 +315,11 @@ class HoldContextManager:
                 retry_briefly(self.output.raise_if_fenced, self._busy_timeout_seconds)
             else:
                 self._user_code.warn_if_discarded(error, once=self._once)
+
+    def check_caller(self) -> None:
+        """Warn if the code that leaves the block is too late to report its outcome."""
+        if self.output or self._once:
+            warn_if_response_was_sent()
 
     def _store_backlog(self) -> None:
         """Wait up to `ttl` to store the results of effects that an outage has delayed."""

@@ -1,0 +1,59 @@
+"""Warn about a hold that publishes or completes after FastAPI has sent the response.
+
+FastAPI resumes a dependency after the response, unless `Depends` has `scope="function"`. The client
+then gets a success although leaving the block can still fail.
+
+This module does not import FastAPI. A program that has not imported it has no such dependency.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from functools import cache
+from types import CodeType, FrameType
+from typing import Final
+
+from leasekit.events.logger import get_logger
+
+TEARDOWN_METHODS: Final = "__exit__", "__aexit__"  # with which contextlib resumes a generator
+
+
+def warn_if_response_was_sent() -> None:
+    """Examine the generators that are leaving the caller's block."""
+    frame: FrameType | None = sys._getframe() if "fastapi.params" in sys.modules else None
+    while frame and (caller := frame.f_back):
+        is_contextlib = caller.f_globals.get("__name__") == "contextlib"
+        if is_contextlib and caller.f_code.co_name in TEARDOWN_METHODS:
+            _check_dependency(frame.f_code)
+        frame = caller
+
+
+@cache  # FastAPI has no list of its dependencies, and searching for them is slow
+def _check_dependency(code: CodeType) -> None:
+    from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR  # slow to import
+
+    if not code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):
+        return
+    depends = sys.modules["fastapi.params"].Depends
+    kinds = depends, *depends.__subclasses__()
+    for use in gc.get_referrers(*kinds):
+        # Releases without `scope` differ in when they resume a dependency.
+        is_late = type(use) in kinds and getattr(use, "scope", "function") != "function"
+        if is_late and _code_of(use.dependency) is code:
+            get_logger().warning(
+                "the FastAPI dependency %r leaves its hold after the response is sent, so a client "
+                'can get a success for work that then fails; pass scope="function" to Depends',
+                code.co_name,
+            )
+            return
+
+
+def _code_of(dependency: object) -> object:
+    """Return the code of a function, a method, a partial object or a callable instance."""
+    from inspect import unwrap  # slow to import
+
+    if not callable(dependency):
+        return None
+    function = unwrap(getattr(dependency, "func", dependency))
+    return getattr(function, "__code__", None) or getattr(type(function).__call__, "__code__", None)

@@ -1,0 +1,59 @@
+"""A hold in a dependency of FastAPI, which by default ends after the response."""
+
+import asyncio
+import unittest
+from functools import partial
+from importlib.util import find_spec
+from unittest import mock
+
+from leasekit import coroutines, hold
+from tests.support.holds import HoldTestCase, write_output
+
+
+@unittest.skipUnless(find_spec("fastapi"), "it requires fastapi and uvicorn")
+class LateTeardownTest(HoldTestCase):
+    def count_warnings(self, dependency, **options):
+        """Serve two requests."""
+        from fastapi import Depends, FastAPI
+
+        async def send(message):
+            statuses.append(message.get("status"))
+
+        app, statuses = FastAPI(), []
+        app.add_api_route("/", lambda: None, dependencies=[Depends(dependency, **options)])
+        request = {"type": "http", "method": "GET", "path": "/", "headers": [], "query_string": b""}
+        with mock.patch("leasekit.blocks.late_teardown.get_logger") as get_logger:
+            for _ in range(2):
+                asyncio.run(app({**request}, None, send))
+        self.assertEqual(statuses.count(200), 2)
+        return get_logger().warning.call_count
+
+    def test_publishing_after_the_response_warns_once(self):
+        def dependency():
+            with hold("job", output=self.file) as held:
+                yield write_output(held, "new")
+
+        self.assertEqual(self.count_warnings(dependency), 1)
+
+    def test_asynchronous_completion_after_the_response_warns_once(self):
+        async def dependency(take_name):
+            async with coroutines.hold(take_name(), once=True):
+                yield
+
+        self.assertEqual(self.count_warnings(partial(dependency, ["a", "b"].pop)), 1)
+
+    def test_function_scope_does_not_warn(self):
+        def dependency():
+            with hold("job", output=self.file) as held:
+                yield write_output(held, "new")
+
+        self.assertEqual(self.count_warnings(dependency, scope="function"), 0)
+
+    def test_hold_that_ends_early_or_only_locks_does_not_warn(self):
+        def dependency():
+            with hold("job", output=self.file) as held:
+                write_output(held, "new")
+            with hold("job"):
+                yield
+
+        self.assertEqual(self.count_warnings(dependency), 0)
