@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from threading import Event
+from unittest import mock
 
 from leasekit import Done, LeaseLost, Taken, history, hold
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
@@ -46,6 +47,8 @@ class OtherThreadTest(HoldTestCase):
             write_output(self.enter_on_other_thread(stack), "new")
             self.assertRaises(Taken, run_empty_block, hold("job", wait=0.1))  # shorter than `ttl`
             self.assertRaises(Taken, run_empty_block, hold("job", ttl=0.1, wait=0.4))
+            with mock.patch("leasekit.blocks.hold.worker_id", lambda: "another process"):
+                self.assertRaises(Taken, run_empty_block, hold("job", ttl=0.1, wait=0.2))
         self.assertEqual(sum("same process" in line for line in logs.output), 1)
 
     def test_error_propagates_and_the_leases_are_released(self):

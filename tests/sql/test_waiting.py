@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from subprocess import PIPE, Popen
 from unittest import mock
 
-from leasekit import Retry, history, status
+from leasekit import Retry, add, history, status
 from leasekit.jobs import blocked
 from leasekit.lease.lock_waits import Blockage, find_other_writer
 from leases import LeaseTable
@@ -201,6 +201,17 @@ class OwnStatementTest(WaitingTestCase):
         with self.hold("other", once=True) as held:
             other.call("fence", held)
             self.assertEqual((self.work_once(handler), self.runs), ([], 2))
+
+    def test_only_an_open_transaction_of_other_work_requeues_and_not_forever(self):
+        def handler(held):
+            raise sqlite3.OperationalError("database is locked")
+
+        with self.hold("other", once=True) as held, mock.patch.object(blocked, "MAX_WAITS", 2):
+            with self.app.begin():
+                self.app.call("fence", held)
+                self.assertEqual((self.work_once(handler), self.runs), (["job"], 2 + 1))
+            add("later")
+            self.assertEqual((self.work_once(handler), self.runs), (["later"], 3 + 1))
 
     @slow
     def test_job_that_locks_itself_out_fails_despite_an_unrelated_writer(self):

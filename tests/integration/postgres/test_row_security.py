@@ -8,6 +8,7 @@ from functools import partial
 import psycopg
 
 from leasekit import ServerError, add, forget, history, hold, result, retry, status, work
+from leasekit.backends.urls import locate
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase, run_empty_block
 from tests.support.queues import succeed
@@ -68,6 +69,11 @@ class RowSecurityTest(PostgresMixin, HoldTestCase):
         with self.assertLogs("leasekit", "WARNING") as logs:
             self.assertEqual(work(succeed, db=self.restricted), [])
         self.assertEqual(["row-level security" in line for line in logs.output], [True])
+
+    def test_check_needs_no_privilege_on_the_queue(self):
+        self.secure("leases_queue", "USING (queue = 'tenant')")
+        self.execute(f"REVOKE ALL ON leases_queue FROM {self.role}")
+        self.assertTrue(locate(self.restricted).exists())
 
     def test_role_that_can_only_read_sees_the_status_but_changes_nothing(self):
         self.secure("leases_queue", "FOR SELECT USING (true)")
