@@ -6,7 +6,7 @@ This module never opens the database files, because closing one would drop this 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +15,7 @@ from leasekit.backends.retry import is_transient
 # Byte offsets of SQLite's write locks, by file suffix: in the WAL index or, without a WAL, in the
 # database file (the PENDING and RESERVED bytes).
 WRITE_LOCK_OFFSETS: Final = {"-shm": (120,), "": (0x40000000, 0x40000001)}
+READ_LOCK_OFFSETS: Final = {"": (0x40000002,)}  # the first of the SHARED bytes
 SUMMARY_ARGUMENTS: Final = 3  # how much of the holder's command line is shown
 MAX_LISTINGS: Final = 5
 ATOMIC_LISTING_BYTES: Final = 2048  # safely less than a page
@@ -48,7 +49,7 @@ def describe_lock_holder(database: str, *, only_stopped: bool = False) -> str:
 
 def find_lock_holder(database: str, *, only_stopped: bool = False) -> int | None:
     """Return the ID of that process, or None."""
-    locations = [*_write_lock_locations(os.path.realpath(database))]
+    locations = [*_lock_locations(os.path.realpath(database), WRITE_LOCK_OFFSETS)]
     for lock in _list_locks():
         if " WRITE " not in lock or not any(location in lock for location in locations):
             continue
@@ -63,24 +64,34 @@ def find_lock_holder(database: str, *, only_stopped: bool = False) -> int | None
     return None
 
 
-def list_writers(database: str) -> Iterator[tuple[str, int]]:
-    """Yield the file and the process ID of each write lock that may have held up this process.
+def list_lockers(database: str, *, is_database_suspect: bool) -> Iterator[str]:
+    """Describe the other processes whose lock on any SQLite file may have held up this one.
 
-    The writer is another process. It uses `database`, or this one has the locked file open.
+    Such a process uses the lease database, or this one has the locked file open. Workers lock the
+    lease database itself all the time, so that counts only for a stopped one, or if it is suspect.
     """
+    if database:
+        database = os.path.realpath(database)
+        writer = find_lock_holder(database, only_stopped=not is_database_suspect)
+        if writer and writer != os.getpid():
+            yield describe_process(writer, f"a write lock on {database}")
     own_files = _list_open_files("self")
     for lock in _list_locks():
         _index, _kind, _mode, access, pid, *_ = lock.split()
-        if access == "WRITE" and pid != str(os.getpid()):
-            files = _list_open_files(pid)
-            for file in files if os.path.realpath(database) in files else files & own_files:
-                if any(location in lock for location in _write_lock_locations(file)):
-                    yield file, int(pid)
+        if pid == str(os.getpid()):
+            continue
+        files = _list_open_files(pid)
+        for file in (files if database in files else files & own_files) - {database}:
+            # Without a WAL, a reader keeps others from committing.
+            is_blocking = access == "WRITE" or not os.path.exists(f"{file}-wal")
+            offsets = WRITE_LOCK_OFFSETS if access == "WRITE" else READ_LOCK_OFFSETS
+            if is_blocking and any(each in lock for each in _lock_locations(file, offsets)):
+                yield describe_process(int(pid), f"a {access.lower()} lock on {file}")
 
 
-def describe_process(pid: int) -> str:
-    """Describe a process that holds the write lock."""
-    description = f"process {pid} ({_command_summary(str(pid))}) holds the write lock"
+def describe_process(pid: int, lock: str = "the write lock") -> str:
+    """Describe a process that holds a lock."""
+    description = f"process {pid} ({_command_summary(str(pid))}) holds {lock}"
     if _is_stopped(str(pid)):
         description += f" and is stopped; resume it with `kill -CONT {pid}`"
     return description
@@ -112,9 +123,9 @@ def _list_locks() -> Iterator[str]:
             return
 
 
-def _write_lock_locations(path: str) -> Iterator[str]:
-    """Yield the device, inode and offset of each write lock, in the format of /proc/locks."""
-    for suffix, offsets in WRITE_LOCK_OFFSETS.items():
+def _lock_locations(path: str, offsets_by_suffix: Mapping[str, Sequence[int]]) -> Iterator[str]:
+    """Yield the device, inode and offset of each lock, in the format of /proc/locks."""
+    for suffix, offsets in offsets_by_suffix.items():
         with suppress(OSError, AttributeError):  # Windows has no os.major()
             status = os.stat(path + suffix)
             major, minor = os.major(status.st_dev), os.minor(status.st_dev)

@@ -1,8 +1,8 @@
-"""Refuse PostgreSQL tables in which row-level security would hide every row without an error.
+"""Keep row-level security from hiding a PostgreSQL queue without an error.
 
-Turning `row_security` off would also refuse a role that a policy admits. This module instead
-evaluates the policies that apply to the role. One that reads a column may be meant to hide rows,
-so it causes only a warning, and only if the role sees no job at all.
+Turning `row_security` off would also refuse a role that a policy admits. This module refuses a
+role that has no policy, and warns if a policy's condition may hide jobs. It does not evaluate the
+condition, which can depend on the privileges, the transaction and the row.
 """
 
 from __future__ import annotations
@@ -13,41 +13,36 @@ from typing import Final, Literal
 
 from leasekit.backends.base import QUEUE_TABLE, Query, Row, Session, Snapshot
 from leasekit.errors import ServerError
-from leasekit.events.logger import get_logger
 
 POLICY_COMMANDS: Final = {"SELECT": "r", "UPDATE": "w", "DELETE": "d"}  # see pg_policy.polcmd
 READ_TABLES: Final = "lease", QUEUE_TABLE, "leases_effect"  # which give a name its state
 WORK_TABLES: Final = *READ_TABLES, "leases_generation", "leases_installation"  # and its steps
 UPDATED_TABLES: Final = "lease", QUEUE_TABLE, "sink"  # by each claim
-# The last column is an SQL expression. It is false if the role sees no row, and null if in doubt.
-LIST_SECURED_TABLES: Final = f"""
-SELECT relname::text, current_user::text, {{command}}::text, (
-    SELECT concat_ws(
-        ' AND ',
-        '(' || coalesce(string_agg(admits, ' OR ') FILTER (WHERE polpermissive), 'FALSE') || ')',
-        string_agg(admits, ' AND ') FILTER (WHERE NOT polpermissive)
-    )
+# The last column says which rows the role's policies admit. `:varno` marks the use of a column.
+LIST_SECURED_TABLES: Final = """
+SELECT relname::text, current_user::text, {command}::text, (
+    SELECT CASE
+        WHEN bool_or(applies AND polpermissive) IS NOT TRUE THEN 'none'
+        WHEN bool_or(applies AND polpermissive AND is_true)
+            AND NOT bool_or(applies AND NOT polpermissive AND NOT is_true) THEN 'all'
+        WHEN bool_and(polcmd = '*' AND strpos(polqual::text, ':varno') = 0)
+            AND has_table_privilege(class.oid, 'SELECT') THEN 'all or none'
+        ELSE 'some'
+    END
     FROM pg_catalog.pg_policy, LATERAL (
-        SELECT CASE
-            WHEN strpos(polqual::text, ':varno') = 0  -- it reads no column
-            THEN '(' || pg_get_expr(polqual, polrelid) || ') IS TRUE'
-            WHEN relname = '{QUEUE_TABLE}' AND has_table_privilege(class.oid, 'SELECT')
-            THEN '(EXISTS (SELECT FROM {QUEUE_TABLE}) OR NULL)'
-            ELSE 'TRUE'
-        END AS admits
-    ) AS policy
-    WHERE polrelid = class.oid AND polqual IS NOT NULL AND polcmd::text IN ('*', {{code}})
-    AND EXISTS (
+        SELECT polcmd::text IN ('*', {code}), pg_get_expr(polqual, polrelid) = 'true'
+    ) AS policy (applies, is_true)
+    WHERE polrelid = class.oid AND polqual IS NOT NULL AND EXISTS (
         SELECT FROM unnest(polroles) AS role
         WHERE CASE role WHEN 0 THEN TRUE ELSE pg_has_role(role, 'USAGE') END
     )
 )
 FROM pg_catalog.pg_class AS class
 WHERE relnamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = current_schema())
-AND relname = ANY(string_to_array({{names}}, ' ')::name[]) AND row_security_active(class.oid)
+AND relname = ANY(string_to_array({names}, ' ')::name[]) AND row_security_active(class.oid)
 ORDER BY relname
 """
-TEMPLATE_ESCAPES: Final = str.maketrans({"{": "{{", "}": "}}", "%": "%%"})
+FIND_ANY_JOB: Final = f"SELECT 1 FROM {QUEUE_TABLE} LIMIT 1"
 
 Command = Literal["SELECT", "UPDATE", "DELETE"]
 
@@ -59,7 +54,7 @@ def check_row_security(session: Session, *, deletes: bool = False) -> None:
         if deletes:
             queries.append(list_secured("DELETE", [QUEUE_TABLE, "leases_effect"]))
         for tables in session.read(*queries).results:
-            refuse_hidden(tables, session.read)
+            check_policies(tables, session.read)
 
 
 def list_secured(command: Command, tables: Sequence[str]) -> Query:
@@ -68,28 +63,29 @@ def list_secured(command: Command, tables: Sequence[str]) -> Query:
     return LIST_SECURED_TABLES, {"names": " ".join(tables), "command": command, "code": code}
 
 
-def refuse_hidden(tables: Sequence[Row], read: Callable[[Query], Snapshot]) -> None:
-    """Raise ServerError if the command would find no row in a table that this query has listed."""
-    if not tables:
-        return
-    _, role, command, _ = tables[0]
-    conditions = ", ".join(condition for *_, condition in tables).translate(TEMPLATE_ESCAPES)
-    (verdicts,) = read((f"SELECT {conditions}", {})).results[0]
-    if hidden := [row[0] for row, admits in zip(tables, verdicts, strict=True) if admits is False]:
-        raise ServerError(
-            f"row-level security hides all rows of {', '.join(hidden)} from role {role!r}, which "
-            f"no policy admits for {command}; CREATE POLICY for that role, meet the condition of "
-            "its policies, or DISABLE ROW LEVEL SECURITY"
-        )
-    if None in verdicts:
-        _warn_of_invisible_jobs(role)
+def check_policies(tables: Sequence[Row], read: Callable[[Query], Snapshot]) -> None:
+    """Raise ServerError if that query has found a table without a policy, or warn of a doubt."""
+    for name, role, command, admitted in tables:
+        if admitted == "none":
+            hidden = ", ".join(row[0] for row in tables if row[-1] == "none")
+            raise ServerError(
+                f"row-level security hides all rows of {hidden} from role {role!r}, which no "
+                f"policy admits for {command}; CREATE POLICY for that role, or DISABLE ROW LEVEL "
+                "SECURITY"
+            )
+        if name != QUEUE_TABLE or admitted == "all":
+            continue
+        if admitted == "some" or not read((FIND_ANY_JOB, {})).results[0]:
+            _warn_of_condition(role)
 
 
 @cache  # once for each role
-def _warn_of_invisible_jobs(role: str) -> None:
-    get_logger().warning(
-        "role %r sees no job, and row-level security filters %s; if jobs are missing, check the "
-        "condition of its policies",
+def _warn_of_condition(role: str) -> None:
+    import logging  # slow to import
+
+    logging.getLogger("leasekit").warning(
+        "row-level security may hide jobs from role %r, or keep it from claiming them; check the "
+        "conditions of the policies on %s, or give the role one with USING (true)",
         role,
         QUEUE_TABLE,
     )

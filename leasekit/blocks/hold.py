@@ -248,7 +248,7 @@ class HoldContextManager:
     def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseClient:
         """Poll until `resource` is free. Raise Taken at the policy's deadline."""
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
-        warn_at = time.monotonic() + self._ttl_ms / 1000
+        own_epoch, check_at = None, 0.0  # of a holder in this process
         while True:
             try:
                 return retry.call(try_acquire)
@@ -256,9 +256,13 @@ class HoldContextManager:
                 if retry.has_expired():
                     raise
                 self._report_wait(taken)
-                if taken.owner == worker_id() and time.monotonic() >= warn_at:
-                    warn_at = math.inf
-                    get_logger().warning(OWN_HOLDER_WARNING, resource)
+                if taken.owner == worker_id() and time.monotonic() >= check_at:
+                    row = retry.call(partial(session.leases.get, resource))
+                    if row and row.epoch == own_epoch:
+                        get_logger().warning(OWN_HOLDER_WARNING, resource)
+                        check_at = math.inf
+                    elif row:
+                        own_epoch, check_at = row.epoch, time.monotonic() + self._ttl_ms / 1000
             self.sleep(retry.next_delay())
 
     def _release_name(self, client: LeaseClient, error_on_leaving: BaseException | None) -> None:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from leasekit.backends.base import Backend, Parameters, Query, Row, Snapshot
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.retry import retry_briefly
-from leasekit.backends.row_security import list_secured, refuse_hidden
+from leasekit.backends.row_security import check_policies, list_secured
 from leasekit.backends.urls import locate_existing
 from leasekit.events import sql
 from leasekit.events.model import TRACEBACK_SEPARATOR
@@ -108,7 +108,7 @@ class HistoryReader:
         now, (tables,) = self._read((sql.LIST_TABLES, {}))
         if backend.is_server:
             (secured,) = self._read(list_secured("SELECT", [sql.EVENT_TABLE])).results
-            refuse_hidden(secured, self._read)
+            check_policies(secured, self._read)
         self._since_ms = _to_milliseconds(since, now)
         self._has_table = len(tables) == len(sql.TABLES)
         self._position: int | None = None  # the highest number that `read_new` has passed

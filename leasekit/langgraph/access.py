@@ -5,24 +5,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, TypeVar
-from weakref import WeakKeyDictionary
 
 from leasekit.blocks.held import Held, gate_of
 from leasekit.langgraph.savers import KnownSaver
 from leasekit.lease.protected_task import ProtectedTask
 from leasekit.sql import protocol
 from leasekit.sql.adapters.base import Adapter
-from leasekit.sql.state import state_of
 from leases import LeaseLost
 
 USE_SNAPSHOT: Final = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"
-CLOSED_MESSAGE: Final = (
-    "the connection of the LangGraph saver that its jobs share is closed, so the worker stops "
-    "instead of failing them all; restart it, and give the saver a connection pool"
-)
-
-# The token of the first holder that has used each PostgreSQL connection or pool.
-_first_holders: Final[WeakKeyDictionary[object, int]] = WeakKeyDictionary()
 
 _Result = TypeVar("_Result")
 
@@ -35,11 +26,6 @@ class FencedAccess:
         self.saver = KnownSaver(saver)
         self._held = held
         self._is_sealed = False
-        if not self.saver.is_sqlite:
-            connection, token = self.saver.original.conn, state_of(self._gate).token
-            is_inherited = _first_holders.setdefault(connection, token) != token
-            if is_inherited and connection.closed:  # a saver never connects again
-                self._gate.worker_fault = ConnectionError(CLOSED_MESSAGE)
 
     async def seal(self) -> None:
         """Make sure that no earlier holder can commit another checkpoint."""

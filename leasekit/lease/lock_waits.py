@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import chain
 from typing import Final, NamedTuple
 
-from leasekit.backends.lock_holder import describe_process, list_writers
+from leasekit.backends.base import Backend
+from leasekit.backends.lock_holder import list_lockers
 from leasekit.events.exceptions import walk_exceptions
 
 MIN_WAIT_SECONDS: Final = 0.1  # a call that has taken this long is waiting for the database
@@ -41,22 +42,21 @@ def is_locked_file(error: BaseException | None) -> bool:
     return isinstance(error, sqlite3.OperationalError) and "database is locked" in str(error)
 
 
-def find_other_writer(error: BaseException | None, lease_database: str) -> Blockage | None:
+def find_other_locker(error: BaseException | None, backend: Backend) -> Blockage | None:
     """Return the blockage of ended work whose own statement has failed to get SQLite's lock.
 
     The error does not name the file, and work that locks itself out must fail as usual. There is
-    therefore no blockage unless another writer is found.
+    therefore no blockage unless other work is found that has a lock.
     """
-    messages = [str(each) for each in walk_exceptions(error) if is_locked_file(each)]
+    messages = "".join(str(each) for each in walk_exceptions(error) if is_locked_file(each))
     if not messages:
         return None
-    writers = [(file, describe_process(pid)) for file, pid in list_writers(lease_database)]
-    for list_files in fenced_files.copy():
-        writers += [(file, "other work of this process has fenced it") for file in list_files()]
-    for file, writer in writers:
-        # Workers lock the lease database all the time, and its errors do name the file.
-        if file != os.path.realpath(lease_database) or lease_database in "".join(messages):
-            return Blockage(f"database is locked ({file}); {writer}", may_be_own=True)
+    database = "" if backend.is_server else backend.address
+    causes = list_lockers(database, is_database_suspect=database in messages)
+    own = (file for list_files in fenced_files.copy() for file in list_files())
+    causes = chain(causes, (f"other work of this process has fenced {file}" for file in own))
+    if cause := next(causes, ""):
+        return Blockage(f"database is locked, probably because {cause}", may_be_own=True)
     return None
 
 

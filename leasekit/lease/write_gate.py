@@ -44,7 +44,6 @@ class WriteGate:
         list_child_waits: Returns the seconds that each database call of a child process has taken.
         database_waits: The calls to the lease database.
         lock_waits: The calls of `fence` that have yet to get their lock.
-        worker_fault: Why every job of this worker would fail. It raises that if this one does.
     """
 
     def __init__(self, client: LeaseClient, session: SharedSession, kind: WorkKind) -> None:
@@ -62,7 +61,6 @@ class WriteGate:
         self.list_child_waits: Callable[[], list[float]] = list
         self.database_waits = Waits()
         self.lock_waits = LockWaits()
-        self.worker_fault: Exception | None = None
         # By the token of a call, or None for the whole work, and then by database.
         self._commit_checks: dict[object, dict[str, EndCheck]] = {}
 

@@ -230,7 +230,7 @@ class StagedFile:
             others = {*list_staging_dirs(self.file)} - {self.staging_dir, fence_dir}
             self.confirm_lease()
             self._check_work()
-            if others or self._has_successor_in_other_database():
+            if others or self._was_fenced_off():
                 self._raise_loss()
             self._fence_dir = fence_dir
         finally:
@@ -241,7 +241,7 @@ class StagedFile:
             "only what it wrote afterwards is published"
         )
 
-    def _has_successor_in_other_database(self) -> bool:
+    def _was_fenced_off(self) -> bool:
         """Return whether a holder has removed the fence directory, which renames it first.
 
         Only Linux keeps the last name of a directory. Elsewhere, assume so if the file has changed.
@@ -318,14 +318,16 @@ class StagedFile:
         """No fence stops stale work that deletes the target itself, and only it can notice."""
         if self.published or not (self.client and self._fence_dir):
             return
-        if _exists(self._fence_dir) or _exists(self.file):
+        if not self._was_fenced_off() or _exists(self.file):
             return
         others = {*list_staging_dirs(self.file)} if _exists(self._directory) else set()
-        has_successor = self.client.describe_loss().current > self.client.lease.epoch
+        has_successor = (
+            self.client.describe_loss().current > self.client.lease.epoch
+        )  # not `cancel`
         if has_successor and others <= {self.staging_dir}:
             self.warn(
-                f"{self.file!r} does not exist, although another worker took it over; if this "
-                "work has deleted the file or its directory, that worker's output is lost"
+                f"{self.file!r} does not exist, although another worker took it over; if that "
+                "worker published the file and this work then deleted it, its output is lost"
             )
 
     def _remove_own_dirs(self) -> None:

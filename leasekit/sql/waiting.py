@@ -147,7 +147,8 @@ async def explain_locked_file(
     if not own:
         holder = describe_process(pid) if pid else "if a worker is paused, resume or kill it"
         holder += "; that is this worker itself" if pid == os.getpid() else ""
-        Blockage(f"database is locked ({file}); {holder}", may_be_own=True).attach_to(error)
+        place = f" ({file})" if file else ""
+        Blockage(f"database is locked{place}; {holder}", may_be_own=True).attach_to(error)
 
 
 def _enclosed_error(gate: WriteGate) -> RuntimeError:

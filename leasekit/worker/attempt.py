@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import threading
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -26,11 +27,11 @@ from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
-from leasekit.lease.lock_waits import Blockage, find_other_writer
+from leasekit.lease.lock_waits import Blockage, find_other_locker
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
-from leasekit.worker import exits
+from leasekit.worker import closed_connections, exits
 from leasekit.worker.descriptors import SHORTAGE_REASON, DescriptorWatch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
@@ -88,6 +89,7 @@ class Attempt:
         self.is_pending = False
         self.is_uncounted = False
         self.conclusion: Verdict | None = None
+        self._created_at = time.perf_counter()
         self._verdict_lock = threading.Lock()
         self._payload = claim.payload
         self._settings = settings
@@ -218,9 +220,9 @@ class Attempt:
         """Describe a failure that is not the job's fault, and so uses no attempt."""
         if self._descriptors.note_failure():
             return HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
-        if self._gate.worker_fault:
-            return exits.stopped(self._gate.worker_fault)
-        if blockage := find_other_writer(error, self._settings.backend.address):
+        if fault := closed_connections.note_failure(error, self._created_at):
+            return exits.stopped(fault)
+        if blockage := find_other_locker(error, self._settings.backend):
             return exits.blocked(blockage, error)
         return None
 

@@ -1,5 +1,6 @@
 """One thread enters a hold and another leaves it, as with a dependency of FastAPI."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from threading import Event
@@ -7,6 +8,7 @@ from unittest import mock
 
 from leasekit import Done, LeaseLost, Taken, history, hold
 from tests.support.holds import HoldTestCase, run_empty_block, write_output
+from tests.support.slow import slow
 
 
 class OtherThreadTest(HoldTestCase):
@@ -42,14 +44,26 @@ class OtherThreadTest(HoldTestCase):
         has_left.set()
         self.assertEqual(call.result(), (False, 1))
 
-    def test_long_wait_for_a_hold_of_the_same_process_warns_once(self):
-        with ExitStack() as stack, self.assertLogs("leasekit", "WARNING") as logs:
-            write_output(self.enter_on_other_thread(stack), "new")
-            self.assertRaises(Taken, run_empty_block, hold("job", wait=0.1))  # shorter than `ttl`
-            self.assertRaises(Taken, run_empty_block, hold("job", ttl=0.1, wait=0.4))
+    def count_warnings_of_wait(self, between_polls=lambda: None, **options):
+        waiter = hold("job", **options)
+        waiter.sleep = lambda seconds: (between_polls(), time.sleep(0.02))
+        with mock.patch("leasekit.blocks.hold.get_logger") as get_logger:
+            self.assertRaises(Taken, run_empty_block, waiter)
+        return get_logger().warning.call_count
+
+    @slow
+    def test_long_wait_for_one_block_of_the_same_process_warns_once(self):
+        def take_turns():
+            stack.close()
+            stack.enter_context(hold("job"))
+
+        with ExitStack() as stack:
+            take_turns()
+            self.assertEqual(self.count_warnings_of_wait(ttl=0.1, wait=1), 1)
+            self.assertEqual(self.count_warnings_of_wait(wait=0.2), 0)
+            self.assertEqual(self.count_warnings_of_wait(take_turns, ttl=0.1, wait=0.5), 0)
             with mock.patch("leasekit.blocks.hold.worker_id", lambda: "another process"):
-                self.assertRaises(Taken, run_empty_block, hold("job", ttl=0.1, wait=0.2))
-        self.assertEqual(sum("same process" in line for line in logs.output), 1)
+                self.assertEqual(self.count_warnings_of_wait(ttl=0.1, wait=0.5), 0)
 
     def test_error_propagates_and_the_leases_are_released(self):
         with self.assertRaises(KeyError), ExitStack() as stack:

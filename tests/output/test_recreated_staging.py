@@ -95,6 +95,7 @@ class StaleHolderTest(RecreatedStagingTestCase):
         self.assert_refused_after(publish_and_consume)
         self.assertEqual(os.listdir(self.file.parent), [])
 
+    @on_linux
     def test_work_that_deletes_its_successors_file_warns(self):
         def lose_and_clean():
             self.publish_successor()
@@ -116,6 +117,8 @@ class StaleHolderTest(RecreatedStagingTestCase):
             self.file.parent.mkdir()
             with ExitStack() as stack:
                 self.assert_refused_after(lose)
+            add("cancelled")
+            work(lambda held: cancel(held.name), output=self.file.with_name("{name}"))
             self.assert_refused_after(self.publish_successor)
         warn.assert_not_called()
 

@@ -1,5 +1,7 @@
 """A job that does not get the lock on the application's SQLite file."""
 
+import os
+import signal
 import sqlite3
 import sys
 import unittest
@@ -8,25 +10,27 @@ from subprocess import PIPE, Popen
 from unittest import mock
 
 from leasekit import Retry, add, history, status
+from leasekit.backends.urls import locate
 from leasekit.jobs import blocked
-from leasekit.lease.lock_waits import Blockage, find_other_writer
+from leasekit.lease.lock_waits import Blockage, find_other_locker
 from leases import LeaseTable
 from tests.sql.support import WaitingTestCase, is_healthy
 from tests.support.slow import slow
 
 LOCK_UNTIL_END_OF_INPUT = """
 import sqlite3, sys
-connection, *others = map(sqlite3.connect, sys.argv[1:])
-connection.execute("BEGIN IMMEDIATE")
+connection, *others = map(sqlite3.connect, sys.argv[2:])
+connection.executescript(sys.argv[1])
 print(flush=True)
 sys.stdin.read()
 """
+READ = "BEGIN; SELECT * FROM item"
 on_linux = unittest.skipUnless(sys.platform == "linux", "it requires Linux")
 
 
 @contextmanager
-def locked_by_other_process(file, *also_open):
-    command = [sys.executable, "-c", LOCK_UNTIL_END_OF_INPUT, file, *also_open]
+def locked_by_other_process(file, *also_open, script="BEGIN IMMEDIATE"):
+    command = [sys.executable, "-c", LOCK_UNTIL_END_OF_INPUT, script, file, *also_open]
     with Popen(command, stdin=PIPE, stdout=PIPE) as writer:
         writer.stdout.readline()
         yield writer
@@ -224,10 +228,47 @@ class OwnStatementTest(WaitingTestCase):
 
     @slow
     @on_linux
-    def test_writer_of_the_lease_database_explains_only_an_error_that_names_it(self):
-        unnamed = sqlite3.OperationalError("database is locked")
-        with LeaseTable(self.db, timeout=0) as table, locked_by_other_process(self.db):
+    def test_writer_of_the_lease_database_counts_only_if_it_is_named_or_stopped(self):
+        unnamed, backend = sqlite3.OperationalError("database is locked"), locate(self.db)
+        with LeaseTable(self.db, timeout=0) as table, locked_by_other_process(self.db) as writer:
             with self.assertRaises(sqlite3.OperationalError) as named:
                 table.claim("other", "owner", now=0, ttl=1)
-            self.assertIsNone(find_other_writer(unnamed, str(self.db)))
-            self.assertIsNotNone(find_other_writer(named.exception, str(self.db)))
+            self.assertIsNotNone(find_other_locker(named.exception, backend))
+            self.assertIsNone(find_other_locker(unnamed, backend))
+            writer.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, writer.pid, os.WSTOPPED)
+            blockage = find_other_locker(unnamed, backend)
+            writer.kill()
+        self.assertIn("kill -CONT", blockage.detail)
+
+    def test_job_that_locks_the_lease_database_itself_fails(self):
+        with LeaseTable(self.db, timeout=0) as table, closing(sqlite3.connect(self.db)) as own:
+            own.execute("BEGIN IMMEDIATE")
+            with self.assertRaises(sqlite3.OperationalError) as named:
+                table.claim("other", "owner", now=0, ttl=1)
+            self.assertIsNone(find_other_locker(named.exception, locate(self.db)))
+
+    @slow
+    @on_linux
+    def test_reader_that_blocks_the_commit_costs_no_attempt(self):
+        def handler(held):
+            if self.runs == 2:
+                reader.communicate()
+            self.app.write(held, self.runs)
+
+        with locked_by_other_process(self.app_file, script=READ) as reader:
+            self.assertEqual((self.work_once(handler), self.items()), ([], ["2"]))
+
+    @slow
+    def test_reader_in_wal_mode_does_not_excuse_a_job_that_locks_itself_out(self):
+        self.app.execute("PRAGMA journal_mode = WAL")
+        with locked_by_other_process(self.app_file, script=READ):
+            self.assertEqual(self.work_once(lambda held: self.lock_itself_out()), ["job"])
+        self.assertEqual(self.runs, 1)
+
+    @on_linux
+    def test_search_beside_a_server_needs_no_working_directory(self):
+        server = mock.Mock(is_server=True, address="postgresql:///jobs")
+        error = sqlite3.OperationalError("database is locked")
+        with mock.patch("os.getcwd", side_effect=FileNotFoundError):
+            self.assertIsNone(find_other_locker(error, server))

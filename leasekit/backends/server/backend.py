@@ -19,7 +19,7 @@ from leasekit.backends.base import (
     Snapshot,
 )
 from leasekit.backends.retry import call_in_new_session
-from leasekit.backends.row_security import READ_TABLES, list_secured, refuse_hidden
+from leasekit.backends.row_security import READ_TABLES, check_policies, list_secured
 from leasekit.backends.server.errors import translate_errors
 from leasekit.backends.server.schema_choice import OLD_SCHEMA, choose_schema
 from leasekit.backends.server.session import PostgresSession, read_snapshot, scan_snapshot
@@ -110,7 +110,7 @@ class PostgresBackend:
     def exists(self) -> bool:
         """Return whether the schema has a lease table or a queue, without creating either."""
         rows, secured = self.read((HAS_TABLES, {}), list_secured("SELECT", READ_TABLES)).results
-        refuse_hidden(secured, self.read)
+        check_policies(secured, self.read)
         return bool(rows)
 
     def session(

@@ -147,9 +147,9 @@ def supervise_command(
         raise CommandFailed(ExitStatus.FAILED, message)
     if signum := signals.shutdown_signal():
         print_message(
-            f"warning: COMMAND exited with status 0 despite {signal.Signals(signum).name}, so "
-            f"{held.name!r} counts as a success; make it exit with another status if its work is "
-            "unfinished"
+            f"warning: COMMAND exited with status 0 for {held.name!r} despite "
+            f"{signal.Signals(signum).name}; if its work can be unfinished then, make it exit with "
+            "another status"
         )
 
 

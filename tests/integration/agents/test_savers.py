@@ -7,7 +7,8 @@ import signal
 import sqlite3
 import subprocess
 import sys
-from contextlib import AsyncExitStack, closing, suppress
+import threading
+from contextlib import AsyncExitStack, ExitStack, closing, suppress
 from functools import wraps
 from typing import Annotated, TypedDict
 from unittest import mock
@@ -365,9 +366,9 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
         add("a", "b", "c")
         with PostgresSaver.from_conn_string(self.url) as saver:
             saver.setup()
-            self.assertRaisesRegex(ConnectionError, "saver", work, handler, attempts=1)
+            self.assertRaisesRegex(ConnectionError, "closed", work, handler, attempts=1)
         jobs = [(job.state, job.attempts) for job in status("a", "b", "c").jobs]
-        self.assertEqual(jobs, [("done", 1), ("waiting", 0), ("waiting", 0)])
+        self.assertEqual(jobs, [("done", 1), ("given up", 1), ("waiting", 0)])
 
     def test_job_that_loses_a_saver_of_its_own_fails_as_usual(self):
         def handler(held):
@@ -380,10 +381,28 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
         add("a", "b")
         self.assertEqual(work(handler, attempts=1), ["a", "b"])
 
-    def test_job_that_fails_with_a_working_shared_saver_fails_as_usual(self):
+    def test_jobs_that_were_running_when_it_was_lost_can_replace_the_saver(self):
+        def handler(held):
+            saver = savers[-1]
+            if held.attempt == 1:
+                if both_started.wait() == 0:
+                    self.lose_connection(saver)
+                    savers.append(stack.enter_context(PostgresSaver.from_conn_string(self.url)))
+                both_started.wait()
+            self.write(saver, held)
+
         add("a", "b")
-        with PostgresSaver.from_conn_string(self.url) as saver:
-            self.assertEqual(work(lambda held: fenced(saver, held) / 0, attempts=1), ["a", "b"])
+        both_started = threading.Barrier(2, timeout=TIMEOUT_SECONDS)
+        with ExitStack() as stack:
+            savers = [stack.enter_context(PostgresSaver.from_conn_string(self.url))]
+            savers[0].setup()
+            self.assertEqual(work(handler, concurrency=2), [])
+
+    def test_errors_of_a_working_shared_connection_fail_their_jobs_as_usual(self):
+        add("a", "b")
+        with psycopg.connect(self.url, autocommit=True) as connection:
+            given_up = work(lambda held: connection.execute("SELECT 1 / 0"), attempts=1)
+        self.assertEqual(given_up, ["a", "b"])
 
 
 class GeventTest(PostgresMixin, HoldTestCase):

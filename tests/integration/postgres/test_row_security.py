@@ -3,11 +3,14 @@
 python3 -m unittest tests.integration.postgres.test_row_security
 """
 
+import logging
 from functools import partial
+from unittest import mock
 
 import psycopg
 
 from leasekit import ServerError, add, forget, history, hold, result, retry, status, work
+from leasekit.backends import row_security
 from leasekit.backends.urls import locate
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import HoldTestCase, run_empty_block
@@ -49,29 +52,37 @@ class RowSecurityTest(PostgresMixin, HoldTestCase):
         forever = partial(work, succeed, forever=True)
         self.assert_refused(status, partial(work, succeed), forever, partial(result, "done"))
 
-    def test_condition_admits_the_role_only_while_it_holds(self):
-        self.secure("leases_queue", "USING (current_setting('app.tenant', true) LIKE '{a%')")
-        self.assert_refused(status, partial(work, succeed))
-        self.execute(f"ALTER ROLE {self.role} SET app.tenant = '{{a}}'")
-        self.assertEqual(work(succeed, db=self.restricted), [])
+    def count_warnings(self, call):
+        row_security._warn_of_condition.cache_clear()
+        with mock.patch.object(logging.getLogger("leasekit"), "warning") as warning:
+            call(db=self.restricted)
+        return warning.call_count
+
+    def test_condition_on_the_session_warns_only_while_it_hides_the_jobs(self):
+        self.secure("leases_queue", "USING (current_setting('app.tenant', true) = 'a')")
+        self.assertEqual(self.count_warnings(status), 1)
+        self.assertEqual(self.count_warnings(partial(work, succeed)), 1)
+        self.execute(f"ALTER ROLE {self.role} SET app.tenant = 'a'")
+        self.assertEqual(
+            self.count_warnings(lambda db: work(succeed, db=f"{db}&application_name=a")), 0
+        )
         self.assertEqual(status().counts["done"], 2)
 
-    def test_restrictive_policy_that_hides_every_row_is_refused(self):
-        self.secure("leases_queue", "USING (true)", "AS RESTRICTIVE USING (current_user = 'x')")
-        self.assert_refused(status)
+    def test_condition_on_a_column_warns_although_a_job_is_visible(self):
+        self.secure("leases_queue", "USING (name = 'done')")
+        self.assertEqual(self.count_warnings(status), 1)
+        self.execute("CREATE POLICY unconditional ON leases_queue USING (true)")
+        self.assertEqual(self.count_warnings(status), 0)
+        self.execute("CREATE POLICY narrow ON leases_queue AS RESTRICTIVE USING (name = 'done')")
+        self.assertEqual(self.count_warnings(status), 1)
 
-    def test_policy_on_a_column_warns_only_if_no_job_is_visible(self):
-        self.secure("leases_queue", "USING (queue = 'tenant')")
-        add("own", queue="tenant")
-        with self.assertNoLogs("leasekit", "WARNING"):
-            self.assertEqual(work(succeed, queue="tenant", db=self.restricted), [])
-        forget("own")
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            self.assertEqual(work(succeed, db=self.restricted), [])
-        self.assertEqual(["row-level security" in line for line in logs.output], [True])
+    def test_condition_that_only_prevents_claims_warns(self):
+        self.secure("leases_queue", "FOR SELECT USING (true)", "FOR UPDATE USING (false)")
+        self.assertEqual(self.count_warnings(status), 0)
+        self.assertEqual(self.count_warnings(partial(work, succeed, queue="other")), 1)
 
     def test_check_needs_no_privilege_on_the_queue(self):
-        self.secure("leases_queue", "USING (queue = 'tenant')")
+        self.secure("leases_queue", "USING (current_user = 'other')")
         self.execute(f"REVOKE ALL ON leases_queue FROM {self.role}")
         self.assertTrue(locate(self.restricted).exists())
 
