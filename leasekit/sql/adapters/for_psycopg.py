@@ -161,5 +161,6 @@ def _is_in_transaction(pgconn: PGconn, transaction_id: int) -> bool:
 
 def _refuse_pipeline(info: psycopg.ConnectionInfo) -> None:
     """In pipeline mode, the driver does not know whether a transaction is open."""
-    if info.pipeline_status:
+    # A lost connection keeps its mode, and must fail with its own error.
+    if info.pipeline_status and info.status == psycopg.pq.ConnStatus.OK:
         raise ValueError("leasekit.sql cannot be called in psycopg's pipeline mode")

@@ -355,7 +355,8 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
         fenced(saver, held).delete_thread(held.name)
 
     def lose_connection(self, saver):
-        with suppress(psycopg.OperationalError):
+        """A saver writes in pipeline mode, which a lost connection cannot leave."""
+        with suppress(psycopg.OperationalError), saver.conn.pipeline():
             saver.conn.execute("SELECT pg_terminate_backend(pg_backend_pid())")
 
     def test_worker_stops_instead_of_failing_every_job_of_a_shared_saver(self):
