@@ -312,18 +312,16 @@ class StagedFile:
                 self._warn_if_successor_left_no_file()
         finally:
             self._remove_own_dirs()
-            self._fence_dir = ""
 
     def _warn_if_successor_left_no_file(self) -> None:
         """No fence stops stale work that deletes the target itself, and only it can notice."""
-        if self.published or not (self.client and self._fence_dir):
+        if self.client is None or self._fence_descriptor is None:  # also after `_remove_own_dirs`
             return
         if not self._was_fenced_off() or _exists(self.file):
             return
         others = {*list_staging_dirs(self.file)} if _exists(self._directory) else set()
-        has_successor = (
-            self.client.describe_loss().current > self.client.lease.epoch
-        )  # not `cancel`
+        # `cancel` also removes the directories, but leaves the epoch of the file alone.
+        has_successor = self.client.describe_loss().current > self.client.lease.epoch
         if has_successor and others <= {self.staging_dir}:
             self.warn(
                 f"{self.file!r} does not exist, although another worker took it over; if that "

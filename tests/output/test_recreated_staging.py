@@ -11,6 +11,7 @@ from subprocess import PIPE, Popen
 from unittest import mock
 
 from leasekit import LeaseLost, add, cancel, edit, hold, work
+from leasekit.lease.client import LeaseClient
 from leasekit.output.publish import StagedFile
 from tests.support.commands import LEASES
 from tests.support.holds import HoldTestCase, clock_ahead, write_output
@@ -110,17 +111,19 @@ class StaleHolderTest(RecreatedStagingTestCase):
             with clock_ahead(hours=1):
                 write_output(stack.enter_context(hold("b", output=self.file)), "B")
 
-        with mock.patch.object(StagedFile, "warn") as warn:
-            with suppress(KeyError), hold("a", output=self.file):
-                self.clean()
-                raise KeyError
+        with self.assertLogs("leasekit") as logs:
+            # An outage would delay that call to the database.
+            with mock.patch.object(LeaseClient, "describe_loss", side_effect=AssertionError):
+                with suppress(KeyError), hold("a", output=self.file):
+                    self.clean()
+                    raise KeyError
             self.file.parent.mkdir()
             with ExitStack() as stack:
                 self.assert_refused_after(lose)
             add("cancelled")
             work(lambda held: cancel(held.name), output=self.file.with_name("{name}"))
             self.assert_refused_after(self.publish_successor)
-        warn.assert_not_called()
+        self.assertNotIn("output is lost", "".join(logs.output))
 
     @slow
     @unittest.skipUnless(os.name == "posix", "commands require POSIX")
