@@ -6,6 +6,7 @@ This module never opens the database files, because closing one would drop this 
 from __future__ import annotations
 
 import os
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -76,17 +77,16 @@ def list_lockers(database: str, *, is_database_suspect: bool) -> Iterator[str]:
         if writer and writer != os.getpid():
             yield describe_process(writer, f"a write lock on {database}")
     own_files = _list_open_files("self")
-    for lock in _list_locks():
-        _index, _kind, _mode, access, pid, *_ = lock.split()
-        if pid == str(os.getpid()):
-            continue
-        files = _list_open_files(pid)
+    for pid, locks in _group_locks_by_process().items():
+        files = set() if pid == str(os.getpid()) else _list_open_files(pid)
         for file in (files if database in files else files & own_files) - {database}:
-            # Without a WAL, a reader keeps others from committing.
-            is_blocking = access == "WRITE" or not os.path.exists(f"{file}-wal")
-            offsets = WRITE_LOCK_OFFSETS if access == "WRITE" else READ_LOCK_OFFSETS
-            if is_blocking and any(each in lock for each in _lock_locations(file, offsets)):
-                yield describe_process(int(pid), f"a {access.lower()} lock on {file}")
+            if any(each in locks["WRITE"] for each in _lock_locations(file, WRITE_LOCK_OFFSETS)):
+                yield describe_process(int(pid), f"a write lock on {file}")
+            is_read = any(
+                each in locks["READ"] for each in _lock_locations(file, READ_LOCK_OFFSETS)
+            )
+            if is_read and not os.path.exists(f"{file}-wal"):  # it keeps others from committing
+                yield describe_process(int(pid), f"a read lock on {file}")
 
 
 def describe_process(pid: int, lock: str = "the write lock") -> str:
@@ -107,7 +107,16 @@ def _list_open_files(pid: str) -> set[str]:
         for descriptor in os.listdir(f"/proc/{pid}/fd"):
             with suppress(OSError):  # it was closed meanwhile
                 files.add(os.readlink(f"/proc/{pid}/fd/{descriptor}"))
-    return files
+    return {file for file in files if file.startswith("/")}  # not sockets or pipes
+
+
+def _group_locks_by_process() -> dict[str, dict[str, str]]:
+    """Return the lines of /proc/locks, by process ID and then by READ or WRITE."""
+    groups: dict[str, dict[str, str]] = defaultdict(lambda: defaultdict(str))
+    for lock in _list_locks():
+        _index, _kind, _mode, access, pid, *_ = lock.split()
+        groups[pid][access] += lock
+    return groups
 
 
 def _list_locks() -> Iterator[str]:

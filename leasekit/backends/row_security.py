@@ -12,6 +12,7 @@ from functools import cache
 from typing import Final, Literal
 
 from leasekit.backends.base import QUEUE_TABLE, Query, Row, Session, Snapshot
+from leasekit.backends.retry import is_transient
 from leasekit.errors import ServerError
 
 POLICY_COMMANDS: Final = {"SELECT": "r", "UPDATE": "w", "DELETE": "d"}  # see pg_policy.polcmd
@@ -75,8 +76,17 @@ def check_policies(tables: Sequence[Row], read: Callable[[Query], Snapshot]) -> 
             )
         if name != QUEUE_TABLE or admitted == "all":
             continue
-        if admitted == "some" or not read((FIND_ANY_JOB, {})).results[0]:
+        if admitted == "some" or not _sees_a_job(read):
             _warn_of_condition(role)
+
+
+def _sees_a_job(read: Callable[[Query], Snapshot]) -> bool:
+    try:
+        return bool(read((FIND_ANY_JOB, {})).results[0])
+    except ServerError as error:  # a condition can fail, and the caller may not need the queue
+        if is_transient(error):
+            raise
+        return False
 
 
 @cache  # once for each role

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import gc
 import sys
-from functools import cache
+from functools import cache, partial
 from types import CodeType, FrameType
 from typing import Final
 
@@ -40,7 +40,7 @@ def _check_dependency(code: CodeType) -> None:
     for use in gc.get_referrers(*kinds):
         # Releases without `scope` differ in when they resume a dependency.
         is_late = type(use) in kinds and getattr(use, "scope", "function") != "function"
-        if is_late and _code_of(use.dependency) is code:
+        if is_late and any(each is code for each in _list_code(use.dependency)):
             get_logger().warning(
                 "the FastAPI dependency %r leaves its hold after the response is sent, so a client "
                 'can get a success for work that then fails; pass scope="function" to Depends',
@@ -49,11 +49,12 @@ def _check_dependency(code: CodeType) -> None:
             return
 
 
-def _code_of(dependency: object) -> object:
+def _list_code(dependency: object) -> list[object]:
     """Return the code of a function, a method, a partial object or a callable instance."""
     from inspect import unwrap  # slow to import
 
-    if not callable(dependency):
-        return None
-    function = unwrap(getattr(dependency, "func", dependency))
-    return getattr(function, "__code__", None) or getattr(type(function).__call__, "__code__", None)
+    function = dependency.func if isinstance(dependency, partial) else dependency
+    if not callable(function):
+        return []
+    candidates = function, unwrap(function), type(function).__call__
+    return [getattr(each, "__code__", None) for each in candidates]

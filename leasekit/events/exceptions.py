@@ -33,15 +33,21 @@ def list_members(error: BaseException) -> tuple[BaseException, ...]:
     return error.exceptions if is_group else ()  # type: ignore[attr-defined]
 
 
-def walk_exceptions(error: BaseException | None) -> Iterator[BaseException]:
-    """Yield an exception, and all those that it has replaced or contains."""
+def walk_exceptions(
+    error: BaseException | None, *, includes_caught: bool = True
+) -> Iterator[BaseException]:
+    """Yield an exception, its causes and members, and optionally those that it has replaced."""
     pending, seen = [error], set()
     while pending:
         each = pending.pop()
         if isinstance(each, BaseException) and id(each) not in seen:
             seen.add(id(each))
             yield each
-            pending += each.__cause__, each.__context__, *list_members(each)
+            pending += (
+                each.__cause__,
+                each.__context__ if includes_caught else None,
+                *list_members(each),
+            )
 
 
 def _list_causes(error: BaseException) -> list[tuple[str, BaseException]]:

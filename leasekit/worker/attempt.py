@@ -31,7 +31,8 @@ from leasekit.lease.lock_waits import Blockage, find_other_locker
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.lease.write_gate import WriteGate
-from leasekit.worker import closed_connections, exits
+from leasekit.worker import exits
+from leasekit.worker.closed_connections import CLOSED_REASON, ConnectionWatch
 from leasekit.worker.descriptors import SHORTAGE_REASON, DescriptorWatch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
@@ -77,6 +78,7 @@ class Attempt:
         session: SharedSession,
         retry: OutagePolicy,
         descriptors: DescriptorWatch,
+        connections: ConnectionWatch,
         warn: Callable[[str], None],
     ) -> None:
         self.name = claim.job.name
@@ -97,6 +99,7 @@ class Attempt:
         self._scheduler = scheduler
         self._retry = retry
         self._descriptors = descriptors
+        self._connections = connections
         self._warn = warn
         self._cancellation = Cancellation()
         self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
@@ -220,8 +223,8 @@ class Attempt:
         """Describe a failure that is not the job's fault, and so uses no attempt."""
         if self._descriptors.note_failure():
             return HandlerExit(Verdict(VerdictKind.STOPPED, SHORTAGE_REASON))
-        if fault := closed_connections.note_failure(error, self._created_at):
-            return exits.stopped(fault)
+        if self._connections.note_failure(error, self._created_at):
+            return HandlerExit(Verdict(VerdictKind.STOPPED, CLOSED_REASON))
         if blockage := find_other_locker(error, self._settings.backend):
             return exits.blocked(blockage, error)
         return None

@@ -34,6 +34,7 @@ from leasekit.lease.outage import OutageView
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
 from leasekit.worker.attempt import Attempt
+from leasekit.worker.closed_connections import ConnectionWatch
 from leasekit.worker.data_loss import DataLossWatch
 from leasekit.worker.descriptors import DescriptorWatch
 from leasekit.worker.exits import HandlerExit
@@ -129,6 +130,7 @@ class Worker:
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
         self._descriptors = DescriptorWatch()
+        self._connections = ConnectionWatch()
         self._check_access_at_ms = 0
         self._is_stopping = False
         self._is_interrupted = False
@@ -171,8 +173,8 @@ class Worker:
                 self._check_running()
                 self._detach_stuck(executor)
             has_more = self._start_jobs(executor)
-            if self._descriptors.is_short:
-                self._descriptors.check(is_idle=not (self._running or self._has_unrecorded()))
+            if self._has_fault():
+                self._check_fault()
             if self._running:
                 is_full = len(self._running) == self._settings.concurrency
                 executor.wait(0 if has_more and not is_full else self._poll_seconds)
@@ -180,6 +182,18 @@ class Worker:
                 if self.is_draining() or not (self._settings.forever or self._has_open_job()):
                     return
                 self.sleep(self._poll_seconds)
+
+    def _has_fault(self) -> bool:
+        """Return whether every job that this worker claims would fail."""
+        return self._descriptors.is_short or self._connections.fault is not None
+
+    def _check_fault(self) -> None:
+        """Raise the fault if it lasts, but only once the running jobs are recorded."""
+        is_idle = not (self._running or self._has_unrecorded())
+        if self._descriptors.is_short:
+            self._descriptors.check(is_idle=is_idle)
+        if self._connections.fault and is_idle:
+            raise self._connections.fault
 
     def _finish_ended(self) -> None:
         for attempt in self._running.copy():
@@ -362,7 +376,7 @@ class Worker:
             raise
 
     def _count_free_slots(self) -> int:
-        if self._is_stopping or self.is_draining() or self._descriptors.is_short:
+        if self._is_stopping or self.is_draining() or self._has_fault():
             return 0
         return self._settings.concurrency - len(self._running)
 
@@ -448,6 +462,7 @@ class Worker:
             self._shared_session,
             self.retry,
             self._descriptors,
+            self._connections,
             self._reporter.warning,
         )
         attempt.calls.stop_at = lambda: self.stop_at

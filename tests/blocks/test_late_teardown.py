@@ -2,7 +2,7 @@
 
 import asyncio
 import unittest
-from functools import partial
+from functools import partial, wraps
 from importlib.util import find_spec
 from unittest import mock
 
@@ -41,6 +41,17 @@ class LateTeardownTest(HoldTestCase):
                 yield
 
         self.assertEqual(self.count_warnings(partial(dependency, ["a", "b"].pop)), 1)
+
+    def test_decorated_dependency_warns(self):
+        def dependency():
+            with hold("job", output=self.file) as held:
+                yield write_output(held, "new")
+
+        @wraps(dependency)
+        def decorated():
+            yield from dependency()
+
+        self.assertEqual(self.count_warnings(decorated), 1)
 
     def test_function_scope_does_not_warn(self):
         def dependency():

@@ -399,11 +399,49 @@ class LostConnectionTest(PostgresMixin, HoldTestCase):
             savers[0].setup()
             self.assertEqual(work(handler, concurrency=2), [])
 
-    def test_errors_of_a_working_shared_connection_fail_their_jobs_as_usual(self):
-        add("a", "b")
-        with psycopg.connect(self.url, autocommit=True) as connection:
-            given_up = work(lambda held: connection.execute("SELECT 1 / 0"), attempts=1)
-        self.assertEqual(given_up, ["a", "b"])
+    def test_running_effect_of_another_job_ends_before_the_worker_stops(self):
+        async def send(key):
+            while not history("b") or history("b")[-1].event != "requeued":
+                await asyncio.sleep(0.02)
+            await asyncio.sleep(0.2)
+
+        async def handler(held):
+            if held.name != "mail":
+                closed.execute("SELECT 1")
+            await held.effect("mail", send)
+
+        add("mail", "a", "b")
+        with psycopg.connect(self.url) as closed:
+            pass
+        with self.assertRaises(ConnectionError):
+            asyncio.run(coroutines.work(handler, concurrency=2))
+        states = {job.name: (job.state, job.attempts) for job in status("mail", "b").jobs}
+        self.assertEqual(states, {"mail": ("done", 1), "b": ("waiting", 0)})
+
+    def test_other_failures_of_shared_connections_do_not_stop_the_worker(self):
+        def time_out(held):
+            working.execute("SET statement_timeout = 1; SELECT pg_sleep(1)")
+
+        def fall_back(held):
+            try:
+                closed.execute("SELECT 1")
+            except psycopg.OperationalError:
+                working.execute("SELECT 1 / 0")
+
+        def raise_again(held):
+            raise earlier
+
+        with psycopg.connect(self.url) as closed:
+            try:
+                closed.execute("SELECT 1 / 0")
+            except psycopg.DataError as error:
+                earlier = error
+        with psycopg.connect(self.url, autocommit=True) as working:
+            for handler in time_out, fall_back, raise_again:
+                with self.subTest(handler.__name__):
+                    names = [f"{handler.__name__}/{number}" for number in (1, 2)]
+                    add(*names)
+                    self.assertEqual(work(handler, attempts=1), names)
 
 
 class GeventTest(PostgresMixin, HoldTestCase):

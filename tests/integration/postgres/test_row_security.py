@@ -81,6 +81,10 @@ class RowSecurityTest(PostgresMixin, HoldTestCase):
         self.assertEqual(self.count_warnings(status), 0)
         self.assertEqual(self.count_warnings(partial(work, succeed, queue="other")), 1)
 
+    def test_condition_that_fails_does_not_hide_the_history(self):
+        self.secure("leases_queue", "USING (current_setting('app.unset') = 'a')")
+        self.assertEqual(history(db=self.restricted), history())
+
     def test_check_needs_no_privilege_on_the_queue(self):
         self.secure("leases_queue", "USING (current_user = 'other')")
         self.execute(f"REVOKE ALL ON leases_queue FROM {self.role}")
