@@ -75,23 +75,23 @@ def list_lockers(database: str, *, is_database_suspect: bool) -> Iterator[str]:
         database = os.path.realpath(database)
         writer = find_lock_holder(database, only_stopped=not is_database_suspect)
         if writer and writer != os.getpid():
-            yield describe_process(writer, f"a write lock on {database}")
+            yield describe_process(writer, f"holds the write lock on {database}")
     own_files = _list_open_files("self")
     for pid, locks in _group_locks_by_process().items():
         files = set() if pid == str(os.getpid()) else _list_open_files(pid)
         for file in (files if database in files else files & own_files) - {database}:
             if any(each in locks["WRITE"] for each in _lock_locations(file, WRITE_LOCK_OFFSETS)):
-                yield describe_process(int(pid), f"a write lock on {file}")
+                yield describe_process(int(pid), f"holds the write lock on {file}")
             is_read = any(
                 each in locks["READ"] for each in _lock_locations(file, READ_LOCK_OFFSETS)
             )
             if is_read and not os.path.exists(f"{file}-wal"):  # it keeps others from committing
-                yield describe_process(int(pid), f"a read lock on {file}")
+                yield describe_process(int(pid), f"holds a read lock on {file}")
 
 
-def describe_process(pid: int, lock: str = "the write lock") -> str:
+def describe_process(pid: int, action: str = "holds the write lock") -> str:
     """Describe a process that holds a lock."""
-    description = f"process {pid} ({_command_summary(str(pid))}) holds {lock}"
+    description = f"process {pid} ({_command_summary(str(pid))}) {action}"
     if _is_stopped(str(pid)):
         description += f" and is stopped; resume it with `kill -CONT {pid}`"
     return description
