@@ -319,10 +319,10 @@ class StagedFile:
             return
         if not self._was_fenced_off() or _exists(self.file):
             return
-        others = {*list_staging_dirs(self.file)} if _exists(self._directory) else set()
+        if _exists(self._directory) and {*list_staging_dirs(self.file)} - {self.staging_dir}:
+            return  # the successor is still working
         # `cancel` also removes the directories, but leaves the epoch of the file alone.
-        has_successor = self.client.describe_loss().current > self.client.lease.epoch
-        if has_successor and others <= {self.staging_dir}:
+        if self.client.describe_loss().current > self.client.lease.epoch:
             self.warn(
                 f"{self.file!r} does not exist, although another worker took it over; if that "
                 "worker published the file and this work then deleted it, its output is lost"
