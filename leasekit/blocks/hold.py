@@ -22,6 +22,7 @@ from leasekit.blocks.ending import describe_failure
 from leasekit.blocks.held import Held
 from leasekit.blocks.late_teardown import warn_if_response_was_sent
 from leasekit.blocks.run import UserCodeRun, open_output
+from leasekit.blocks.thread_pool import outside_pool_limit
 from leasekit.errors import Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.logger import get_logger, log_event
@@ -249,21 +250,24 @@ class HoldContextManager:
         """Poll until `resource` is free. Raise Taken at the policy's deadline."""
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
         own_epoch, check_at = None, 0.0  # of a holder in this process
-        while True:
-            try:
-                return retry.call(try_acquire)
-            except Taken as taken:
-                if retry.has_expired():
-                    raise
-                self._report_wait(taken)
-                if taken.owner == worker_id() and time.monotonic() >= check_at:
-                    row = retry.call(partial(session.leases.get, resource))
-                    if row and row.epoch == own_epoch:
-                        get_logger().warning(OWN_HOLDER_WARNING, resource)
-                        check_at = math.inf
-                    elif row:
-                        own_epoch, check_at = row.epoch, time.monotonic() + self._ttl_ms / 1000
-            self.sleep(retry.next_delay())
+        with ExitStack() as waiting:
+            while True:
+                try:
+                    return retry.call(try_acquire)
+                except Taken as taken:
+                    if retry.has_expired():
+                        raise
+                    self._report_wait(taken)
+                    if taken.owner == worker_id() and time.monotonic() >= check_at:
+                        row = retry.call(partial(session.leases.get, resource))
+                        if row and row.epoch == own_epoch:
+                            get_logger().warning(OWN_HOLDER_WARNING, resource)
+                            check_at = math.inf
+                        elif row:
+                            if own_epoch is None:
+                                waiting.enter_context(outside_pool_limit())
+                            own_epoch, check_at = row.epoch, time.monotonic() + self._ttl_ms / 1000
+                self.sleep(retry.next_delay())
 
     def _release_name(self, client: LeaseClient, error_on_leaving: BaseException | None) -> None:
         """Release the lease on the name, and record and log how the hold ended."""

@@ -8,53 +8,55 @@ This module does not import FastAPI. A program that has not imported it has no s
 
 from __future__ import annotations
 
-import gc
 import sys
-from functools import cache, partial
-from types import CodeType, FrameType
-from typing import Final
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cache
+from types import CoroutineType, FrameType
+from typing import TYPE_CHECKING, Final
 
+from leasekit.blocks.thread_pool import find_pool_call, walk_stack
 from leasekit.events.logger import get_logger
 
-TEARDOWN_METHODS: Final = "__exit__", "__aexit__"  # with which contextlib resumes a generator
+if TYPE_CHECKING:  # slow to import
+    import asyncio
+
+ROUTING_MODULE: Final = "fastapi.routing"
+SENT_VARIABLE: Final = "response_awaited"  # of the coroutine that serves a request
 
 
 def warn_if_response_was_sent() -> None:
-    """Examine the generators that are leaving the caller's block."""
-    frame: FrameType | None = sys._getframe() if "fastapi.params" in sys.modules else None
-    while frame and (caller := frame.f_back):
-        is_contextlib = caller.f_globals.get("__name__") == "contextlib"
-        if is_contextlib and caller.f_code.co_name in TEARDOWN_METHODS:
-            _check_dependency(frame.f_code)
-        frame = caller
-
-
-@cache  # FastAPI has no list of its dependencies, and searching for them is slow
-def _check_dependency(code: CodeType) -> None:
-    from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR  # slow to import
-
-    if not code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):
+    """Examine the request on whose behalf the caller is running, if there is one."""
+    if ROUTING_MODULE not in sys.modules:
         return
-    depends = sys.modules["fastapi.params"].Depends
-    kinds = depends, *depends.__subclasses__()
-    for use in gc.get_referrers(*kinds):
-        # Releases without `scope` differ in when they resume a dependency.
-        is_late = type(use) in kinds and getattr(use, "scope", "function") != "function"
-        if is_late and any(each is code for each in _list_code(use.dependency)):
-            get_logger().warning(
-                "the FastAPI dependency %r leaves its hold after the response is sent, so a client "
-                'can get a success for work that then fails; pass scope="function" to Depends',
-                code.co_name,
-            )
-            return
+    if call := find_pool_call():
+        # The loop runs this callback before it resumes the request.
+        with suppress(RuntimeError):  # the loop is closed
+            call.get_loop().call_soon_threadsafe(_check_request, _walk_waiting_task(call))
+    else:
+        _check_request(walk_stack())
 
 
-def _list_code(dependency: object) -> list[object]:
-    """Return the code of a function, a method, a partial object or a callable instance."""
-    from inspect import unwrap  # slow to import
+def _walk_waiting_task(call: asyncio.Future[object]) -> Iterator[FrameType]:
+    """Yield the frames of the task that awaits a call."""
+    for task in sys.modules["asyncio"].all_tasks(call.get_loop()):
+        coroutine = task.get_coro() if getattr(task, "_fut_waiter", None) is call else None
+        while isinstance(coroutine, CoroutineType) and coroutine.cr_frame:
+            yield coroutine.cr_frame
+            coroutine = coroutine.cr_await
 
-    function = dependency.func if isinstance(dependency, partial) else dependency
-    if not callable(function):
-        return []
-    candidates = function, unwrap(function), type(function).__call__
-    return [getattr(each, "__code__", None) for each in candidates]
+
+def _check_request(frames: Iterable[FrameType]) -> None:
+    for frame in frames:
+        if frame.f_globals.get("__name__") == ROUTING_MODULE and frame.f_locals.get(SENT_VARIABLE):
+            route = frame.f_locals.get("scope", {}).get("route")
+            _warn_of_route(getattr(route, "path", ""))
+
+
+@cache  # once for each route
+def _warn_of_route(path: str) -> None:
+    get_logger().warning(
+        "a dependency of the FastAPI route %r leaves its hold after the response is sent, so a "
+        'client can get a success for work that then fails; pass scope="function" to Depends',
+        path,
+    )

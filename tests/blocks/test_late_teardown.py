@@ -1,8 +1,9 @@
 """A hold in a dependency of FastAPI, which by default ends after the response."""
 
 import asyncio
+import gc
 import unittest
-from functools import partial, wraps
+from functools import partial
 from importlib.util import find_spec
 from unittest import mock
 
@@ -12,7 +13,7 @@ from tests.support.holds import HoldTestCase, write_output
 
 @unittest.skipUnless(find_spec("fastapi"), "it requires fastapi and uvicorn")
 class LateTeardownTest(HoldTestCase):
-    def count_warnings(self, dependency, **options):
+    def count_warnings(self, dependency, overrides=(), **options):
         """Serve two requests."""
         from fastapi import Depends, FastAPI
 
@@ -20,8 +21,16 @@ class LateTeardownTest(HoldTestCase):
             statuses.append(message.get("status"))
 
         app, statuses = FastAPI(), []
-        app.add_api_route("/", lambda: None, dependencies=[Depends(dependency, **options)])
-        request = {"type": "http", "method": "GET", "path": "/", "headers": [], "query_string": b""}
+        path = f"/{self.id()}"  # each route warns once
+        app.add_api_route(path, lambda: None, dependencies=[Depends(dependency, **options)])
+        app.dependency_overrides.update(overrides)
+        request = {
+            "type": "http",
+            "method": "GET",
+            "path": path,
+            "headers": [],
+            "query_string": b"",
+        }
         with mock.patch("leasekit.blocks.late_teardown.get_logger") as get_logger:
             for _ in range(2):
                 asyncio.run(app({**request}, None, send))
@@ -42,16 +51,17 @@ class LateTeardownTest(HoldTestCase):
 
         self.assertEqual(self.count_warnings(partial(dependency, ["a", "b"].pop)), 1)
 
-    def test_decorated_dependency_warns(self):
-        def dependency():
+    def test_override_warns_in_a_process_that_has_frozen_its_objects(self):
+        def override():
             with hold("job", output=self.file) as held:
                 yield write_output(held, "new")
 
-        @wraps(dependency)
-        def decorated():
-            yield from dependency()
+        def dependency():
+            yield
 
-        self.assertEqual(self.count_warnings(decorated), 1)
+        gc.freeze()
+        self.addCleanup(gc.unfreeze)
+        self.assertEqual(self.count_warnings(dependency, {dependency: override}), 1)
 
     def test_function_scope_does_not_warn(self):
         def dependency():
