@@ -30,6 +30,7 @@ from leasekit.backends.retry import DATABASE_ERRORS, retry_briefly
 from leasekit.backends.sqlite import database_files
 from leasekit.events.logger import get_logger
 from leasekit.lease.client import LeaseClient
+from leasekit.output.commands import list_output_paths
 from leasekit.output.durability import syncing
 from leasekit.output.listing import STAGING_KIND, StagingIndex
 from leasekit.output.paths import check_directory, resolve_target
@@ -48,7 +49,7 @@ FENCE_SUFFIX: Final = "_"  # replaces the last digit of the token
 # Windows refuses to replace an open file. On POSIX, a PermissionError is not transient.
 RENAME_RETRIES: Final = 20 if os.name == "nt" else 0
 RENAME_RETRY_SECONDS: Final = 0.1
-MAX_LISTED_SIBLINGS: Final = 5
+MAX_LISTED: Final = 5  # items in a warning
 
 
 class StagedFile:
@@ -119,6 +120,24 @@ class StagedFile:
             if client:
                 retry_briefly(self.raise_if_fenced, client.busy_timeout_seconds)
             raise
+        # `cancel` or a holder that then failed may already have removed the directories.
+        if self._earlier_dirs or (client and client.lease.epoch > 1 and not self._file_version):
+            self._warn_of_earlier_commands()
+
+    def _warn_of_earlier_commands(self) -> None:
+        """Name a command that has outlived its lease. It cannot publish, but it can delete."""
+        prefix = staging_path(self.file, "")
+        pids = [
+            str(pid)
+            for pid, path in list_output_paths().items()
+            if path.startswith(prefix)
+            and TOKEN_PATTERN.fullmatch(os.path.dirname(path), len(prefix))
+        ]
+        if pids:
+            self.warn(
+                f"the command of an earlier holder of {self.file!r} is still running "
+                f"(PID {_abbreviate(pids)}); it cannot publish, but it can delete that file"
+            )
 
     def create_staging_dir(self) -> None:
         """Create the holder's directories, whose names have never been used."""
@@ -193,9 +212,7 @@ class StagedFile:
         except OSError:  # a newer holder has removed it
             return
         if names:
-            listed = ", ".join(map(repr, names[:MAX_LISTED_SIBLINGS]))
-            if len(names) > MAX_LISTED_SIBLINGS:
-                listed += f" and {len(names) - MAX_LISTED_SIBLINGS:,} more"
+            listed = _abbreviate([*map(repr, names)])
             self.warn(
                 f"published only {self.file!r}, and deleted what was written beside it: {listed}"
             )
@@ -390,6 +407,11 @@ def remove_staging_dir(directory: str) -> None:
     with suppress(FileNotFoundError):
         os.rename(directory, renamed)
     shutil.rmtree(renamed, ignore_errors=True)
+
+
+def _abbreviate(items: list[str]) -> str:
+    listed, rest = items[:MAX_LISTED], items[MAX_LISTED:]
+    return ", ".join(listed) + (f" and {len(rest):,} more" if rest else "")
 
 
 def _exists(path: str | Path) -> bool:

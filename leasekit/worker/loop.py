@@ -40,6 +40,7 @@ from leasekit.worker.descriptors import DescriptorWatch
 from leasekit.worker.exits import HandlerExit
 from leasekit.worker.outage import OutagePolicy
 from leasekit.worker.polling import Poller
+from leasekit.worker.published_files import PublishedFileWatch
 from leasekit.worker.reporting import Reporter, describe_decision, describe_final, describe_start
 from leasekit.worker.settings import WorkerSettings
 from leases import LARGEST
@@ -112,6 +113,7 @@ class Worker:
         self._settings = settings
         self._reporter = reporter
         self._loss_watch = DataLossWatch(reporter.warning)
+        self._published = PublishedFileWatch(reporter.warning)
         self._poll_seconds = (
             SERVER_POLL_SECONDS if settings.backend.is_server else FILE_POLL_SECONDS
         )
@@ -153,6 +155,7 @@ class Worker:
                     self._run_jobs(executor)
             finally:
                 self._wait_for_handlers(executor)
+        self._published.check()
         return self.given_up
 
     def stop(self) -> None:
@@ -175,6 +178,7 @@ class Worker:
             has_more = self._start_jobs(executor)
             if self._has_fault():
                 self._check_fault()
+            self._published.check_if_due()
             if self._running:
                 is_full = len(self._running) == self._settings.concurrency
                 executor.wait(0 if has_more and not is_full else self._poll_seconds)
@@ -479,7 +483,10 @@ class Worker:
                 if job:
                     self._loss_watch.note_epoch(job.name, job.lease.epoch)
                 if job and verdict:
-                    self.done_count += verdict.kind is VerdictKind.SUCCEEDED
+                    if verdict.kind is VerdictKind.SUCCEEDED:
+                        self.done_count += 1
+                        if file := attempt.output_file():
+                            self._published.add(job.name, file)
                     self._count_final(job)
                 message = describe_decision(decision, attempt.claimed, self._settings.max_attempts)
                 has_failed = verdict is not None and events[0].kind in ERROR_KINDS

@@ -233,7 +233,9 @@ class ContentionTest(CommandTest):
             ):
                 connection.execute("UPDATE lease SET deadline = 0")
             copy = "cp", "/dev/null", "{output}"
-            self.assertEqual(self.run_in_process("run", "a", *report, *copy), (0, "", ""))
+            exit_status, stdout, stderr = self.run_in_process("run", "a", *report, *copy)
+            self.assertEqual((exit_status, stdout), (0, ""))
+            self.assertRegex(stderr, "^(leases: the command of an earlier holder .*\n)?$")  # Linux
             (self.folder / "go").write_text(f"{status}\n")
             stderr = holder.communicate(timeout=TIMEOUT_SECONDS)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)

@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from leasekit.files.swap import has_writer
+from leasekit.output.commands import read_output_path
 
 
 class OutputMonitor:
@@ -58,8 +59,4 @@ class OutputMonitor:
 
     def was_inherited_by(self, pid: int) -> bool:
         """Return whether a process has this file as its $LEASE_OUTPUT."""
-        try:
-            environment = Path(f"/proc/{pid}/environ").read_bytes()
-        except OSError:
-            return False
-        return os.fsencode(f"LEASE_OUTPUT={self._path}") in environment.split(b"\0")
+        return read_output_path(pid) == str(self._path)
