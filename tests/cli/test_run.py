@@ -235,7 +235,8 @@ class ContentionTest(CommandTest):
             copy = "cp", "/dev/null", "{output}"
             exit_status, stdout, stderr = self.run_in_process("run", "a", *report, *copy)
             self.assertEqual((exit_status, stdout), (0, ""))
-            self.assertRegex(stderr, "^(leases: the command of an earlier holder .*\n)?$")  # Linux
+            warning = "leases: .* is still running .*\n" if sys.platform == "linux" else ""
+            self.assertRegex(stderr, f"^{warning}$")
             (self.folder / "go").write_text(f"{status}\n")
             stderr = holder.communicate(timeout=TIMEOUT_SECONDS)[1]
             self.assertEqual((holder.returncode, stderr.count("\n")), (76, 1), stderr)
