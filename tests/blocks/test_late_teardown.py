@@ -10,6 +10,8 @@ from unittest import mock
 from leasekit import coroutines, hold
 from tests.support.holds import HoldTestCase, write_output
 
+REQUEST = {"type": "http", "method": "GET", "headers": [], "query_string": b""}
+
 
 @unittest.skipUnless(find_spec("fastapi"), "it requires fastapi and uvicorn")
 class LateTeardownTest(HoldTestCase):
@@ -24,16 +26,9 @@ class LateTeardownTest(HoldTestCase):
         path = f"/{self.id()}"  # each route warns once
         app.add_api_route(path, lambda: None, dependencies=[Depends(dependency, **options)])
         app.dependency_overrides.update(overrides)
-        request = {
-            "type": "http",
-            "method": "GET",
-            "path": path,
-            "headers": [],
-            "query_string": b"",
-        }
         with mock.patch("leasekit.blocks.late_teardown.get_logger") as get_logger:
             for _ in range(2):
-                asyncio.run(app({**request}, None, send))
+                asyncio.run(app({**REQUEST, "path": path}, None, send))
         self.assertEqual(statuses.count(200), 2)
         return get_logger().warning.call_count
 
@@ -78,3 +73,24 @@ class LateTeardownTest(HoldTestCase):
                 yield
 
         self.assertEqual(self.count_warnings(dependency), 0)
+
+    def test_response_to_another_request_causes_no_warning(self):
+        from fastapi import Depends, FastAPI
+
+        def publish():
+            with hold("job", output=self.file) as held:
+                write_output(held, "new")
+
+        async def publish_in_another_request():
+            yield
+            await asyncio.create_task(get("/publish"))
+
+        async def get(path):
+            await app({**REQUEST, "path": path}, None, asyncio.Queue().put)
+
+        app = FastAPI()
+        app.add_api_route("/publish", publish)
+        app.add_api_route("/late", lambda: None, dependencies=[Depends(publish_in_another_request)])
+        with self.assertNoLogs("leasekit", "WARNING"):
+            asyncio.run(get("/late"))
+        self.assertEqual(self.file.read_text(), "new")

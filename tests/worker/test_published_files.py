@@ -35,3 +35,8 @@ class PublishedFilesTest(HoldTestCase):
     @mock.patch("leasekit.worker.published_files.MAX_FILES", 2)
     def test_file_is_checked_before_it_is_no_longer_watched(self):
         self.build("a", "clean", "b", "c")
+
+    def test_files_that_exist_cause_no_warning(self):
+        add("a", "b")
+        with self.assertNoLogs("leasekit", "WARNING"):
+            work(lambda held: write_output(held, "built"), output=self.folder / "{name}.js")
