@@ -22,7 +22,7 @@ from leasekit.lease.client import LeaseClient
 from leasekit.lease.durations import check_times, wait_seconds
 from leasekit.output.durability import syncing
 from leasekit.output.permissions import copy_permissions
-from leasekit.output.publish import StagedFile
+from leasekit.output.publish import StagedFile, list_staging_dirs
 
 
 def edit(
@@ -124,6 +124,7 @@ class StagedEdit(StagedFile):
         """Fence off the earlier holders of the file's lease, and copy the file."""
         self._is_replaced = False
         self._reported_copy = None
+        self.follows_other_work = bool(client and list_staging_dirs(self.file, self.staging_kind))
         super().stage(client, check_work=check_work)
         self._lock_file = copies.lock_directory(self.staging_dir)
         self.input = copies.create(self.path, self.file)

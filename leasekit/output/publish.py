@@ -62,6 +62,7 @@ class StagedFile:
         file: Real path of the target.
         resource: Name of the target's lease, which does not depend on how the path was written.
         client: The client of that lease, or None for an edit without a database.
+        follows_other_work: Whether an earlier command may be running without a staging directory.
         index: If set, it finds earlier holders without listing a large folder every time.
         staging_dir: The private directory in which the work writes.
         published: Whether the target has been replaced.
@@ -82,6 +83,7 @@ class StagedFile:
         if backend and self.file in database_files(backend.address):
             raise ValueError(f"{self.argument_name} must not be the database itself: {self.file!r}")
         self.client: LeaseClient | None = None
+        self.follows_other_work = False
         self.index: StagingIndex | None = None
         self.staging_dir = ""
         self.published = False
@@ -120,19 +122,14 @@ class StagedFile:
             if client:
                 retry_briefly(self.raise_if_fenced, client.busy_timeout_seconds)
             raise
-        # `cancel` or a holder that then failed may already have removed the directories.
-        if self._earlier_dirs or (client and client.lease.epoch > 1 and not self._file_version):
+        if self._earlier_dirs or self.follows_other_work:
             self._warn_of_earlier_commands()
 
     def _warn_of_earlier_commands(self) -> None:
         """Name a command that has outlived its lease. It cannot publish, but it can delete."""
-        prefix = staging_path(self.file, "")
-        pids = [
-            str(pid)
-            for pid, path in list_output_paths().items()
-            if path.startswith(prefix)
-            and TOKEN_PATTERN.fullmatch(os.path.dirname(path), len(prefix))
-        ]
+        prefix = re.escape(staging_path(self.file, "", "").removesuffix("-"))
+        pattern = re.compile(f"{prefix}[a-z]+-{TOKEN_PATTERN.pattern}/[^/]+")  # of any kind
+        pids = [str(pid) for pid, path in list_output_paths().items() if pattern.fullmatch(path)]
         if pids:
             self.warn(
                 f"the command of an earlier holder of {self.file!r} is still running "

@@ -161,6 +161,7 @@ class Attempt:
         session = self._store.session
         _, _, token = stored_dir.rpartition("-")  # so that the real directory gets the stored name
         output = open_output(pattern.prepare_path(self.name), session.backend, token=token)
+        output.follows_other_work = self.claimed.epoch > 1  # `cancel` removes the directories
         output.index = pattern.index
         output.warn = self._warn
 

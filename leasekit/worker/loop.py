@@ -155,7 +155,6 @@ class Worker:
                     self._run_jobs(executor)
             finally:
                 self._wait_for_handlers(executor)
-        self._published.check()
         return self.given_up
 
     def stop(self) -> None:
@@ -322,6 +321,7 @@ class Worker:
         if self._store is None:
             return
         with closing(self._store), closing(self._scheduler), ExitStack() as cleanup:
+            cleanup.callback(self._published.check)
             cleanup.callback(self._shared_session.close)
             if self._settings.output_pattern:
                 cleanup.callback(self._settings.output_pattern.close)

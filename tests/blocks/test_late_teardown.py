@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import unittest
+from contextlib import suppress
 from functools import partial
 from importlib.util import find_spec
 from unittest import mock
@@ -15,7 +16,7 @@ REQUEST = {"type": "http", "method": "GET", "headers": [], "query_string": b""}
 
 @unittest.skipUnless(find_spec("fastapi"), "it requires fastapi and uvicorn")
 class LateTeardownTest(HoldTestCase):
-    def count_warnings(self, dependency, overrides=(), **options):
+    def count_warnings(self, dependency, set_up=lambda app: None, endpoint=lambda: None, **options):
         """Serve two requests."""
         from fastapi import Depends, FastAPI
 
@@ -23,12 +24,12 @@ class LateTeardownTest(HoldTestCase):
             statuses.append(message.get("status"))
 
         app, statuses = FastAPI(), []
-        path = f"/{self.id()}"  # each route warns once
-        app.add_api_route(path, lambda: None, dependencies=[Depends(dependency, **options)])
-        app.dependency_overrides.update(overrides)
+        app.add_api_route("/", endpoint, dependencies=[Depends(dependency, **options)])
+        set_up(app)
         with mock.patch("leasekit.blocks.late_teardown.get_logger") as get_logger:
             for _ in range(2):
-                asyncio.run(app({**REQUEST, "path": path}, None, send))
+                with suppress(ZeroDivisionError):
+                    asyncio.run(app({**REQUEST, "path": "/"}, None, send))
         self.assertEqual(statuses.count(200), 2)
         return get_logger().warning.call_count
 
@@ -56,7 +57,41 @@ class LateTeardownTest(HoldTestCase):
 
         gc.freeze()
         self.addCleanup(gc.unfreeze)
-        self.assertEqual(self.count_warnings(dependency, {dependency: override}), 1)
+        count = self.count_warnings(
+            dependency, lambda app: app.dependency_overrides.update({dependency: override})
+        )
+        self.assertEqual(count, 1)
+
+    def test_background_task_that_discards_the_output_warns(self):
+        from fastapi import BackgroundTasks
+
+        def dependency():
+            with hold("job", output=self.file) as held:
+                yield write_output(held, "new")
+
+        def endpoint(tasks: BackgroundTasks):
+            tasks.add_task(lambda: 1 / 0)
+
+        self.assertEqual(self.count_warnings(dependency, endpoint=endpoint), 1)
+
+    def test_middleware_with_its_own_awaitable_does_not_hide_the_request(self):
+        class Timed:
+            def __init__(self, coroutine):
+                self.coroutine = coroutine
+
+            def __await__(self):
+                return (yield from self.coroutine.__await__())
+
+        def middleware(app):
+            return lambda *arguments: Timed(app(*arguments))
+
+        def dependency():
+            with hold("job", output=self.file) as held:
+                yield write_output(held, "new")
+
+        self.assertEqual(
+            self.count_warnings(dependency, lambda app: app.add_middleware(middleware)), 1
+        )
 
     def test_function_scope_does_not_warn(self):
         def dependency():

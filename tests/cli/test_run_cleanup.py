@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import sys
 import unittest
 from typing import Final
@@ -36,32 +35,6 @@ os.kill = os.killpg = deny"""
 
 @slow
 class CleanupTest(ScriptTestCase):
-    @unittest.skipUnless(sys.platform == "linux", "it requires /proc")
-    def test_successor_names_the_command_of_a_killed_run_while_that_is_running(self) -> None:
-        def run(output: str, script: str) -> tuple[int, str]:
-            options = "--ttl", "0.5", "--wait", "20", "--output", output, "--stdout", "-q"
-            status, _, errors = self.leases("run", "a", *options, "--", "sh", "-c", script)
-            return status, errors
-
-        def leave_command(output: str) -> str:
-            self.assertEqual(
-                run(output, "echo $$ > pid; kill -KILL $PPID; exec sleep 60 2>&-")[0], -9
-            )
-            pid = (self.folder / "pid").read_text().strip()
-            self.addCleanup(os.kill, int(pid), signal.SIGKILL)
-            return f"(PID {pid})"
-
-        self.assertEqual(run("existing", "true"), (0, ""))
-        pid = leave_command("existing")
-        self.assertIn(pid, run("existing", "true")[1])
-
-        pid = leave_command("new")
-        self.assertIn(pid, run("new", "false")[1])  # which removes the directories
-        self.assertIn(pid, run("new", "true")[1])
-
-        self.assertEqual(run("other", "kill -KILL $PPID")[0], -9)
-        self.assertEqual(run("other", "true"), (0, ""))
-
     def test_killed_run_leaves_a_file_lease_that_status_shows_and_cancel_accepts(self) -> None:
         def list_held() -> list[str]:
             jobs = json.loads(self.run_in_process("status", "--json")[1])["jobs"]

@@ -36,6 +36,18 @@ class PublishedFilesTest(HoldTestCase):
     def test_file_is_checked_before_it_is_no_longer_watched(self):
         self.build("a", "clean", "b", "c")
 
+    def test_interrupted_worker_checks_too(self):
+        def handler(held):
+            if held.name == "b":
+                (self.folder / "a.js").unlink()
+                raise KeyboardInterrupt
+            write_output(held, "built")
+
+        add("a", "b")
+        with self.assertLogs("leasekit", "WARNING") as logs, self.assertRaises(KeyboardInterrupt):
+            work(handler, output=self.folder / "{name}.js")
+        self.assertIn("a.js", logs.output[-1])
+
     def test_files_that_exist_cause_no_warning(self):
         add("a", "b")
         with self.assertNoLogs("leasekit", "WARNING"):
