@@ -1,11 +1,15 @@
 """Holds that wait on the threads of AnyIO's pool, as the dependencies of FastAPI do."""
 
 import asyncio
+import gc
+import threading
+import time
 import unittest
+import weakref
 from importlib.util import find_spec
 
 from leasekit import Taken, hold
-from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, write_output
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block, write_output
 from tests.support.slow import slow
 
 
@@ -61,3 +65,45 @@ class ThreadPoolTest(HoldTestCase):
 
         durations = [2]
         self.assertEqual(self.serve(endpoint, dependency), 0)
+
+    def test_only_the_newest_waiter_gives_way_and_only_in_a_deadlock(self):
+        from anyio.to_thread import current_default_thread_limiter, run_sync
+
+        def wait_for_lease(is_waiting):
+            manager = hold("job", wait=TIMEOUT_SECONDS)
+            manager.tell = lambda reason: is_waiting.set()
+            try:
+                run_empty_block(manager)
+            except Taken:
+                return "gave way"
+            return "acquired"
+
+        async def start_waiter():
+            is_waiting = threading.Event()
+            task = asyncio.create_task(run_sync(wait_for_lease, is_waiting))
+            await asyncio.to_thread(is_waiting.wait, TIMEOUT_SECONDS)
+            return task
+
+        async def leave_behind(waiter_count):
+            """Leave a hold through the pool, once waiters and other calls have filled it."""
+            requests.append(weakref.ref(asyncio.current_task()))
+            current_default_thread_limiter().total_tokens = 4
+            manager = hold("job")
+            await run_sync(manager.__enter__)
+            waiters = [await start_waiter() for _ in range(waiter_count)]
+            others = [asyncio.create_task(run_sync(time.sleep, 1)) for _ in range(4 - waiter_count)]
+            await asyncio.sleep(0.1)
+            await run_sync(manager.__exit__, None, None, None)
+            await asyncio.gather(*others)
+            return await asyncio.gather(*waiters)
+
+        def are_requests_freed():
+            gc.collect()
+            return all(request() is None for request in requests)
+
+        requests = []
+        with self.assertLogs("leasekit", "WARNING"):
+            self.assertEqual(asyncio.run(leave_behind(4)), ["acquired"] * 3 + ["gave way"])
+        self.assertEqual(asyncio.run(leave_behind(3)), ["acquired"] * 3)
+        self.assertEqual(asyncio.run(leave_behind(0)), [])
+        self.wait_until(are_requests_freed)
