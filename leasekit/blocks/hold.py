@@ -22,7 +22,7 @@ from leasekit.blocks.ending import describe_failure
 from leasekit.blocks.held import Held
 from leasekit.blocks.late_teardown import warn_if_response_was_sent
 from leasekit.blocks.run import UserCodeRun, open_output
-from leasekit.blocks.thread_pool import PoolWaiter, registered_holder
+from leasekit.blocks.thread_pool import PoolWaiter
 from leasekit.errors import Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.logger import get_logger, log_event
@@ -40,8 +40,8 @@ if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.output.publish import StagedFile
 
 FULL_POOL_WARNING: Final = (
-    "stopped waiting for %r, because its holder needs a thread of AnyIO's pool and waiters have "
-    "them all; use leasekit.coroutines.hold, or hold the lease within the endpoint"
+    "stopped waiting for %r, because waiters took all the threads of AnyIO's pool, and the holder "
+    "may need one; wait with leasekit.coroutines.hold"
 )
 OWN_HOLDER_WARNING: Final = (
     "a thread is waiting for %r, which this same process holds; the wait cannot end if that block "
@@ -239,7 +239,6 @@ class HoldContextManager:
         client = self._wait_for_lease(session, self._name, retry)
         self._cleanup.push(lambda kind, error, traceback: self._release_name(client, error))
         scheduler.add(client)
-        self._cleanup.enter_context(registered_holder((self._backend.address, self._name)))
         gate = WriteGate(client, shared_session, "once" if self._once else "recurring")
         if self._once:
             # The lease is already being renewed, so a short `ttl` need not limit this wait.
@@ -249,30 +248,29 @@ class HoldContextManager:
         file_client = self._wait_for_lease(session, self.output.resource, retry)
         self._cleanup.callback(file_client.release)
         scheduler.add(file_client)
-        file_key = self._backend.address, self.output.resource
-        self._cleanup.enter_context(registered_holder(file_key))
         return gate, file_client
 
     def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseClient:
         """Poll until `resource` is free. Raise Taken at the policy's deadline."""
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
         own_epoch, check_at = None, 0.0  # of a holder in this process
-        with closing(PoolWaiter((session.backend.address, resource))) as waiter:
+        with closing(PoolWaiter()) as waiter:
             while True:
                 try:
                     return retry.call(try_acquire)
                 except Taken as taken:
                     if retry.has_expired():
                         raise
+                    self._report_wait(taken)
                     is_own = taken.owner == worker_id()
                     if is_own and waiter.must_give_way():
                         get_logger().warning(FULL_POOL_WARNING, resource)
                         raise
-                    self._report_wait(taken)
                     if is_own and time.monotonic() >= check_at:
                         row = retry.call(partial(session.leases.get, resource))
                         if row and row.epoch == own_epoch:
                             get_logger().warning(OWN_HOLDER_WARNING, resource)
+                            waiter.note_stall()
                             check_at = math.inf
                         elif row:
                             own_epoch, check_at = row.epoch, time.monotonic() + self._ttl_ms / 1000

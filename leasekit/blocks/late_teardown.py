@@ -11,19 +11,23 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Coroutine, Generator, Iterable, Iterator
+from contextlib import suppress
 from functools import cache
 from itertools import pairwise
 from types import CodeType, FrameType
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from leasekit.blocks.thread_pool import find_pool_call, visit_task, walk_stack
 from leasekit.events.logger import get_logger
+
+if TYPE_CHECKING:  # slow to import
+    import asyncio
 
 # For each module of FastAPI, the key in a request's scope of the stack that outlasts the response.
 LATE_STACKS: Final = {
     "fastapi.routing": "fastapi_inner_astack",
     "fastapi.middleware.asyncexitstack": "fastapi_astack",  # before FastAPI 0.106
 }
+POOL_MODULE: Final = "anyio._backends._asyncio"
 OWN_PACKAGES: Final = "leasekit", "contextlib"
 
 
@@ -31,20 +35,29 @@ def warn_if_response_was_sent() -> None:
     """Examine the request on whose behalf the caller is running, if there is one."""
     if "fastapi.routing" not in sys.modules:
         return
+    stack = [*_walk_stack()][::-1]
     callers = tuple(
-        frame.f_code
-        for frame in walk_stack()
-        if _module_of(frame).partition(".")[0] not in OWN_PACKAGES
+        frame.f_code for frame in stack if _module_of(frame).partition(".")[0] not in OWN_PACKAGES
     )
 
     def check(frames: Iterable[FrameType]) -> None:
         if any(_is_ending_request(outer, inner) for outer, inner in pairwise(frames)):
             _warn(callers)
 
-    if call := find_pool_call():
-        visit_task(call, lambda task: check(_walk_awaits(task.get_coro())))
+    if call := _find_teardown_call(stack):
+        with suppress(RuntimeError):  # the loop is closed
+            # The loop runs this callback before it resumes the request.
+            call.get_loop().call_soon_threadsafe(check, _walk_waiting_task(call))
     else:
-        check(reversed([*walk_stack()]))
+        check(stack)
+
+
+def _find_teardown_call(stack: list[FrameType]) -> asyncio.Future[object] | None:
+    """Return the future with which AnyIO's pool is ending a dependency on this thread, if it is."""
+    for outer, inner in pairwise(stack):
+        if _module_of(outer) == POOL_MODULE and inner.f_code.co_name == "__exit__":
+            return outer.f_locals.get("future")
+    return None
 
 
 def _is_ending_request(outer: FrameType, inner: FrameType) -> bool:
@@ -54,6 +67,21 @@ def _is_ending_request(outer: FrameType, inner: FrameType) -> bool:
         return False
     scope = outer.f_locals.get("scope", {})
     return scope.get("type") == "http" and inner.f_locals.get("self") is scope.get(key)
+
+
+def _walk_stack() -> Iterator[FrameType]:
+    """Yield the frames of this thread above the caller's, from the innermost."""
+    frame = sys._getframe(1)
+    while frame.f_back:
+        frame = frame.f_back
+        yield frame
+
+
+def _walk_waiting_task(call: asyncio.Future[object]) -> Iterator[FrameType]:
+    """Yield the frames of the task that awaits a call, from the outermost."""
+    for task in sys.modules["asyncio"].all_tasks():
+        if getattr(task, "_fut_waiter", None) is call:
+            yield from _walk_awaits(task.get_coro())
 
 
 def _walk_awaits(awaited: object) -> Iterator[FrameType]:
@@ -76,6 +104,7 @@ def _module_of(frame: FrameType) -> str:
 def _warn(callers: tuple[CodeType, ...]) -> None:
     get_logger().warning(
         "the FastAPI dependency %r leaves its hold after the response is sent, so a client can "
-        'get a success for work that then fails; pass scope="function" to Depends',
-        callers[0].co_name,
+        'get a success for work that then fails; pass scope="function" to Depends, which '
+        "requires FastAPI 0.121",
+        callers[-1].co_name,
     )

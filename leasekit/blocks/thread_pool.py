@@ -1,108 +1,70 @@
-"""Detect a deadlock in AnyIO's thread pool, in which FastAPI and Starlette run synchronous code.
+"""End a deadlock of AnyIO's thread pool, in which FastAPI and Starlette run synchronous code.
 
 A dependency acquires a lease in one call of the pool, and its endpoint needs another. If waiters
 for that lease have all the threads by then, none of them can ever get it. More threads would not
-do, because each waiter has a database connection.
+do, because each waiter has a database connection. The waiters cannot see what the holder needs, so
+they give way once they have stopped the whole pool for a long time.
 
 This module does not import AnyIO. A program that has not imported it has no such pool.
 """
 
 from __future__ import annotations
 
+import math
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from functools import partial
-from types import FrameType
-from typing import TYPE_CHECKING, Any, Final
+import time
+from typing import Any, ClassVar, Final
 
-if TYPE_CHECKING:  # slow to import
-    import asyncio
-
-POOL_MODULE: Final = "anyio._backends._asyncio"
-LeaseKey = tuple[str, str]  # the address of the database, and the resource
-
-_holders: dict[LeaseKey, _Holder] = {}  # that acquired their leases on a thread of the pool
-_waiters: dict[asyncio.Future[object], LeaseKey] = {}  # by their calls, the newest last
-
-
-def walk_stack() -> Iterator[FrameType]:
-    """Yield the frames of this thread, from the innermost."""
-    frame: FrameType | None = sys._getframe(1)
-    while frame:
-        yield frame
-        frame = frame.f_back
-
-
-def find_pool_call() -> asyncio.Future[object] | None:
-    """Return the future of the call that this thread is running for the pool, if it is one."""
-    if POOL_MODULE in sys.modules:
-        for frame in walk_stack():
-            if frame.f_code.co_name == "run" and frame.f_globals.get("__name__") == POOL_MODULE:
-                return frame.f_locals.get("future")
-    return None
-
-
-def visit_task(
-    call: asyncio.Future[object], visit: Callable[[asyncio.Task[object]], object]
-) -> None:
-    """Have the loop pass the task that awaits a call to `visit`, before it resumes that task."""
-
-    def find_and_visit() -> None:
-        for task in sys.modules["asyncio"].all_tasks():
-            if getattr(task, "_fut_waiter", None) is call:
-                visit(task)
-
-    with suppress(RuntimeError):  # the loop is closed
-        call.get_loop().call_soon_threadsafe(find_and_visit)
-
-
-class _Holder:
-    """The task on whose behalf a lease was acquired, and its pool. The loop sets both."""
-
-    task: asyncio.Task[object] | None = None
-    limiter: Any = None
-
-    async def find_limiter(self) -> None:  # AnyIO finds it only from within a task
-        self.limiter = sys.modules["anyio.to_thread"].current_default_thread_limiter()
-
-
-@contextmanager
-def registered_holder(key: LeaseKey) -> Iterator[None]:
-    """Record during the block that this thread has acquired a lease."""
-    holder = _Holder()
-    if call := find_pool_call():
-        _holders[key] = holder
-        visit_task(call, partial(setattr, holder, "task"))
-    try:
-        yield
-    finally:
-        if _holders.get(key) is holder:
-            _holders.pop(key, None)
+FROZEN_SECONDS: Final = 30.0
 
 
 class PoolWaiter:
-    """One wait for a lease. It does nothing outside the pool."""
+    """One wait for a holder in this process. It does nothing outside the pool."""
 
-    def __init__(self, key: LeaseKey) -> None:
-        self._key = key
-        self._call = find_pool_call()
+    _stalled: ClassVar[set[PoolWaiter]] = set()
+    # The calls that are queued ahead of the holder's would otherwise fill the pool again.
+    _give_way_until: ClassVar[float] = -math.inf
+
+    def __init__(self) -> None:
+        self._borrowers: set[object] = set()  # the tasks that had the threads at `_frozen_at`
+        self._frozen_at = math.inf
+
+    def note_stall(self) -> None:
+        """Record that the wait has been long enough to suggest a deadlock."""
+        if _read_pool():
+            self._stalled.add(self)
 
     def must_give_way(self) -> bool:
-        """Return whether the holder needs this thread. It is true for only one waiter at a time."""
-        holder = _holders.get(self._key)
-        if holder is None or self._call is None:
+        """Return whether other calls need this thread."""
+        now = time.monotonic()
+        is_recovering = now < self._give_way_until
+        pool = _read_pool() if is_recovering or self in self._stalled else None
+        if not (pool and pool.tasks_waiting):
             return False
-        _waiters[self._call] = self._key
-        if holder.limiter is None:
-            visit_task(self._call, lambda task: task.get_loop().create_task(holder.find_limiter()))
+        if is_recovering:
+            return True
+        if len(self._stalled) < pool.total_tokens or set(pool.borrowers) != self._borrowers:
+            self._borrowers, self._frozen_at = set(pool.borrowers), now
+        if now - self._frozen_at < FROZEN_SECONDS:
             return False
-        queued = getattr(holder.limiter, "_wait_queue", ())
-        stuck = {key for key, each in _holders.copy().items() if each.task in queued}
-        blocked = [call for call, key in _waiters.copy().items() if key in stuck]
-        return len(blocked) >= holder.limiter.total_tokens and blocked[-1] is self._call
+        PoolWaiter._give_way_until = now + FROZEN_SECONDS
+        return True
 
     def close(self) -> None:
         """End the wait."""
-        if self._call:
-            _waiters.pop(self._call, None)
+        self._stalled.discard(self)
+
+
+def _read_pool() -> Any:
+    """Return the `CapacityLimiterStatistics` of the pool, or None on any other thread."""
+    if "anyio.to_thread" not in sys.modules:
+        return None
+    anyio = sys.modules["anyio"]
+
+    async def read() -> object:  # AnyIO finds the limiter only from within a task
+        return anyio.to_thread.current_default_thread_limiter().statistics()
+
+    try:
+        return anyio.from_thread.run(read)
+    except Exception:  # its type depends on the release, also for a loop that has ended
+        return None

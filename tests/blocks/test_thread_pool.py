@@ -1,109 +1,104 @@
 """Holds that wait on the threads of AnyIO's pool, as the dependencies of FastAPI do."""
 
 import asyncio
-import gc
-import threading
+import math
 import time
 import unittest
-import weakref
 from importlib.util import find_spec
+from unittest import mock
 
 from leasekit import Taken, hold
-from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block, write_output
+from leasekit.blocks.thread_pool import PoolWaiter
+from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase, run_empty_block
 from tests.support.slow import slow
+
+THREADS = 3
+TTL_SECONDS = 0.5
+FROZEN_SECONDS = 1
+LONG_SECONDS = 3  # more than those two and the polls
+
+
+def wait_for_job():
+    return hold("job", ttl=TTL_SECONDS, wait=TIMEOUT_SECONDS)
 
 
 @slow
 @unittest.skipUnless(find_spec("fastapi"), "it requires fastapi and uvicorn")
+@mock.patch("leasekit.blocks.thread_pool.FROZEN_SECONDS", FROZEN_SECONDS)
 class ThreadPoolTest(HoldTestCase):
-    def serve(self, endpoint, dependency):
-        """Send six requests at once to a pool of three threads, and count those that get Taken."""
+    def setUp(self):
+        super().setUp()
+        self.addCleanup(setattr, PoolWaiter, "_give_way_until", -math.inf)
+
+    def count_refusals(self, calls):
+        """Await the coroutines at once, and return how many raise Taken."""
         from anyio.to_thread import current_default_thread_limiter
+
+        async def is_refused(call):
+            try:
+                await call
+            except Taken:
+                return True
+            return False
+
+        async def await_all():
+            current_default_thread_limiter().total_tokens = THREADS
+            return sum(await asyncio.gather(*map(is_refused, calls)))
+
+        with self.assertLogs("leasekit", "WARNING") as logs:  # at least that of the long wait
+            count = asyncio.run(await_all())
+        self.assertEqual(sum("stopped waiting" in line for line in logs.output), count)
+        return count
+
+    def test_deadlock_ends_once_for_all_the_requests_that_are_queued(self):
         from fastapi import Depends, FastAPI
 
-        async def get():
-            request = {"type": "http", "method": "GET", "path": "/", "query_string": b""}
-            try:
-                await app({**request, "headers": []}, None, asyncio.Queue().put)
-            except Taken:
-                return 1
-            return 0
-
-        async def get_all():
-            current_default_thread_limiter().total_tokens = 3
-            return sum(await asyncio.gather(*(get() for _ in range(6))))
-
-        app = FastAPI()
-        app.add_api_route("/", endpoint, dependencies=[Depends(dependency, scope="function")])
-        return asyncio.run(get_all())
-
-    def assert_newest_waiters_give_way(self, open_hold):
         def dependency():
-            with open_hold() as held:
-                yield held.output and write_output(held, "new")
+            with wait_for_job() as held:
+                yield held
 
-        with self.assertLogs("leasekit", "WARNING") as logs:
-            self.assertEqual(self.serve(lambda: None, dependency), 3)
-        self.assertEqual(len(logs.records), 3)
-
-    def test_waiters_that_would_deadlock_the_pool_raise_taken(self):
-        self.assert_newest_waiters_give_way(lambda: hold("job", wait=TIMEOUT_SECONDS))
-
-    def test_waiters_for_a_file_do_the_same(self):
-        names = list("abcdef")
-        self.assert_newest_waiters_give_way(
-            lambda: hold(names.pop(), output=self.file, wait=TIMEOUT_SECONDS)
+        app, served = FastAPI(), []
+        app.add_api_route("/", lambda: served.append(1), dependencies=[Depends(dependency)])
+        request = {"type": "http", "method": "GET", "path": "/", "headers": [], "query_string": b""}
+        refusals = self.count_refusals(
+            app({**request}, None, asyncio.Queue().put) for _ in range(60)
         )
+        self.assertEqual(refusals + len(served), 60)
+        self.assertGreaterEqual(len(served), 1)
+        self.assertGreaterEqual(refusals, 1)
 
-    def test_waiters_may_fill_the_pool_if_the_holder_needs_no_thread(self):
-        def dependency():
-            with hold("job", wait=TIMEOUT_SECONDS):
-                yield
+    def test_waiters_go_on_while_the_holder_has_a_thread(self):
+        from anyio.to_thread import run_sync
 
-        async def endpoint():
-            await asyncio.sleep(durations.pop() if durations else 0)
+        def endpoint():
+            with wait_for_job():
+                time.sleep(durations.pop() if durations else 0)
 
-        durations = [2]
-        self.assertEqual(self.serve(endpoint, dependency), 0)
+        durations = []
+        for _ in range(2):  # the waiters of the first round must not count in the second
+            durations.append(LONG_SECONDS)
+            self.assertEqual(self.count_refusals(run_sync(endpoint) for _ in range(6)), 0)
 
-    def test_only_the_newest_waiter_gives_way_and_only_in_a_deadlock(self):
-        from anyio.to_thread import current_default_thread_limiter, run_sync
+    def count_refusals_beside_holder(self, other_calls, limiter=None):
+        """Have as many waiters as the pool has threads wait for a holder that needs none."""
+        from anyio.to_thread import run_sync
 
-        def wait_for_lease(is_waiting):
-            manager = hold("job", wait=TIMEOUT_SECONDS)
-            manager.tell = lambda reason: is_waiting.set()
-            try:
-                run_empty_block(manager)
-            except Taken:
-                return "gave way"
-            return "acquired"
+        async def hold_for_long():
+            with hold("job"):
+                await asyncio.sleep(LONG_SECONDS)
 
-        async def start_waiter():
-            is_waiting = threading.Event()
-            task = asyncio.create_task(run_sync(wait_for_lease, is_waiting))
-            await asyncio.to_thread(is_waiting.wait, TIMEOUT_SECONDS)
-            return task
+        async def wait(limiter):
+            await run_sync(run_empty_block, wait_for_job(), limiter=limiter and limiter(1))
 
-        async def leave_behind(waiter_count):
-            """Leave a hold through the pool, once waiters and other calls have filled it."""
-            requests.append(weakref.ref(asyncio.current_task()))
-            current_default_thread_limiter().total_tokens = 4
-            manager = hold("job")
-            await run_sync(manager.__enter__)
-            waiters = [await start_waiter() for _ in range(waiter_count)]
-            others = [asyncio.create_task(run_sync(time.sleep, 1)) for _ in range(4 - waiter_count)]
-            await asyncio.sleep(0.1)
-            await run_sync(manager.__exit__, None, None, None)
-            await asyncio.gather(*others)
-            return await asyncio.gather(*waiters)
+        waits = (wait(limiter) for _ in range(THREADS))
+        return self.count_refusals([hold_for_long(), *waits, *other_calls])
 
-        def are_requests_freed():
-            gc.collect()
-            return all(request() is None for request in requests)
+    def test_waiters_may_fill_a_pool_that_no_other_call_needs(self):
+        self.assertEqual(self.count_refusals_beside_holder([]), 0)
 
-        requests = []
-        with self.assertLogs("leasekit", "WARNING"):
-            self.assertEqual(asyncio.run(leave_behind(4)), ["acquired"] * 3 + ["gave way"])
-        self.assertEqual(asyncio.run(leave_behind(3)), ["acquired"] * 3)
-        self.assertEqual(asyncio.run(leave_behind(0)), [])
-        self.wait_until(are_requests_freed)
+    def test_waiters_with_their_own_limiter_go_on_beside_a_busy_pool(self):
+        from anyio import CapacityLimiter
+        from anyio.to_thread import run_sync
+
+        other_calls = (run_sync(time.sleep, 0.1) for _ in range(10 * THREADS * LONG_SECONDS))
+        self.assertEqual(self.count_refusals_beside_holder(other_calls, CapacityLimiter), 0)
