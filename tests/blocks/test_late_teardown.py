@@ -114,7 +114,7 @@ class LateTeardownTest(HoldTestCase):
 
         def publish():
             with hold("job", output=self.file) as held:
-                write_output(held, "new")
+                yield write_output(held, "new")
 
         async def publish_in_another_request():
             yield
@@ -124,7 +124,9 @@ class LateTeardownTest(HoldTestCase):
             await app({**REQUEST, "path": path}, None, asyncio.Queue().put)
 
         app = FastAPI()
-        app.add_api_route("/publish", publish)
+        app.add_api_route(
+            "/publish", lambda: None, dependencies=[Depends(publish, scope="function")]
+        )
         app.add_api_route("/late", lambda: None, dependencies=[Depends(publish_in_another_request)])
         with self.assertNoLogs("leasekit", "WARNING"):
             asyncio.run(get("/late"))
