@@ -107,6 +107,7 @@ def hold(
 
     Raises:
         Taken: On entering, if another worker still holds the name or the output file after `wait`.
+            Also sooner, if waiters for this process have long filled the thread pool of AnyIO.
         Closed: On entering with `once=True`, if `name` is a queue job that was cancelled or given
             up, or is unknown. A subclass of `Taken`.
         Done: On entering, with or without `once`, if `name` is already recorded as done.
