@@ -10,101 +10,74 @@ from __future__ import annotations
 
 import gc
 import sys
-from collections.abc import Coroutine, Generator, Iterable, Iterator
-from contextlib import suppress
-from functools import cache
-from itertools import pairwise
+from collections.abc import Iterator
+from functools import cache, partial
 from types import CodeType, FrameType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from leasekit.events.logger import get_logger
 
-if TYPE_CHECKING:  # slow to import
-    import asyncio
-
-# For each module of FastAPI, the key in a request's scope of the stack that outlasts the response.
-LATE_STACKS: Final = {
-    "fastapi.routing": "fastapi_inner_astack",
-    "fastapi.middleware.asyncexitstack": "fastapi_astack",  # before FastAPI 0.106
-}
-POOL_MODULE: Final = "anyio._backends._asyncio"
-OWN_PACKAGES: Final = "leasekit", "contextlib"
+TEARDOWN_METHODS: Final = "__exit__", "__aexit__"  # with which contextlib resumes a generator
 
 
 def warn_if_response_was_sent() -> None:
-    """Examine the request on whose behalf the caller is running, if there is one."""
-    if "fastapi.routing" not in sys.modules:
+    """Examine the generators that are leaving the caller's block."""
+    frame: FrameType | None = sys._getframe() if "fastapi.params" in sys.modules else None
+    while frame and (caller := frame.f_back):
+        is_contextlib = caller.f_globals.get("__name__") == "contextlib"
+        if is_contextlib and caller.f_code.co_name in TEARDOWN_METHODS:
+            _check_dependency(frame.f_code)
+        frame = caller
+
+
+@cache  # FastAPI has no list of its dependencies, and searching for them is slow
+def _check_dependency(code: CodeType) -> None:
+    from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR  # slow to import
+
+    if not code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):
         return
-    stack = [*_walk_stack()][::-1]
-    callers = tuple(
-        frame.f_code for frame in stack if _module_of(frame).partition(".")[0] not in OWN_PACKAGES
-    )
-
-    def check(frames: Iterable[FrameType]) -> None:
-        if any(_is_ending_request(outer, inner) for outer, inner in pairwise(frames)):
-            _warn(callers)
-
-    if call := _find_teardown_call(stack):
-        with suppress(RuntimeError):  # the loop is closed
-            # The loop runs this callback before it resumes the request.
-            call.get_loop().call_soon_threadsafe(check, _walk_waiting_task(call))
-    else:
-        check(stack)
+    for dependency in _list_late_dependencies():
+        if any(each is code for each in _list_code(dependency)):
+            get_logger().warning(
+                "the FastAPI dependency %r leaves its hold after the response is sent, so a client "
+                'can get a success for work that then fails; pass scope="function" to Depends',
+                code.co_name,
+            )
+            return
 
 
-def _find_teardown_call(stack: list[FrameType]) -> asyncio.Future[object] | None:
-    """Return the future with which AnyIO's pool is ending a dependency on this thread, if it is."""
-    for outer, inner in pairwise(stack):
-        if _module_of(outer) == POOL_MODULE and inner.f_code.co_name == "__exit__":
-            return outer.f_locals.get("future")
-    return None
+def _list_late_dependencies() -> list[object]:
+    """Return the dependencies that end after the response, and what overrides them."""
+    depends = sys.modules["fastapi.params"].Depends
+    request = sys.modules["starlette.requests"].Request
+    kinds = depends, *depends.__subclasses__()
+    found = gc.get_referrers(request, *kinds)
+    uses = [(use.dependency, use) for use in found if type(use) in kinds]
+    overrides: list[tuple[object, object]] = []
+    # After `gc.freeze`, the search finds only the requests in progress.
+    for scope in (getattr(each, "scope", {}) for each in found if type(each) is request):
+        # What a route inherits from the routers that include it can be under the key "fastapi".
+        for route in scope.get("route"), *scope.get("fastapi", {}).values():
+            uses += _list_uses(getattr(route, "dependant", None))
+        overrides += getattr(scope.get("app"), "dependency_overrides", {}).items()
+    # Releases without `scope` differ in when they resume a dependency.
+    late = [call for call, use in uses if getattr(use, "scope", "function") != "function"]
+    return late + [override for original, override in overrides if original in late]
 
 
-def _is_ending_request(outer: FrameType, inner: FrameType) -> bool:
-    """Return whether FastAPI is unwinding the stack of dependencies that outlast the response."""
-    key = LATE_STACKS.get(_module_of(outer))
-    if key is None or inner.f_code.co_name != "__aexit__":
-        return False
-    scope = outer.f_locals.get("scope", {})
-    return scope.get("type") == "http" and inner.f_locals.get("self") is scope.get(key)
+def _list_uses(dependant: object) -> Iterator[tuple[object, object]]:
+    """Yield each dependency below a route's `Dependant`, with the object that has its scope."""
+    for use in getattr(dependant, "dependencies", ()):
+        yield use.call, use
+        yield from _list_uses(use)
 
 
-def _walk_stack() -> Iterator[FrameType]:
-    """Yield the frames of this thread above the caller's, from the innermost."""
-    frame = sys._getframe(1)
-    while frame.f_back:
-        frame = frame.f_back
-        yield frame
+def _list_code(dependency: object) -> list[object]:
+    """Return the code of a function, a method, a partial object or a callable instance."""
+    from inspect import unwrap  # slow to import
 
-
-def _walk_waiting_task(call: asyncio.Future[object]) -> Iterator[FrameType]:
-    """Yield the frames of the task that awaits a call, from the outermost."""
-    for task in sys.modules["asyncio"].all_tasks():
-        if getattr(task, "_fut_waiter", None) is call:
-            yield from _walk_awaits(task.get_coro())
-
-
-def _walk_awaits(awaited: object) -> Iterator[FrameType]:
-    """Yield the frames of a suspended coroutine and of all that it awaits."""
-    while awaited is not None:
-        if frame := getattr(awaited, "cr_frame", None):
-            yield frame
-        if hasattr(awaited, "cr_await") or hasattr(awaited, "gi_yieldfrom"):
-            awaited = getattr(awaited, "cr_await", None) or getattr(awaited, "gi_yieldfrom", None)
-        else:  # what `__await__` returns has no attribute for its coroutine
-            inner = gc.get_referents(awaited) if isinstance(awaited, Generator) else []
-            awaited = next((each for each in inner if isinstance(each, Coroutine)), None)
-
-
-def _module_of(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
-@cache  # once for each dependency
-def _warn(callers: tuple[CodeType, ...]) -> None:
-    get_logger().warning(
-        "the FastAPI dependency %r leaves its hold after the response is sent, so a client can "
-        'get a success for work that then fails; pass scope="function" to Depends, which '
-        "requires FastAPI 0.121",
-        callers[-1].co_name,
-    )
+    function = dependency.func if isinstance(dependency, partial) else dependency
+    if not callable(function):
+        return []
+    candidates = function, unwrap(function), type(function).__call__
+    return [getattr(each, "__code__", None) for each in candidates]

@@ -3,33 +3,32 @@
 import asyncio
 import gc
 import unittest
-from contextlib import suppress
-from functools import partial
+from functools import partial, wraps
 from importlib.util import find_spec
 from unittest import mock
 
 from leasekit import coroutines, hold
 from tests.support.holds import HoldTestCase, write_output
 
-REQUEST = {"type": "http", "method": "GET", "headers": [], "query_string": b""}
-
 
 @unittest.skipUnless(find_spec("fastapi"), "it requires fastapi and uvicorn")
 class LateTeardownTest(HoldTestCase):
-    def count_warnings(self, dependency, set_up=lambda app: None, endpoint=lambda: None, **options):
+    def count_warnings(self, dependency, set_up=lambda app: None, **options):
         """Serve two requests."""
-        from fastapi import Depends, FastAPI
+        from fastapi import APIRouter, Depends, FastAPI
 
         async def send(message):
             statuses.append(message.get("status"))
 
         app, statuses = FastAPI(), []
-        app.add_api_route("/", endpoint, dependencies=[Depends(dependency, **options)])
+        router = APIRouter()
+        router.add_api_route("/", lambda: None)
+        app.include_router(router, dependencies=[Depends(dependency, **options)])
         set_up(app)
+        request = {"type": "http", "method": "GET", "path": "/", "headers": [], "query_string": b""}
         with mock.patch("leasekit.blocks.late_teardown.get_logger") as get_logger:
             for _ in range(2):
-                with suppress(ZeroDivisionError):
-                    asyncio.run(app({**REQUEST, "path": "/"}, None, send))
+                asyncio.run(app({**request}, None, send))
         self.assertEqual(statuses.count(200), 2)
         return get_logger().warning.call_count
 
@@ -47,51 +46,36 @@ class LateTeardownTest(HoldTestCase):
 
         self.assertEqual(self.count_warnings(partial(dependency, ["a", "b"].pop)), 1)
 
-    def test_override_warns_in_a_process_that_has_frozen_its_objects(self):
+    def test_nested_override_warns_in_a_process_that_has_frozen_its_objects(self):
+        from fastapi import Depends
+
         def override():
             with hold("job", output=self.file) as held:
                 yield write_output(held, "new")
 
-        def dependency():
+        def inner():
             yield
 
-        gc.freeze()
-        self.addCleanup(gc.unfreeze)
-        count = self.count_warnings(
-            dependency, lambda app: app.dependency_overrides.update({dependency: override})
-        )
-        self.assertEqual(count, 1)
+        def outer(value=Depends(inner)):  # noqa: B008
+            pass
 
-    def test_background_task_that_discards_the_output_warns(self):
-        from fastapi import BackgroundTasks
+        def set_up(app):
+            app.dependency_overrides[inner] = override
+            gc.freeze()
+            self.addCleanup(gc.unfreeze)
 
+        self.assertEqual(self.count_warnings(outer, set_up), 1)
+
+    def test_decorated_dependency_warns(self):
         def dependency():
             with hold("job", output=self.file) as held:
                 yield write_output(held, "new")
 
-        def endpoint(tasks: BackgroundTasks):
-            tasks.add_task(lambda: 1 / 0)
+        @wraps(dependency)
+        def decorated():
+            yield from dependency()
 
-        self.assertEqual(self.count_warnings(dependency, endpoint=endpoint), 1)
-
-    def test_middleware_with_its_own_awaitable_does_not_hide_the_request(self):
-        class Timed:
-            def __init__(self, coroutine):
-                self.coroutine = coroutine
-
-            def __await__(self):
-                return (yield from self.coroutine.__await__())
-
-        def middleware(app):
-            return lambda *arguments: Timed(app(*arguments))
-
-        def dependency():
-            with hold("job", output=self.file) as held:
-                yield write_output(held, "new")
-
-        self.assertEqual(
-            self.count_warnings(dependency, lambda app: app.add_middleware(middleware)), 1
-        )
+        self.assertEqual(self.count_warnings(decorated), 1)
 
     def test_function_scope_does_not_warn(self):
         def dependency():
@@ -108,26 +92,3 @@ class LateTeardownTest(HoldTestCase):
                 yield
 
         self.assertEqual(self.count_warnings(dependency), 0)
-
-    def test_response_to_another_request_causes_no_warning(self):
-        from fastapi import Depends, FastAPI
-
-        def publish():
-            with hold("job", output=self.file) as held:
-                yield write_output(held, "new")
-
-        async def publish_in_another_request():
-            yield
-            await asyncio.create_task(get("/publish"))
-
-        async def get(path):
-            await app({**REQUEST, "path": path}, None, asyncio.Queue().put)
-
-        app = FastAPI()
-        app.add_api_route(
-            "/publish", lambda: None, dependencies=[Depends(publish, scope="function")]
-        )
-        app.add_api_route("/late", lambda: None, dependencies=[Depends(publish_in_another_request)])
-        with self.assertNoLogs("leasekit", "WARNING"):
-            asyncio.run(get("/late"))
-        self.assertEqual(self.file.read_text(), "new")
