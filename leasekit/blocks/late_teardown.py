@@ -11,6 +11,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache, partial
 from types import CodeType, FrameType
 from typing import Final
@@ -26,7 +27,8 @@ def warn_if_response_was_sent() -> None:
     while frame and (caller := frame.f_back):
         is_contextlib = caller.f_globals.get("__name__") == "contextlib"
         if is_contextlib and caller.f_code.co_name in TEARDOWN_METHODS:
-            _check_dependency(frame.f_code)
+            with suppress(Exception):  # a change within FastAPI must not fail the work
+                _check_dependency(frame.f_code)
         frame = caller
 
 

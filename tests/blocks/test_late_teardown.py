@@ -77,6 +77,15 @@ class LateTeardownTest(HoldTestCase):
 
         self.assertEqual(self.count_warnings(decorated), 1)
 
+    @mock.patch("leasekit.blocks.late_teardown._list_uses", side_effect=AttributeError)
+    def test_unknown_internals_of_fastapi_do_not_prevent_publishing(self, list_uses):
+        def dependency():
+            with hold("job", output=self.file) as held:
+                yield write_output(held, "new")
+
+        self.count_warnings(dependency)
+        self.assertEqual(self.file.read_text(), "new")
+
     def test_function_scope_does_not_warn(self):
         def dependency():
             with hold("job", output=self.file) as held:
