@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import threading
 import time
@@ -11,9 +10,9 @@ from contextlib import ExitStack, closing, suppress
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session, worker_id
+from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, FILE_SCHEME, Backend, Session
 from leasekit.backends.handle import DatabaseArgument
 from leasekit.backends.lock_holder import explain_error
 from leasekit.backends.retry import DATABASE_ERRORS, RetryPolicy, Sleep, is_transient, retry_briefly
@@ -21,11 +20,11 @@ from leasekit.backends.urls import locate
 from leasekit.blocks.ending import describe_failure
 from leasekit.blocks.held import Held
 from leasekit.blocks.late_teardown import warn_if_response_was_sent
+from leasekit.blocks.own_holder import OwnHolderWatch
 from leasekit.blocks.run import UserCodeRun, open_output
-from leasekit.blocks.thread_pool import PoolWaiter
 from leasekit.errors import Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
-from leasekit.events.logger import get_logger, log_event
+from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
@@ -38,16 +37,6 @@ from leases import check_name
 
 if TYPE_CHECKING:  # slow to import, and needed only with an output file
     from leasekit.output.publish import StagedFile
-
-FULL_POOL_WARNING: Final = (
-    "stopped waiting for %r, because waiters took all the threads of AnyIO's pool, and the holder "
-    "may need one; wait with leasekit.coroutines.hold"
-)
-OWN_HOLDER_WARNING: Final = (
-    "a thread is waiting for %r, which this same process holds; the wait cannot end if that block "
-    "encloses it, was never left, or needs a thread of the same pool; in an asyncio application, "
-    "use leasekit.coroutines.hold"
-)
 
 _Result = TypeVar("_Result")
 
@@ -254,8 +243,8 @@ class HoldContextManager:
     def _wait_for_lease(self, session: Session, resource: str, retry: RetryPolicy) -> LeaseClient:
         """Poll until `resource` is free. Raise Taken at the policy's deadline."""
         try_acquire = partial(acquire, session, resource, self._ttl_ms, self._cancellation)
-        own_epoch, check_at = None, 0.0  # of a holder in this process
-        with closing(PoolWaiter()) as waiter:
+        read_lease = partial(retry.call, lambda: session.leases.get(resource))
+        with closing(OwnHolderWatch(read_lease, self._ttl_ms / 1000)) as watch:
             while True:
                 try:
                     return retry.call(try_acquire)
@@ -263,18 +252,7 @@ class HoldContextManager:
                     if retry.has_expired():
                         raise
                     self._report_wait(taken)
-                    is_own = taken.owner == worker_id()
-                    if is_own and waiter.must_give_way():
-                        get_logger().warning(FULL_POOL_WARNING, resource)
-                        raise
-                    if is_own and time.monotonic() >= check_at:
-                        row = retry.call(partial(session.leases.get, resource))
-                        if row and row.epoch == own_epoch:
-                            get_logger().warning(OWN_HOLDER_WARNING, resource)
-                            waiter.note_stall()
-                            check_at = math.inf
-                        elif row:
-                            own_epoch, check_at = row.epoch, time.monotonic() + self._ttl_ms / 1000
+                    watch.check(taken)
                 self.sleep(retry.next_delay())
 
     def _release_name(self, client: LeaseClient, error_on_leaving: BaseException | None) -> None:
