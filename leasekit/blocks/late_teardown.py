@@ -19,6 +19,7 @@ from typing import Final
 from leasekit.events.logger import get_logger
 
 TEARDOWN_METHODS: Final = "__exit__", "__aexit__"  # with which contextlib resumes a generator
+EARLY_RELEASES: Final = {f"0.{minor}" for minor in range(106, 118)}  # resume it before the response
 
 
 def warn_if_response_was_sent() -> None:
@@ -42,7 +43,8 @@ def _check_dependency(code: CodeType) -> None:
         if any(each is code for each in _list_code(dependency)):
             get_logger().warning(
                 "the FastAPI dependency %r leaves its hold after the response is sent, so a client "
-                'can get a success for work that then fails; pass scope="function" to Depends',
+                'can get a success for work that then fails; pass scope="function" to Depends, '
+                "which requires FastAPI 0.121",
                 code.co_name,
             )
             return
@@ -62,8 +64,9 @@ def _list_late_dependencies() -> list[object]:
         for route in scope.get("route"), *scope.get("fastapi", {}).values():
             uses += _list_uses(getattr(route, "dependant", None))
         overrides += getattr(scope.get("app"), "dependency_overrides", {}).items()
-    # Releases without `scope` differ in when they resume a dependency.
-    late = [call for call, use in uses if getattr(use, "scope", "function") != "function"]
+    is_early = sys.modules["fastapi"].__version__.rpartition(".")[0] in EARLY_RELEASES
+    default = "function" if is_early else "request"  # for the releases that have no `scope`
+    late = [call for call, use in uses if getattr(use, "scope", default) != "function"]
     return late + [override for original, override in overrides if original in late]
 
 

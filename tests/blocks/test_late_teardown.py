@@ -8,6 +8,7 @@ from importlib.util import find_spec
 from unittest import mock
 
 from leasekit import coroutines, hold
+from leasekit.blocks import late_teardown
 from tests.support.holds import HoldTestCase, write_output
 
 
@@ -85,6 +86,20 @@ class LateTeardownTest(HoldTestCase):
 
         self.count_warnings(dependency)
         self.assertEqual(self.file.read_text(), "new")
+
+    def test_release_without_scope_warns_unless_it_ends_dependencies_first(self):
+        def dependency():
+            with hold("job", output=self.file) as held:
+                yield write_output(held, "new")
+
+        for version, count in ("0.105.0", 1), ("0.106.0", 0), ("0.117.1", 0), ("0.118.0", 1):
+            with (
+                self.subTest(version),
+                mock.patch("fastapi.__version__", version),
+                mock.patch.object(late_teardown, "_list_uses", return_value=[(dependency, None)]),
+            ):
+                late_teardown._check_dependency.cache_clear()
+                self.assertEqual(self.count_warnings(dependency, scope="function"), count)
 
     def test_function_scope_does_not_warn(self):
         def dependency():
