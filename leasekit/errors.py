@@ -322,13 +322,6 @@ class NotPerformed(LeasesError):
     does not. The exception propagates to the caller.
     """
 
-    _key: str | None = None  # of the step that first received it
-
-    def _claim(self, key: str) -> bool:
-        """Return whether the step with this key is the first to receive the exception."""
-        self._key = self._key or key
-        return self._key == key
-
 
 class EffectResultUnavailable(ResultUnavailable):
     """A step took effect, but its result was not stored because it is not JSON or is too large.

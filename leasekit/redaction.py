@@ -52,12 +52,14 @@ _SECRET_NAME: Final = (  # the end of a name
 _QUERY_NAME: Final = rf"(?:[\w.-]*(?:{_SECRET_NAME}|signature)|key|sig|auth|jwt|pwd|appid)"
 # A quote before " + " closes a string in source code. Truncation can remove the last quote.
 _QUOTED: Final = r"""(?!["'] \+ )[bfr]?(?:'(?:\\.|[^'\\])*'?|"(?:\\.|[^"\\])*"?)"""
+# Inside another string. Its own quotes have more backslashes than the one that closes it.
+_ESCAPED_QUOTED: Final = r"""(?P<quote>\\+["']).*?(?:(?<!\\)(?P=quote)|$)"""
 # It ends before any punctuation that closes the surrounding text.
 _UNQUOTED: Final = r"""[^\s&"'][^\s&]*?(?=["'],["']|["')\]}>,;:]{0,8}(?:[\s&]|$))"""
 # Where a word or a variable could stand, a credential is recognized by its length and a digit.
 _CREDENTIAL: Final = r"(?=[\w.~+/-]*\d)[\w.~+/-]{8,}=*"
 
-# Each pattern has one group, which precedes the secret.
+# The first group of each pattern precedes the secret.
 _SECRETS: Final = (
     # https://user:SECRET@host, but not https://host:8080/bob@example.com
     rf"""({_WEB_SCHEME}://{_USER}:)(?!{_ENDS_HOST}|{_PORT}[/?#]){_BEFORE_AT}+"""
@@ -69,6 +71,10 @@ _SECRETS: Final = (
     r"""(?:@(?:(?!["'],|\?\w+=)\S)*)?(?=@)""",
     # api_key="SECRET", {'token': 'SECRET'} and headers["Authorization"] = "SECRET"
     rf"""({_SECRET_NAME}(?:["']\s*:|(?:["']\]?)?\s*=)\s*){_QUOTED}""",
+    # { password: 'SECRET' }, as Node.js prints an object, but not "invalid token: 'x'"
+    rf"((?:[{{,]|^|\n)\s*[\w$-]*{_SECRET_NAME}\s*:\s*){_QUOTED}",
+    # {"body": "{\"password\": \"SECRET\"}"}
+    rf"""({_SECRET_NAME}(?:\\+["']\s*:|\s*[:=])\s*){_ESCAPED_QUOTED}""",
     # auth=("user", "SECRET") and HTTPBasicAuth("user", "SECRET")
     rf"((?:auth\s*=\s*|BasicAuth|DigestAuth)\([^,()]+,\s*){_QUOTED}",
     # ?api_key=SECRET

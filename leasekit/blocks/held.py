@@ -100,8 +100,9 @@ class Held(_HeldFields):
         at least 5 seconds. A result that is not stored by then is kept: a worker stores it when the
         database returns, and a hold waits up to `ttl` for that on leaving.
 
-        Once the outcome of the work is fixed, no call starts. The work waits for those in flight
-        until `limit` passes or a grace period ends or, without those, for one `ttl`.
+        Once the outcome of the work is fixed, a call starts only inside one that is running. The
+        work waits for those until `limit` passes or a grace period ends or, without those, for one
+        `ttl`.
 
         Args:
             step: Identifies the call within the job, in the same way in every attempt. At most
@@ -177,15 +178,19 @@ class Held(_HeldFields):
             @held.tool(once_per=["to"])
             async def send_email(to: str, body: str) -> str: ...
 
-        It takes a function or a coroutine function that returns JSON, and keeps its name,
-        docstring, signature and types. The step consists of that name and the arguments in
-        `once_per`. A further call with the same arguments gets the recorded result, also in
-        parallel. One with other arguments raises `ToolConflict`. An argument that is not JSON, a
-        dataclass of JSON or a pydantic model raises `TypeError` before the call.
+        It takes a function or a coroutine function, and keeps its name, docstring, signature and
+        types. The step consists of that name and the arguments in `once_per`. A further call with
+        the same arguments gets the recorded result, also in parallel. One with other arguments
+        raises `ToolConflict`.
 
-        `Retry`, `GiveUp`, a conflict, an unknown outcome, a missing result, a lost lease and an
-        error of the lease database *decide* the work: it ends with that exception even if a
-        framework catches it, and every later tool, effect and checkpoint raises it too.
+        The function returns JSON, or a value that its return annotation can rebuild from JSON, such
+        as a dataclass or a pydantic model. An annotation that cannot work, or an argument that
+        cannot be compared, raises `TypeError` before the call.
+
+        That error, `Retry`, `GiveUp`, a conflict, an unknown outcome, a missing result, a lost
+        lease and an error of the lease database *decide* the work: it ends with that exception even
+        if a framework catches it. Every later tool, effect and checkpoint raises it too, except
+        inside another call that is already running.
 
         A coroutine function runs in a task of its own. Once it has started, cancelling its caller
         does not cancel it, and the work waits for it as for any effect.
@@ -198,7 +203,7 @@ class Held(_HeldFields):
                 signature, so the model does not see it.
             refusals: The exception types, besides `NotPerformed`, that mean that the function did
                 nothing. The step can then be called again, with any arguments. Any other exception
-                leaves the outcome unknown, even `Retry`.
+                leaves the outcome unknown, even `Retry`, and so does one from a nested call.
             check: As for `effect`. It receives only the key.
             repeat: As for `effect`. An ordinary exception then decides nothing.
 

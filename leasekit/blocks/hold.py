@@ -26,6 +26,7 @@ from leasekit.errors import Closed, Taken
 from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
+from leasekit.lease.backlog import Backlog
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
 from leasekit.lease.durations import check_times, wait_seconds
@@ -229,7 +230,7 @@ class HoldContextManager:
         client = self._wait_for_lease(session, self._name, retry)
         self._cleanup.push(lambda kind, error, traceback: self._release_name(client, error))
         scheduler.add(client)
-        gate = WriteGate(client, shared_session, "once" if self._once else "recurring")
+        gate = WriteGate(client, shared_session, "once" if self._once else "recurring", Backlog())
         if self._once:
             # The lease is already being renewed, so a short `ttl` need not limit this wait.
             RetryPolicy(BUSY_TIMEOUT_SECONDS).call(partial(_check_job_is_open, session, self._name))

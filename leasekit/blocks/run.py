@@ -75,7 +75,7 @@ class UserCodeRun:
         if self._gate is None:
             return None
         self._gate.end()
-        return self._gate.unfinished
+        return self._gate.calls.unfinished
 
     def seconds_past_limit(self) -> float:
         """Return the time since `limit` passed. It is negative until then."""

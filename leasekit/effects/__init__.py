@@ -7,7 +7,10 @@ functions     `Held.effect`, for Python functions; `leasekit.cli.commands.effect
 tools         `Held.tool`: the wrapper that a framework sees
 tool_call     what a tool's call adds to an effect
 arguments     derives a tool's step from its arguments
-binding       what that step stores about them
+encoding      the text and the digests of one argument
+binding       what that step stores about its calls
+results       stores and rebuilds a result that is not JSON
+interrupts    keeps LangGraph's answers with the steps that asked
 refusals      stores and rebuilds the exception of a refused call
 intents       keeps work that has an open intent from publishing and completing
 """

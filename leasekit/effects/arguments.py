@@ -1,83 +1,120 @@
-"""Derive a tool's step and the digests of its arguments, in the same way in every process.
-
-The database stores both, so changing a formula would repeat the calls of unfinished jobs.
-"""
+"""Derive a tool's step from its arguments, and refuse those that could not identify it again."""
 
 from __future__ import annotations
 
 import dataclasses
-import hashlib
-import json
-import sys
-from collections.abc import Collection, Mapping
+import datetime
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from functools import cache, partial
 from typing import Any, Final
 
-from leasekit.effects.binding import Arguments
+from leasekit.effects import encoding
+from leasekit.effects.binding import Arguments, detail_key
 from leasekit.effects.store import MAX_STEP_BYTES
+from leasekit.events.logger import get_logger
 
-DIGEST_LENGTH: Final = 32  # hexadecimal digits
 MAX_SHOWN_LENGTH: Final = 100  # of a value in the name of a step
 
 
 def identify(
-    tool: str, values: Mapping[str, object], once_per: Collection[str]
+    tool: str,
+    values: Mapping[str, object],
+    defaults: Mapping[str, object],
+    once_per: Collection[str],
 ) -> tuple[str, Arguments]:
-    """Return the step and the digests of a call. Raise TypeError if a value is not JSON."""
-    texts = {name: _encode_argument(tool, name, value) for name, value in values.items()}
-    shown = (f"{name}={_shorten(texts[name])}" for name in sorted(once_per))
+    """Return the step and the digests of a call, or raise TypeError."""
+    encoded = {name: _encode_argument(tool, name, value) for name, value in values.items()}
+    for name in once_per:
+        _check_is_stable(tool, name, values[name])
+    shown = (f"{name}={_shorten(encoded[name].text)}" for name in sorted(once_per))
     step = f"{tool}({', '.join(shown)})"
     if len(step.encode()) > MAX_STEP_BYTES:
         step = _shorten(step)
-    return step, {name: _digest(text) for name, text in texts.items()}
-
-
-def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:DIGEST_LENGTH]
+    unchanged = set()
+    for name, default in defaults.items():
+        with suppress(Exception):  # no argument that can be compared equals such a default
+            if encoding.encode(default) == encoded[name]:
+                unchanged.add(name)
+    digests = {name: each.digest for name, each in encoded.items()}
+    details = {
+        detail_key(k, each.digest): each.detail for k, each in encoded.items() if each.detail
+    }
+    return step, Arguments(digests, details, frozenset(unchanged))
 
 
 def _shorten(text: str) -> str:
-    return text if len(text) <= MAX_SHOWN_LENGTH else f"{text[:MAX_SHOWN_LENGTH]}...{_digest(text)}"
+    if len(text) <= MAX_SHOWN_LENGTH:
+        return text
+    return f"{text[:MAX_SHOWN_LENGTH]}...{encoding.digest(text)}"
 
 
-def _encode_argument(tool: str, name: str, value: object) -> str:
+def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:
     try:
-        return _encode(_to_json(value, is_in_model=False))
-    except (TypeError, ValueError, RecursionError) as error:
+        return encoding.encode(value)
+    except Exception as error:  # a model's own serializer can raise anything
         raise TypeError(
-            f"{tool} was not called, because its argument {name!r} is not JSON: {error}; "
+            f"{tool} was not called, because its argument {name!r} cannot be compared: {error}; "
             f"if it is a framework's context, pass ignore=[{name!r}] to held.tool"
         ) from None
 
 
-def _encode(value: object) -> str:
-    return json.dumps(value, separators=(",", ":"), sort_keys=True, allow_nan=False)
+def _check_is_stable(tool: str, name: str, value: object) -> None:
+    """A value in `once_per` that differs in the next attempt would get a second call."""
+    for owner in _list_objects(value):
+        for field, factory in _list_generated_fields(owner):
+            if _varies(factory):
+                raise TypeError(
+                    f"{tool} was not called, because the default_factory of "
+                    f"{type(owner).__name__}.{field} would give {name!r} another value in the next "
+                    "attempt; put plain values in once_per, such as an ID, and set or exclude that "
+                    "field"
+                )
+        _warn_once(tool, name)
 
 
-def _to_json(value: Any, *, is_in_model: bool) -> object:
-    """Return plain data that is equal for equal values. `_encode` rejects what remains."""
-    pydantic = sys.modules.get("pydantic.main")  # no model exists unless it is imported
-    if pydantic and isinstance(value, pydantic.BaseModel):
-        # Its JSON mode would list a set in an arbitrary order, and make all secrets equal.
-        return _to_json(value.model_dump(), is_in_model=True)
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-        return _to_json(fields, is_in_model=is_in_model or hasattr(value, "__pydantic_fields__"))
-    if isinstance(value, dict):
-        return {
-            _to_json(key, is_in_model=is_in_model): _to_json(item, is_in_model=is_in_model)
-            for key, item in value.items()
-        }
-    if isinstance(value, (list, tuple)):
-        return [_to_json(item, is_in_model=is_in_model) for item in value]
-    if isinstance(value, float):
-        return int(value) if value.is_integer() else value  # a model writes either 5 or 5.0
-    return _field_to_json(value) if is_in_model else value
+def _list_objects(value: Any) -> Iterator[Any]:
+    """Yield the models and dataclasses that are part of a value's JSON."""
+    parts: Collection[object] = ()
+    if (attributes := encoding.read_attributes(value)) is not None:
+        yield value
+        parts = [part for name, part in attributes.items() if not encoding.hides(value, name)]
+    elif isinstance(value, dict):
+        parts = value.values()
+    elif isinstance(value, (list, tuple, set, frozenset, deque)):
+        parts = value
+    for part in parts:
+        yield from _list_objects(part)
 
 
-def _field_to_json(value: Any) -> object:
-    """Convert the other types that pydantic supports, such as dates and decimals."""
-    if isinstance(value, (set, frozenset)):
-        return sorted((_to_json(item, is_in_model=True) for item in value), key=_encode)
-    if hasattr(value, "get_secret_value"):
-        return _digest(repr(value.get_secret_value()))
-    return sys.modules["pydantic_core"].to_jsonable_python(value)
+def _list_generated_fields(owner: Any) -> Iterator[tuple[str, Callable[[], object]]]:
+    """Yield each field that a factory is known to have filled. A dataclass does not record that."""
+    if not encoding.is_model(owner):
+        for each in dataclasses.fields(owner):
+            if not each.init and each.default_factory is not dataclasses.MISSING:
+                yield each.name, each.default_factory
+        return
+    for name, field in type(owner).model_fields.items():
+        if field.default_factory and not field.exclude and name not in owner.model_fields_set:
+            takes_data = getattr(field, "default_factory_takes_validated_data", False)
+            yield name, partial(field.default_factory, *[dict(owner)] * bool(takes_data))
+
+
+def _varies(factory: Callable[[], object]) -> bool:
+    with suppress(Exception):
+        first, second = factory(), factory()
+        is_clock = isinstance(first, (datetime.date, datetime.time))  # it may not have ticked
+        return is_clock or encoding.describe(first) != encoding.describe(second)
+    return False
+
+
+@cache
+def _warn_once(tool: str, name: str) -> None:
+    get_logger().warning(
+        "the argument %r of the tool %s is in once_per, but has a model or a dataclass: a new "
+        "field or a generated value would repeat the calls of unfinished jobs; prefer plain "
+        "values, such as an ID",
+        name,
+        tool,
+    )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
@@ -12,17 +12,19 @@ from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from leasekit.backends.base import Session
-from leasekit.effects import protocol
+from leasekit.effects import protocol, refusals
 from leasekit.effects.binding import Arguments
+from leasekit.effects.interrupts import Questions
+from leasekit.effects.results import ResultType
 from leasekit.effects.store import check_step_name
-from leasekit.effects.transitions import Call, Caller
-from leasekit.errors import EffectResultUnavailable, NotPerformed
+from leasekit.effects.transitions import Call, Caller, Effect
+from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.callables import check_function
-from leasekit.lease.calls import enclosing_calls
+from leasekit.lease.calls import POLL_SECONDS, ActiveCall, enclosing_calls
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
@@ -31,18 +33,17 @@ UserFunction = Callable[[str], object]
 _Result = TypeVar("_Result")
 
 
-RETURNED: Final = object()  # marks a step that `Held.effect` has used up
-
-
 class StepUse(NamedTuple):
-    """What the user's code asks of a step."""
+    """What the user's code asks of a step. Only a tool sets the fields that have a default."""
 
     step: str
     function: UserFunction
     check: UserFunction | None
     repeat: bool
     is_async: bool
-    arguments: Arguments | None = None  # of a tool
+    arguments: Arguments | None = None
+    refusals: tuple[type[Exception], ...] = (NotPerformed,)
+    result_type: ResultType = ResultType()
 
 
 @dataclass
@@ -50,8 +51,10 @@ class Steps:
     """What one holder remembers between its effects."""
 
     scope: OperationScope | None = None
-    used: dict[str, object] = field(default_factory=dict)  # a running call's token, or RETURNED
+    # The call that is using each step, or None if `Held.effect` has used the step up.
+    used: dict[str, ActiveCall | None] = field(default_factory=dict)
     tools: dict[str, object] = field(default_factory=dict)  # the code of each, by its name
+    questions: Questions = field(default_factory=Questions)
 
 
 _steps: Final[WeakKeyDictionary[WriteGate, Steps]] = WeakKeyDictionary()
@@ -69,9 +72,8 @@ def perform_function(
     check_step_name(step)
     is_async = check_options(function, check, repeat=repeat)
     gate.check_can_have_steps("effect")
-    coroutine = FunctionCall(gate, StepUse(step, function, check, repeat, is_async)).perform()
-    gate.call_checks.append(partial(_check_has_finished, step, coroutine))
-    return coroutine if is_async else run_synchronously(coroutine)
+    call = FunctionCall(gate, step, StepUse(step, function, check, repeat, is_async))
+    return call.coroutine if is_async else run_synchronously(call.coroutine)
 
 
 def check_options(function: UserFunction, check: UserFunction | None, *, repeat: bool) -> bool:
@@ -87,21 +89,6 @@ def check_options(function: UserFunction, check: UserFunction | None, *, repeat:
     return is_async
 
 
-def _check_has_finished(step: str, coroutine: Coroutine[Any, Any, Any]) -> Exception | None:
-    """Keep work that has skipped a step by mistake from being recorded as done."""
-    state = inspect.getcoroutinestate(coroutine)
-    if state == inspect.CORO_CLOSED:
-        return None
-    if state == inspect.CORO_CREATED:
-        return TypeError(f"step {step!r} was never awaited, so its function was not called")
-    return still_running_error(step)
-
-
-def still_running_error(step: str) -> RuntimeError:
-    """Return the error for work that has returned without waiting for a step."""
-    return RuntimeError(f"step {step!r} was still running; wait for its task or thread")
-
-
 def _is_coroutine_function(function: UserFunction) -> bool:
     """Also recognize an object with `async def __call__`."""
     while isinstance(function, partial):
@@ -111,57 +98,75 @@ def _is_coroutine_function(function: UserFunction) -> bool:
     )
 
 
-class FunctionCall:
-    """One use of `Held.effect`. It is also the protocol's `Driver`."""
+class FunctionCall(ActiveCall):
+    """One use of `Held.effect`, whose result `coroutine` returns. It is also a `Driver`."""
 
-    def __init__(self, gate: WriteGate, use: StepUse) -> None:
-        self.backlog = gate.backlog
-        self._gate = gate
-        self._use = use
-        self._is_async = use.is_async
+    def __init__(self, gate: WriteGate, source: str, use: StepUse) -> None:
+        super().__init__(gate.calls, source)
+        self.name, self.backlog = gate.client.lease.resource, gate.backlog
+        self._gate, self._use, self._step = gate, use, use.step
         self._steps = steps_of(gate)
-        self._token = object()  # not `self`, which would keep the gate alive
-        self._cancel: Callable[[], object] | None = None
+        self._has_started = False  # its function
+        self.coroutine = self._perform_while_running()
+        self.calls.active[self] = None
 
-    async def perform(self) -> Any:
-        """Return the step's result."""
-        with self._gate.calls.running(is_async=self._is_async, cancel=self._cancel):
-            return await self._perform_in_turn()
+    def check_was_awaited(self) -> Exception | None:
+        """Keep work that has skipped a step by mistake from being recorded as done."""
+        state = inspect.getcoroutinestate(self.coroutine)
+        if state == inspect.CORO_CREATED:
+            return TypeError(
+                f"step {self._step!r} was never awaited, so its function was not called"
+            )
+        return None if state == inspect.CORO_CLOSED else self._still_running_error()
+
+    def _still_running_error(self) -> RuntimeError:
+        return RuntimeError(f"step {self._step!r} was still running; wait for its task or thread")
+
+    async def _perform_while_running(self) -> Any:
+        try:
+            with self.running(is_async=self._use.is_async):
+                return await self._perform_in_turn()
+        finally:  # only after a decision, which the next call in line must see
+            if self._steps.used.get(self._step) is self:
+                del self._steps.used[self._step]
+            del self._use  # and with it the arguments
 
     async def _perform_in_turn(self) -> Any:
+        """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
+        used, is_tool = self._steps.used, self._use.arguments is not None
         await self._admit()
-        step, used = self._use.step, self._steps.used
-        if used.setdefault(step, self._token) is not self._token:  # atomic
-            raise protocol.reused_step_error(step)
-        try:
-            result = await self._perform()
-        except BaseException as error:
-            if isinstance(error, EffectResultUnavailable) and error.step == step:  # not nested
-                used[step] = RETURNED
-            else:
-                del used[step]
-            raise
-        used[step] = RETURNED
-        return result
+        while (user := used.setdefault(self._step, self)) is not self:  # atomic
+            if not is_tool or user is None or user in self.list_ancestors():
+                raise protocol.reused_step_error(self._step)
+            await self.sleep(POLL_SECONDS)
+            await self._admit()
+        effect = await self._perform()
+        if not is_tool:
+            used[self._step] = None
+        if not self._has_started:
+            self._steps.questions.skip(self._step)
+        protocol.check_has_result(self.name, self._step, effect)
+        return self._use.result_type.rebuild(self._step, effect)
 
     async def _admit(self) -> None:
         try:
-            self._gate.check_may_call()
+            self._gate.check_may_call(self)
         except LeaseLost as error:
-            detail = protocol.describe_refusal(self._use.step, error)
-            await self._gate.report_rejection("effect_rejected", detail, is_async=self._is_async)
+            detail, is_async = protocol.describe_refusal(self._step, error), self._use.is_async
+            await self._gate.report_rejection("effect_rejected", detail, is_async=is_async)
             raise
 
-    async def _perform(self) -> Any:
-        client, use = self._gate.client, self._use
-        name = client.lease.resource
-        if self._steps.scope is None:
-            read = partial(read_scope, name=name)
-            self._steps.scope = await protocol.run_with_retries(self, read)
-        caller = Caller(name, client.lease.owner, client.initial_epoch, self._gate.kind == "job")
-        call = protocol.new_call(caller, self._steps.scope, use.step, repeat=use.repeat)
+    async def _perform(self) -> Effect:
+        client, use, steps = self._gate.client, self._use, self._steps
+        if steps.scope is None:
+            steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
+        caller = Caller(
+            self.name, client.lease.owner, client.initial_epoch, self._gate.kind == "job"
+        )
+        call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
+        await steps.questions.prepare(self, call, use.refusals, steps.used)
         try:
             return await protocol.perform(self, call, partial(self._call, call), confirm)
         except protocol.Withdrawn as withdrawn:
@@ -169,37 +174,60 @@ class FunctionCall:
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 
     async def _call(self, call: Call, key: str) -> JobResult:
+        use = self._use
         try:
-            self._gate.check_may_call()  # again, because committing the intent takes time
+            self._gate.check_may_call(self)  # again, because committing the intent takes time
         except Exception as error:
             raise protocol.Withdrawn(error) from None
+        self._has_started = True
         try:
-            value = await self._call_function(key)
-            self._gate.check_commits_of(self._token)
+            value = await self._value_of("function", use.function, key)
         except Exception as error:
-            if not isinstance(error, NotPerformed) and not self._gate.is_outage(error):
+            is_own = self.claim(error) and not isinstance(error, LeaseLost)
+            is_refusal = is_own and isinstance(error, use.refusals)
+            self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
+            await self._steps.questions.note(self, call, key, error)
+            if is_refusal:
+                refusal = use.arguments and refusals.describe(error, use.arguments.digests)
+                raise protocol.Withdrawn(error, refusal) from None
+            if not self._gate.is_outage(error):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
-        return values.to_step_result(value, "the function's return value")
-
-    async def _call_function(self, key: str) -> object:
-        return await self._value_of("function", self._use.function, key)
+        # A replay of the value would skip a nested call that has failed, or a commit that is lost.
+        failures = (check() for check in self.commit_checks.copy().values())
+        if failure := self.failure or next(filter(None, failures), None):
+            text = f"{describe_exception(failure)}; the function returned {values.describe(value)}"
+            await protocol.note_failure(self, call, text)
+            raise failure
+        return use.result_type.store(value)
 
     async def _confirm(self, check: UserFunction, key: str) -> JobResult | None:
-        value = await self._value_of("check", check, key)
-        if value is None or value is False:
-            return None
-        # Unlike the function, `check` can be corrected and called again.
-        return JobResult(values.encode("the return value of check", value))
+        try:
+            value = await self._value_of("check", check, key)
+            if value is None or value is False:
+                return None
+            result = self._use.result_type.store(value)
+            # Unlike the function, `check` can be corrected and called again.
+            if result.error is not None:
+                values.encode("the return value of check", value)
+            return result
+        except Exception as error:
+            self._weigh(error, is_outcome_safe=self._use.repeat)
+            raise
+
+    def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
+        """Learn of an exception of the user's code, before anything is stored."""
 
     async def _value_of(self, argument: str, function: UserFunction, key: str) -> object:
         outer_calls = enclosing_calls.get()
-        enclosing_calls.set((*outer_calls, self._token))
+        enclosing_calls.set((*outer_calls, self))
+        self.is_in_function = True
         try:
             value = function(key)
-            if self._is_async and inspect.isawaitable(value):
+            if self._use.is_async and inspect.isawaitable(value):
                 value = await value
         finally:
+            self.is_in_function = False
             enclosing_calls.set(outer_calls)  # `reset` fails if another context closes this call
         if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
             if inspect.iscoroutine(value):
@@ -215,14 +243,14 @@ class FunctionCall:
     async def run(self, operation: Callable[[Session], _Result]) -> _Result:
         """Call `operation` with a session, and stop the work if its lease is lost."""
         try:
-            return await self._gate.call_database(operation, is_async=self._is_async)
+            return await self._gate.call_database(operation, is_async=self._use.is_async)
         except LeaseLost as error:
             self._gate.abandon(error)
             raise
 
     async def sleep(self, seconds: float) -> None:
         """Sleep, on the event loop if the function is a coroutine function."""
-        if not self._is_async:
+        if not self._use.is_async:
             time.sleep(seconds)
             return
         import asyncio  # slow to import

@@ -10,16 +10,16 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from leasekit.backends.base import BUSY_TIMEOUT_SECONDS, Session
 from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, POLL_SECONDS, is_transient
 from leasekit.effects import store
-from leasekit.effects.binding import UNKNOWN_BINDING, Refusal
+from leasekit.effects.binding import Refusal
 from leasekit.effects.transitions import Call, Caller, Effect
-from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed, ToolConflict
+from leasekit.errors import EffectResultUnavailable, EffectUnknown, ToolConflict
 from leasekit.events.recorder import report_rejection
-from leasekit.jobs import schema, values
+from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.backlog import Backlog
@@ -30,23 +30,24 @@ Function = Callable[[str], Awaitable[JobResult]]  # takes the key
 Check = Callable[[str], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
 
 
-class Withdrawn(NotPerformed):
+class Withdrawn(Exception):
     """A `Function` did nothing. Its driver raises `error` once the intent is cleared."""
 
-    def __init__(self, error: Exception, refusal: Refusal | None = None) -> None:
+    def __init__(self, error: BaseException, refusal: Refusal | None = None) -> None:
         self.error, self.refusal = error, refusal
 
 
 class RefusedBefore(Exception):
     """A tool has refused these arguments, and others have since bound the step."""
 
-    def __init__(self, refusal: Refusal, key: str) -> None:
-        self.refusal, self.key = refusal, key
+    def __init__(self, refusal: Refusal) -> None:
+        self.refusal = refusal
 
 
 class Driver(Protocol):
     """Reaches the lease database for one caller."""
 
+    name: str  # of the job or hold
     backlog: Backlog
 
     async def run(self, operation: Callable[[Session], _Result]) -> _Result:
@@ -74,14 +75,17 @@ def reused_step_error(step: str) -> ValueError:
     )
 
 
-async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Any:
-    """Return the step's result. Call `function` only after committing this call's own intent."""
+async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Effect:
+    """Return the step's row once it is done.
+
+    Call `function` only after committing this call's own intent.
+    """
     effect = None
     # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
     if check or call.caller.epoch > 1:
         effect = await _run_fenced(driver, call, partial(store.find, call=call))
-    if effect and effect.state == "done":
-        return _result_of(call, effect)
+    if effect and effect.state == "done" and not effect.has_conflict(call):  # `begin` notes one
+        return _check_arguments(call, effect)
     if effect and effect.state == "open" and check:
         confirmed = await check(effect.key)
         if confirmed is not None:
@@ -90,7 +94,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
     withdraw = partial(store.withdraw, call=call)
     effect = await _run_fenced(driver, call, partial(store.begin, call=call), settle=withdraw)
     if effect.state == "done":
-        return _result_of(call, effect)
+        return _check_arguments(call, effect)
     if not effect.is_open_intent_of(call):
         _check_arguments(call, effect)
         name = call.caller.name
@@ -98,12 +102,9 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
 
     try:
         result = await function(effect.key)
-    except NotPerformed as error:
-        # If it comes from a nested effect, it says nothing about the rest of this function.
-        if error._claim(effect.key):
-            if isinstance(error, Withdrawn):
-                withdraw = partial(withdraw, refusal=error.refusal)
-            await run_with_retries(driver, withdraw, settle=withdraw)
+    except Withdrawn as withdrawn:
+        withdraw = partial(withdraw, refusal=withdrawn.refusal)
+        await run_with_retries(driver, withdraw, settle=withdraw)
         raise
     return await _record(driver, call, effect, result)
 
@@ -135,29 +136,27 @@ def describe_refusal(step: str, error: LeaseLost) -> str:
     return f"step {step!r} was not called: {error}"
 
 
-async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Any:
-    """Record a result, and return the one that stands."""
+async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Effect:
+    """Record a result, and return the row with the one that stands."""
     record = partial(store.record, call=call, intent=intent, result=result)
-    return _result_of(call, await run_with_retries(driver, record, settle=record))
+    return _check_arguments(call, await run_with_retries(driver, record, settle=record))
 
 
-def _check_arguments(call: Call, effect: Effect) -> None:
+def _check_arguments(call: Call, effect: Effect) -> Effect:
     """Raise an exception if other arguments than those of a tool's call have bound the step."""
-    if differences := effect.list_differences(call):
-        binding = effect.binding or UNKNOWN_BINDING
-        if refusal := binding.find_refusal(call.arguments or {}):
-            raise RefusedBefore(refusal, effect.key)
-        if not binding.accepts_any:
-            name, is_done = call.caller.name, effect.state == "done"
-            raise ToolConflict(name, call.step, effect.key, effect.attempt, differences, is_done)
+    if refusal := effect.find_refusal(call):
+        raise RefusedBefore(refusal)
+    if effect.has_conflict(call):
+        name, is_done = call.caller.name, effect.state == "done"
+        differences = effect.list_differences(call)
+        raise ToolConflict(name, call.step, effect.key, effect.attempt, differences, is_done)
+    return effect
 
 
-def _result_of(call: Call, effect: Effect) -> Any:
-    _check_arguments(call, effect)
+def check_has_result(name: str, step: str, effect: Effect) -> None:
+    """Raise EffectResultUnavailable if a step took effect, but its result was not stored."""
     if effect.result_error is not None:
-        name = call.caller.name
-        raise EffectResultUnavailable(name, call.step, effect.attempt, effect.result_error)
-    return values.decode("the result", effect.result)
+        raise EffectResultUnavailable(name, step, effect.attempt, effect.result_error)
 
 
 async def run_with_retries(
@@ -177,23 +176,23 @@ async def run_with_retries(
             while True:
                 try:
                     result = await driver.run(operation)
-                    driver.backlog.discard(operation)
+                    driver.backlog.pop(operation, None)
                     return result
                 except Exception as error:
                     timeout = BUSY_TIMEOUT_SECONDS if driver.is_stopping() else MAX_OUTAGE_SECONDS
                     if not is_transient(error) or time.monotonic() - started >= timeout:
                         raise
                 if operation is settle:  # after `limit`, the worker does not wait for this thread
-                    driver.backlog.add(operation)
+                    driver.backlog[operation] = driver.name
                 await driver.sleep(POLL_SECONDS)
     except (Exception, GeneratorExit) as error:  # a coroutine that is being closed cannot wait
         if settle and is_transient(error):
-            driver.backlog.add(settle)
+            driver.backlog[settle] = driver.name
         raise
     except BaseException:
         if settle:
-            driver.backlog.add(settle)
+            driver.backlog[settle] = driver.name
             with suppress(*DATABASE_ERRORS):
                 await driver.run(settle)
-                driver.backlog.discard(settle)
+                driver.backlog.pop(settle, None)
         raise

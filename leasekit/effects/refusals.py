@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from leasekit.effects.binding import Arguments, Refusal
+from leasekit.effects.binding import Digests, Refusal
 from leasekit.errors import GiveUp, NotPerformed, Retry
 from leasekit.jobs import values
+from leasekit.lease.calls import ORIGIN_ATTRIBUTE
 from leasekit.text import storable_text
 
 
-def describe(error: Exception, arguments: Arguments) -> Refusal:
+def describe(error: Exception, arguments: Digests) -> Refusal:
     """Return what to store. Like any stored error, its strings are redacted and truncated."""
     state = None
     # A step that has taken effect would otherwise postpone its job, or give it up, for good.
     if not isinstance(error, (Retry, GiveUp)) and all(map(_is_storable, error.args)):
         attributes = {k: _to_stored(v) for k, v in vars(error).items() if _is_storable(v)}
+        attributes.pop(ORIGIN_ATTRIBUTE, None)
         state = [list(map(_to_stored, error.args)), attributes]
     return Refusal(arguments, _name_of(type(error)), storable_text(str(error)), state)
 

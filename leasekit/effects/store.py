@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import binding, transitions
-from leasekit.effects.binding import Refusal
+from leasekit.effects.binding import Binding, Question, Refusal
 from leasekit.effects.swap import expect_step, swap_step, to_parameters
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
@@ -62,6 +62,18 @@ def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> No
     """Try to clear the intent of a call that had no effect."""
     transition = partial(transitions.withdraw, call=call, refusal=refusal)
     update_step(session, call.caller.name, call.step, transition, call.caller)
+
+
+def add_question(session: Session, call: Call, key: str, question: Question) -> None:
+    """Store that LangGraph has interrupted a call."""
+    transition = partial(transitions.add_question, key=key, question=question)
+    update_step(session, call.caller.name, call.step, transition, call.caller)
+
+
+def read_bindings(session: Session, name: str) -> dict[str, Binding]:
+    """Return the binding of each step of a name that has one."""
+    rows = session.read((sql.LIST_CALL_IDS, {"name": name})).results[0]
+    return {step: bound for step, column in rows if (bound := binding.decode(column)[1])}
 
 
 def set_call_error(session: Session, call: Call, error: str) -> None:
@@ -134,9 +146,11 @@ def update_step(
         new = transition(old, transaction.now)
         changes = Changes(transaction, recorder)
         events = []
+        old_binding = old.effect and old.effect.binding  # a note in it is not an event
         if new.effect and new.effect != old.effect:
             transaction.execute(sql.SAVE_EFFECT, {**parameters, **to_parameters(new.effect)})
-            events.append(_describe_change(step, old, new.effect, caller))
+            if caller is None or old.effect != new.effect._replace(binding=old_binding):
+                events.append(_describe_change(step, old, new.effect, caller))
         if old.job and new.job:
             changes.replace_job(old.job._replace(open_intent=new.job.open_intent), new.job)
         changes.add_events(events)
@@ -155,7 +169,7 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
     detail = f"step {step!r}, attempt {new.attempt}"
     if caller is None:
         decision = "it took effect" if new.state == "done" else "it may be called again"
-        if old.effect and old.effect.binding != new.binding:
+        if old.effect and _accepts_any(new) and not _accepts_any(old.effect):
             decision = "its result is accepted for any arguments"
         elif old.effect and old.effect.is_supplied():
             decision = "its result is corrected"
@@ -166,6 +180,10 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
         is_refused = old.effect is not None and old.effect.call_id == new.call_id
         kind = "effect_unknown" if is_refused else "effect_started"
     return caller.new_event(kind, detail)
+
+
+def _accepts_any(effect: Effect) -> bool:
+    return effect.binding is not None and effect.binding.accepts_any
 
 
 def _parse_step(name: str, row: Row) -> StepRecord:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Iterable, Mapping
-from functools import wraps
+from functools import cached_property, wraps
 from typing import Any, NamedTuple
 
 from leasekit.effects import arguments
 from leasekit.effects.functions import StepUse, UserFunction, check_options, steps_of
+from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.tool_call import ToolCall
 from leasekit.errors import NotPerformed
-from leasekit.events.logger import get_logger
+from leasekit.lease.calls import ActiveCall, has_work_context
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 
@@ -49,18 +51,38 @@ def make_tool(gate: WriteGate, options: ToolOptions, function: AnyFunction) -> A
     """Implement the decorator that `Held.tool` returns."""
     tool = _Tool(gate, options, function)
     gate.calls.has_async_tools |= tool.is_async
+    has_work_context.set(True)
 
     def call(*args: object, **kwargs: object) -> Any:
-        return run_synchronously(tool.new_call(args, kwargs).perform())
+        return run_synchronously(tool.new_call(args, kwargs).coroutine)
 
     async def call_async(*args: object, **kwargs: object) -> Any:
         return await tool.new_call(args, kwargs).perform_in_task()
 
     wrapper: AnyFunction = wraps(function)(call_async if tool.is_async else call)
     vars(wrapper)["__signature__"] = tool.visible_signature
-    annotations = getattr(function, "__annotations__", {}).items()
-    wrapper.__annotations__ = {name: kind for name, kind in annotations if name != options.key}
+    wrapper.__annotations__ = {k: v for k, v in tool.annotations.items() if k != options.key}
     return wrapper
+
+
+def _inspect(function: AnyFunction) -> tuple[inspect.Signature, dict[str, Any]]:
+    """Return the signature and the annotations, even if those name types that do not exist."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format, get_annotations
+
+        signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+        return signature, get_annotations(function, format=Format.FORWARDREF)
+    return inspect.signature(function), getattr(function, "__annotations__", {})
+
+
+def _default_of(parameter: inspect.Parameter) -> object:
+    if parameter.kind is parameter.VAR_POSITIONAL:
+        return ()
+    if parameter.kind is parameter.VAR_KEYWORD:
+        return {}
+    if type(parameter.default).__module__ == "pydantic.fields":  # a framework passes its default
+        return parameter.default.default
+    return parameter.default
 
 
 class _Tool:
@@ -72,7 +94,7 @@ class _Tool:
         self._options = options
         self._function = function
         self._name: str = getattr(function, "__name__", "<lambda>")
-        self._signature = inspect.signature(function)
+        self._signature, self.annotations = _inspect(function)
         self._check_parameters()
         self._reserve_name()
         visible = [each for each in self._signature.parameters.values() if each.name != options.key]
@@ -99,6 +121,11 @@ class _Tool:
         if steps_of(self._gate).tools.setdefault(self._name, code) != code:
             raise ValueError(f"another tool is already named {self._name!r}; rename one of them")
 
+    @cached_property
+    def _result_type(self) -> AnnotatedResultType:
+        """Wait for the first call, because the annotation can name a later class."""
+        return AnnotatedResultType(self._name, self._function, self._signature.return_annotation)
+
     def new_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> ToolCall:
         options = self._options
         self._gate.check_process()
@@ -107,10 +134,12 @@ class _Tool:
         bound = self.visible_signature.bind(*args, **kwargs)
         bound.apply_defaults()
         compared = {k: v for k, v in bound.arguments.items() if k not in options.ignore}
+        defaults = {name: _default_of(self._signature.parameters[name]) for name in compared}
         try:
-            step, digests = arguments.identify(self._name, compared, options.once_per)
-        except TypeError as error:
-            get_logger().warning("%s", error)  # a framework may show it only to the model
+            step, digests = arguments.identify(self._name, compared, defaults, options.once_per)
+            result_type = self._result_type
+        except TypeError as error:  # a framework would pass it to the model, which cannot help
+            ActiveCall(self._gate.calls, self._name).decide(error)
             raise
 
         def call_function(key: str) -> object:
@@ -120,5 +149,6 @@ class _Tool:
             with_key.arguments.update({**bound.arguments, options.key: key})
             return self._function(*with_key.args, **with_key.kwargs)
 
-        use = StepUse(step, call_function, options.check, options.repeat, self.is_async, digests)
-        return ToolCall(self._gate, use, options.refusals)
+        use = StepUse(step, call_function, options.check, options.repeat, self.is_async)
+        use = use._replace(arguments=digests, refusals=options.refusals, result_type=result_type)
+        return ToolCall(self._gate, self._name, use)

@@ -8,8 +8,8 @@ The result of a step changes again in two cases. An operator can supply a missin
 correct it. If the result is missing and the step may be repeated, `resolve` or `retry` can instead
 clear it.
 
-A tool's step also has a `Binding`. `begin` sets it, `withdraw` adds a refusal, and `accept` ends a
-conflict.
+A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
+`add_question` adds an interrupt of LangGraph, and `accept` ends a conflict.
 
 Only `begin` is fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
-from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Refusal
+from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Question, Refusal
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs import values
@@ -55,6 +55,12 @@ class Call(NamedTuple):
     arguments: Arguments | None = None  # of a tool
 
 
+class TypedResult(JobResult):
+    """A tool's result that is stored as JSON, but was returned as something else."""
+
+    type_name: str
+
+
 class Effect(NamedTuple):
     """A step's row in the effect table."""
 
@@ -77,6 +83,17 @@ class Effect(NamedTuple):
             return []
         return (self.binding or UNKNOWN_BINDING).list_differences(call.arguments)
 
+    def find_refusal(self, call: Call) -> Refusal | None:
+        """Return how a call like this one was refused, if other arguments have bound the step."""
+        if self.binding and call.arguments and self.list_differences(call):
+            return self.binding.find_refusal(call.arguments)
+        return None
+
+    def has_conflict(self, call: Call) -> bool:
+        """Return whether neither the step's outcome nor a refusal applies to `call`."""
+        is_accepted = self.binding is not None and self.binding.accepts_any
+        return bool(self.list_differences(call)) and not (is_accepted or self.find_refusal(call))
+
     def is_open_intent_of(self, call: Call) -> bool:
         """Return whether `call` committed the latest intent, and that intent is still open."""
         return self.state == "open" and self.call_id == call.id
@@ -92,7 +109,11 @@ class Effect(NamedTuple):
 
     def with_result(self, result: JobResult) -> Effect:
         """Return the row of the step once it is done."""
-        return self._replace(state="done", result=result.json, result_error=result.error)
+        type_name = result.type_name if isinstance(result, TypedResult) else None
+        binding = self.binding and self.binding._replace(result_type=type_name)
+        return self._replace(
+            state="done", result=result.json, result_error=result.error, binding=binding
+        )
 
 
 class StepRecord(NamedTuple):
@@ -133,6 +154,9 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     if effect and effect.is_open_intent_of(call):  # the reply to an earlier commit was lost
         return stored
     check_is_current(stored, call.caller)
+    if effect and effect.state in ("open", "done") and effect.has_conflict(call):
+        noted = (effect.binding or UNKNOWN_BINDING)._replace(conflict_epoch=call.caller.epoch)
+        return stored._replace(effect=effect._replace(binding=noted))
     if effect and effect.state == "done":
         return stored
     attempt = first_open_attempt = effect.attempt + 1 if effect else 1
@@ -161,10 +185,11 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
 
 
 def _bind(effect: Effect | None, call: Call) -> Binding | None:
+    earlier = (effect and effect.state != "forgotten" and effect.binding) or UNKNOWN_BINDING
     if call.arguments is None:
-        return None
-    earlier = effect.binding if effect and effect.state != "forgotten" else None
-    return Binding(call.arguments, earlier.refusals if earlier else ())
+        return Binding({}, questions=earlier.questions) if earlier.questions else None
+    digests, details, _ = call.arguments
+    return Binding(digests, earlier.refusals, details=details, questions=earlier.questions)
 
 
 def record(
@@ -175,7 +200,8 @@ def record(
     if effect is None or effect.key != key or effect.state in ("done", "forgotten"):
         return stored
     if binding and effect.binding:  # after `resolve`, a later intent can have other arguments
-        effect = effect._replace(binding=effect.binding._replace(arguments=binding.arguments))
+        bound = effect.binding._replace(digests=binding.digests, details=binding.details)
+        effect = effect._replace(binding=bound)
     new = stored._replace(effect=effect.with_result(result))
     is_unknown = stored.job is not None and stored.job.state == "unknown"
     if is_unknown or (effect.was_reported and effect.state == "open"):
@@ -197,6 +223,15 @@ def withdraw(
     # This grants no attempts, or a job whose calls always end in this way might run forever.
     new = stored._replace(effect=effect._replace(state="cleared"))
     return _update_job(new, now, job_transitions.reopen)
+
+
+def add_question(stored: StepRecord, now: int, *, key: str, question: Question) -> StepRecord:
+    """Note that LangGraph has interrupted the step's function."""
+    effect = stored.effect
+    if effect is None or effect.key != key or effect.state == "forgotten":
+        return stored
+    binding = (effect.binding or UNKNOWN_BINDING).with_question(question)
+    return stored._replace(effect=effect._replace(binding=binding))
 
 
 def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | None) -> StepRecord:

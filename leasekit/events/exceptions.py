@@ -38,8 +38,7 @@ def walk_exceptions(
 ) -> Iterator[BaseException]:
     """Yield an exception, its causes and members, and optionally those that it has replaced."""
     pending, seen = [error], set()
-    while pending:
-        each = pending.pop()
+    for each in pending:  # breadth first
         if isinstance(each, BaseException) and id(each) not in seen:
             seen.add(id(each))
             yield each

@@ -357,11 +357,12 @@ _EFFECT_COLUMNS: Final = """
 operation_id, effect.state, attempt, first_open_attempt, may_repeat, was_reported, was_resolved,
 effect.epoch, call_id, effect.result_error, effect.result
 """
-# One row, even if the name is not a job or the step is new.
+# One row, even if the name is not a job or the step is new. It omits the job's OpenIntent, which
+# would read every step.
 GET_STEP: Final = f"""
 {{frequent}}
 SELECT job.name, job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
-    {_LEASE_AND_SINK_COLUMNS}, ({GET_OPEN_INTENT}),
+    {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
     EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}}),
     {_EFFECT_COLUMNS}
 FROM (SELECT 1) AS only_row
@@ -501,9 +502,11 @@ IS_NOT_JOB: Final = " AND NOT EXISTS (SELECT 1 FROM leases_queue AS job WHERE na
 
 GET_PAYLOAD: Final = "SELECT payload FROM leases_queue AS job WHERE name = {name}"
 LIST_STEPS: Final = f"""
-SELECT step, {_EFFECT_COLUMNS} FROM leases_effect AS effect
+SELECT step, (SELECT fence FROM sink WHERE resource = {{name}}), {_EFFECT_COLUMNS}
+FROM leases_effect AS effect
 WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
 """
+LIST_CALL_IDS: Final = "SELECT step, call_id FROM leases_effect WHERE name = {name}"
 # `retry` does not help these jobs. With CROSS JOIN, SQLite reads only their steps.
 LIST_MISSING_RESULTS: Final = f"""
 SELECT job.name, step, attempt, effect.result_error

@@ -94,11 +94,15 @@ def to_step_result(value: object, what: str) -> JobResult:
     result = to_result(value, what)
     if result.error is None:
         return result
+    return unstorable_result(f"{result.error}{REPR_SEPARATOR}{describe(value)}")
+
+
+def describe(value: object) -> str:
+    """Return the start of a value's `repr`, for an operator."""
     try:
-        text = storable_text(repr(value), MAX_REPR_LENGTH)
+        return storable_text(repr(value), MAX_REPR_LENGTH)
     except Exception:
-        text = object.__repr__(value)
-    return unstorable_result(f"{result.error}{REPR_SEPARATOR}{text}")
+        return object.__repr__(value)
 
 
 def unstorable_result(reason: str) -> JobResult:

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 
 from leasekit.blocks.held import Held, gate_of
 from leasekit.langgraph.savers import KnownSaver
+from leasekit.lease.calls import ActiveCall
 from leasekit.lease.protected_task import ProtectedTask
 from leasekit.sql import protocol
 from leasekit.sql.adapters.base import Adapter
@@ -43,15 +44,16 @@ class FencedAccess:
         self._gate.check_process()
 
         async def run() -> _Result:
-            with calls.running(is_async=is_async, is_step=False):
-                await self._check_may_write()
+            call = ActiveCall(calls)
+            with call.running(is_async=is_async):
+                await self._check_may_write(call)
                 return await operation()
 
         return await (ProtectedTask(run(), calls).join() if is_async else run())
 
-    async def _check_may_write(self) -> None:
+    async def _check_may_write(self, call: ActiveCall) -> None:
         try:
-            self._gate.check_may_call()
+            self._gate.check_may_call(call)
         except LeaseLost as error:
             is_async = self.saver.is_async
             await self._gate.report_rejection("transaction_rejected", str(error), is_async=is_async)

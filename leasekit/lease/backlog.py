@@ -1,4 +1,4 @@
-"""Keep what a holder knows about its effects until the lease database can store it."""
+"""Keep what a worker or a hold knows about its effects until the lease database can store it."""
 
 from __future__ import annotations
 
@@ -8,21 +8,23 @@ from leasekit.backends.base import Session
 from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 
 
-class Backlog(set[Callable[[Session], object]]):
-    """Transactions that an outage has delayed, and that must outlive the call that began them.
+class Backlog(dict[Callable[[Session], object], str]):
+    """Transactions that an outage has delayed, each with the name of its job or hold.
 
-    Each is safe to repeat, in any order. Any thread can add one.
+    They outlive the call and the attempt that began them. Each is safe to repeat, in any order. Any
+    thread can add one.
     """
 
-    def store(self, session: Session) -> None:
-        """Run the transactions. After a transient error, the remaining ones stay in the backlog.
+    def store(self, session: Session, name: str | None = None) -> None:
+        """Run all transactions, or those of one name. After a transient error, the others remain.
 
         One that the database refuses for good is dropped, which leaves its intent open.
         """
-        for transaction in self.copy():
-            try:
-                transaction(session)
-            except DATABASE_ERRORS as error:
-                if is_transient(error):
-                    raise
-            self.discard(transaction)
+        for transaction, its_name in self.copy().items():
+            if name in (None, its_name):
+                try:
+                    transaction(session)
+                except DATABASE_ERRORS as error:
+                    if is_transient(error):
+                        raise
+                self.pop(transaction, None)

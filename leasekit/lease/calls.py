@@ -1,94 +1,209 @@
-"""Track the effects, tools and checkpoints of one holder, so that its work can wait for them."""
+"""The phase of one holder's work, and the effects, tools and checkpoints that it has in flight."""
 
 from __future__ import annotations
 
+import itertools
 import math
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final, NamedTuple
+from enum import IntEnum
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop
 
 POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
 UNWIND_SECONDS: Final = 0.25  # for a cancelled call to end; less than it takes to count as stuck
-
-# The tokens of the calls inside whose functions the current code runs.
-enclosing_calls: Final[ContextVar[tuple[object, ...]]] = ContextVar("enclosing_calls", default=())
+ORIGIN_ATTRIBUTE: Final = "_leases_origin"  # of an exception
 
 
-class _Flight(NamedTuple):
-    """Where a call is running."""
+class Phase(IntEnum):
+    """How far the work is from its end. It only advances, and can skip phases."""
 
-    thread_id: int
-    loop: AbstractEventLoop | None
-    cancel: Callable[[], object] | None  # only for a task that this library has created
-    is_step: bool  # an effect or a tool, and not a checkpoint
+    RUNNING = 0
+    STOPPING = 1  # a tool has decided the work, or the worker will requeue the job
+    WAITING = 2  # the user's code has ended, and the work waits for its calls
+    HALTED = 3  # those calls are overdue, or a decision may have come from inside any of them
+    ENDED = 4  # the lease can last longer
+
+
+Action = Literal["call", "nested call", "fence"]
+
+# What the user's code may start. After `limit`, or once the lease is lost, it may start nothing.
+ADMITTED: Final[dict[Phase, set[Action]]] = {
+    Phase.RUNNING: {"call", "nested call", "fence"},
+    Phase.STOPPING: {"nested call", "fence"},
+    Phase.WAITING: {"nested call", "fence"},
+    Phase.HALTED: {"fence"},
+    Phase.ENDED: set(),
+}
+
+EndCheck = Callable[[], Exception | None]
+
+# The calls inside whose functions the current code runs, outermost first.
+enclosing_calls: Final[ContextVar[tuple[ActiveCall, ...]]] = ContextVar("enclosing", default=())
+# False on a thread that did not inherit its context, so that `enclosing_calls` says nothing.
+has_work_context: Final = ContextVar("has_work_context", default=False)
+_ticks: Final = itertools.count()
+
+
+class Origin(NamedTuple):
+    """Where an exception was raised. The exception keeps it, because it can cross threads."""
+
+    work_id: int
+    source: str | None  # as in `ActiveCall`; None for the lease and its database
+    tick: int
+
+
+class ActiveCall:
+    """One effect, tool call or checkpoint, from its creation until it has ended.
+
+    Attributes:
+        source: The name of the tool, or of an effect's step. Empty for a checkpoint.
+        parent: The same holder's call whose function has made this one.
+        pool: The name of its thread or thread pool if that has hidden its parent, and otherwise "".
+        is_in_function: Whether its function or `check` is running.
+        failure: The first decision of a call that is nested in it.
+        commit_checks: By database, what verifies that its fenced transactions are durable.
+        thread_id: Where it runs. None until it does.
+        loop: The event loop on which it runs.
+        cancel: Cancels its task, if this library has created that.
+    """
+
+    def __init__(self, calls: Calls, source: str = "") -> None:
+        self.calls = calls
+        self.source = source
+        outer = (each for each in reversed(enclosing_calls.get()) if each.calls is calls)
+        self.parent: ActiveCall | None = next(outer, None)
+        self.pool: str = self.parent.pool if self.parent else _name_unknown_pool()
+        self.is_in_function = False
+        self.failure: Exception | None = None
+        self.commit_checks: dict[str, EndCheck] = {}
+        self.thread_id: int | None = None
+        self.loop: AbstractEventLoop | None = None
+        self.cancel: Callable[[], object] | None = None
+        self._created_tick = next(_ticks)
+
+    def list_ancestors(self) -> list[ActiveCall]:
+        """Return the enclosing calls whose functions are still running, innermost first."""
+        if self.parent is None:
+            return []
+        return [self.parent] * self.parent.is_in_function + self.parent.list_ancestors()
+
+    @contextmanager
+    def running(self, *, is_async: bool) -> Iterator[None]:
+        """Make the work wait for a block. Ask the gate inside it, or the wait could miss it."""
+        if is_async:
+            import asyncio  # slow to import
+
+            self.loop = asyncio.get_running_loop()
+        self.thread_id = threading.get_ident()
+        self.calls.active[self] = None
+        try:
+            yield
+        except Exception as error:
+            self.claim(error)
+            raise
+        finally:
+            self.end()
+
+    def end(self) -> None:
+        """Forget the call. A task that it has started can keep this object alive."""
+        self.calls.active.pop(self, None)
+        self.failure = self.cancel = None
+
+    def claim(self, error: Exception) -> bool:
+        """Return whether this call has raised `error`, and did not get it from another call.
+
+        A program can raise one instance repeatedly, from the same tool or in later work.
+        """
+        work_id, origin = id(self.calls), vars(error).get(ORIGIN_ATTRIBUTE)
+        if origin and origin.tick > self._created_tick:
+            return False
+        if origin and origin.work_id == work_id and origin.source != self.source:
+            return False
+        self.calls.mark(error, self.source)
+        return True
+
+    def decide(self, error: Exception) -> None:
+        """Decide the work, and keep the enclosing calls from continuing as if nothing happened."""
+        self.claim(error)
+        for ancestor in self.list_ancestors():
+            ancestor.failure = ancestor.failure or error
+        others = (each for each in self.calls.active.copy() if each.pool != self.pool)
+        may_be_nested = self.pool and any(each.is_in_function for each in others)
+        self.calls.decide(error, Phase.HALTED if may_be_nested else Phase.STOPPING)
+
+    def check_was_awaited(self) -> Exception | None:
+        """Return the error for work that ends without having waited for this call, if it must."""
+        return None
+
+
+def _name_unknown_pool() -> str:
+    name = "" if has_work_context.get() else threading.current_thread().name
+    return name.rstrip("0123456789").removesuffix("_") if "_" in name else name
 
 
 class Calls:
     """Any thread can use it. All times are those of `time.monotonic`.
 
     Attributes:
+        phase: The phase of the work.
+        active: The calls that have not ended, in the order of their creation.
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
+        unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_async_tools: Whether the work has made a tool of a coroutine function.
-        is_closed: Whether the user's code has ended, so that no call starts.
-        is_interrupted: Whether the worker will requeue the job. Only nested calls start then.
         limit_at: When `limit` passes.
         stop_at: Returns when the worker's grace period ends, or infinity if none is running.
     """
 
     def __init__(self, ttl_seconds: float) -> None:
+        self.phase = Phase.RUNNING
+        self.active: dict[ActiveCall, None] = {}
         self.decision: Exception | None = None
         self.failure: Exception | None = None
+        self.unfinished: Exception | None = None
         self.has_async_tools = False
-        self.is_closed = False
-        self.is_interrupted = False
         self.limit_at = math.inf
         self.stop_at: Callable[[], float] = lambda: math.inf
         self._ttl_seconds = ttl_seconds
-        self._flights: dict[object, _Flight] = {}
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
 
-    def decide(self, error: Exception) -> None:
+    def advance(self, phase: Phase) -> None:
+        """Enter a phase, unless the work is past it."""
+        with self._lock:
+            self.phase = max(self.phase, phase)
+
+    def decide(self, error: Exception, phase: Phase = Phase.STOPPING) -> None:
         """Make `error` the outcome of the work, unless the work has already failed."""
         with self._lock:
             if self.failure is None:
                 self.decision = self.failure = error
+            self.advance(phase)
 
-    def note_failure(self, error: Exception) -> None:
-        """Keep anything that happens during the wait from replacing the work's own error."""
-        with self._lock:
-            if self.failure is None:
-                self.failure = error
+    def close(self, phase: Phase) -> None:
+        """Enter a phase after the user's code, and look for the calls that it has left behind."""
+        self.advance(phase)
+        for call in self.active.copy():
+            if not call.list_ancestors():
+                self.unfinished = self.unfinished or call.check_was_awaited()
 
-    def are_running(self) -> bool:
-        """Return whether any call is in flight."""
-        return bool(self._flights)
+    def mark(self, error: Exception, source: str | None = None) -> None:
+        """Record that a call has raised `error` or, without a source, that the lease has."""
+        vars(error)[ORIGIN_ATTRIBUTE] = Origin(id(self), source, next(_ticks))
 
-    def are_steps_running(self) -> bool:
-        """Return whether any effect or tool is in flight."""
-        return any(flight.is_step for flight in self._flights.copy().values())
+    def is_from_lease(self, error: BaseException) -> bool:
+        """Return whether this work's lease, or its database, has raised `error`."""
+        origin = vars(error).get(ORIGIN_ATTRIBUTE)
+        return origin is not None and origin.work_id == id(self) and origin.source is None
 
-    @contextmanager
-    def running(
-        self, *, is_async: bool, cancel: Callable[[], object] | None = None, is_step: bool = True
-    ) -> Iterator[None]:
-        """Mark a call. It must ask the gate inside the block, or the wait could miss it."""
-        token, loop = object(), None
-        if is_async:
-            import asyncio  # slow to import
-
-            loop = asyncio.get_running_loop()
-        self._flights[token] = _Flight(threading.get_ident(), loop, cancel, is_step)
-        try:
-            yield
-        finally:
-            del self._flights[token]
+    def list_running(self) -> list[ActiveCall]:
+        """Return the calls in flight."""
+        return [call for call in self.active.copy() if call.thread_id is not None]
 
     def is_overdue(self, waiting_since: float) -> bool:
         """Return whether `limit` or the grace period has passed or, without those, one `ttl`."""
@@ -97,19 +212,31 @@ class Calls:
             deadline = waiting_since + self._ttl_seconds
         return time.monotonic() >= deadline
 
-    def wait(self) -> None:
-        """Block until the calls have ended or are overdue."""
+    async def wait(self, error: BaseException | None, *, is_async: bool) -> None:
+        """Wait until the calls have ended or are overdue. Suspend only if `is_async`.
+
+        `error` is what the user's code raised. Nothing that happens during the wait replaces it.
+        """
+        with self._lock:
+            if isinstance(failure := self.unfinished if error is None else error, Exception):
+                self.failure = self.failure or failure
+        if is_async:
+            await self._wait_on_loop()
+        else:
+            self._block()
+
+    def _block(self) -> None:
         for _ in self._polls():
-            flights = self._flights.copy().values()
-            own = [flight for flight in flights if flight.thread_id == threading.get_ident()]
-            if any(_try_to_run(flight.loop) for flight in own):
+            running = self.list_running()
+            own = [call for call in running if call.thread_id == threading.get_ident()]
+            if any(_try_to_run(call.loop) for call in own):
                 continue
-            if len(own) == len(flights):  # none can continue while this thread is blocked
+            if len(own) == len(running):  # none can continue while this thread is blocked
                 return
             time.sleep(POLL_SECONDS)
 
-    async def wait_async(self) -> None:
-        """Like `wait`, on an event loop. A cancellation takes effect only afterwards."""
+    async def _wait_on_loop(self) -> None:
+        """A cancellation takes effect only afterwards."""
         import asyncio  # slow to import
 
         cancellation = None
@@ -124,15 +251,16 @@ class Calls:
     def _polls(self) -> Iterator[None]:
         """Yield whenever the caller should sleep. Cancel the overdue calls that allow it."""
         started = time.monotonic()
-        while self._flights and not self.is_overdue(started):
+        while self.list_running() and not self.is_overdue(started):
             yield
-        cancelled = set()
-        for token, (_, loop, cancel, _) in self._flights.copy().items():
-            if cancel and loop and not loop.is_closed():
-                loop.call_soon_threadsafe(cancel)
-                cancelled.add(token)
+        self.advance(Phase.HALTED)
+        cancelled = []
+        for call in self.list_running():
+            if (cancel := call.cancel) and call.loop and not call.loop.is_closed():
+                call.loop.call_soon_threadsafe(cancel)
+                cancelled.append(call)
         deadline = time.monotonic() + UNWIND_SECONDS
-        while any(token in self._flights for token in cancelled) and time.monotonic() < deadline:
+        while any(call in self.active for call in cancelled) and time.monotonic() < deadline:
             yield
 
 

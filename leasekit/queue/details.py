@@ -15,7 +15,18 @@ from leasekit.jobs import schema, sql, values
 from leasekit.queue.results import parse_result
 
 
-class StepStatus(NamedTuple):
+class _StepFields(NamedTuple):
+    step: str
+    key: str
+    state: str
+    attempt: int
+    result: Any
+    error: str | None
+    repeat: bool
+    supplied: bool
+
+
+class StepStatus(_StepFields):
     """One entry of `Details.steps`: a step of `Held.effect` that was started. A named tuple.
 
     Attributes:
@@ -28,16 +39,11 @@ class StepStatus(NamedTuple):
         error: How its latest call failed, or why its result was not stored. Otherwise `None`.
         repeat: Whether it was last used with `repeat=True`.
         supplied: Whether the result came from `resolve`, which can then correct it.
+        conflict: Whether the latest attempt has called the step's tool with other arguments, and
+            `resolve` has not accepted that. It is not part of the tuple.
     """
 
-    step: str
-    key: str
-    state: str
-    attempt: int
-    result: Any
-    error: str | None
-    repeat: bool
-    supplied: bool
+    conflict: bool = False
 
 
 class Details(NamedTuple):
@@ -129,8 +135,8 @@ def _parse_first(rows: Iterable[Row]) -> Event | None:
 
 
 def _parse_step(row: Row) -> StepStatus:
-    step, effect = row[0], parse_effect(row[1:])
-    return StepStatus(
+    step, fence, effect = row[0], row[1], parse_effect(row[2:])
+    status = StepStatus(
         step=step,
         key=effect.key,
         state=effect.state,
@@ -140,6 +146,9 @@ def _parse_step(row: Row) -> StepStatus:
         repeat=bool(effect.may_repeat),
         supplied=effect.is_supplied(),
     )
+    if effect.binding and effect.binding.conflict_epoch == fence and not effect.binding.accepts_any:
+        status.conflict = True
+    return status
 
 
 def _decode(text: str | None) -> Any:

@@ -15,7 +15,7 @@ from functools import cache, partial
 from typing import Any, Final
 
 from leasekit.events.logger import get_logger
-from leasekit.lease.calls import enclosing_calls
+from leasekit.lease.calls import ActiveCall, enclosing_calls
 from leasekit.lease.write_gate import WriteGate
 from leasekit.output.durability import syncing
 from leasekit.replication import WAIT_CANCELLED, WAIT_FUNCTION
@@ -72,7 +72,7 @@ class _WarningListener:
     """Fails the work that last fenced a connection, if a commit reports a cancelled wait."""
 
     gate: weakref.ref[WriteGate]
-    calls: Sequence[object]  # that enclosed `fence`; asyncpg calls back in another context
+    calls: Sequence[ActiveCall]  # that enclosed `fence`; asyncpg calls back in another context
 
     def __init__(self, driver: Any) -> None:
         if hasattr(driver, "add_notice_handler"):  # psycopg; psycopg2 has no callback

@@ -85,7 +85,8 @@ class ServerLock:
 
     def _may_stop(self) -> bool:
         """A requeue could leave the outcome of a running effect unknown."""
-        return self._gate.kind == "job" and not self._gate.calls.are_steps_running()
+        running = self._gate.calls.list_running()
+        return self._gate.kind == "job" and not any(call.source for call in running)
 
     async def _should_try_again(self, error: Exception, tried_at: float) -> bool:
         gate, now = self._gate, time.monotonic()
@@ -131,7 +132,7 @@ async def explain_locked_file(
     adapter: Adapter, gate: WriteGate, error: Exception, enclosing: Sequence[FencedTransaction]
 ) -> None:
     """Mark such an error, unless the holder is known to have that lock itself."""
-    if gate.has_raised(error):  # it comes from the lease database
+    if gate.calls.is_from_lease(error):
         return
     file, others = "", []
     with suppress(Exception):

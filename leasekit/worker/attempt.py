@@ -25,6 +25,8 @@ from leasekit.jobs.endings import HELD_UP_REASON, RULES, Ending, Standing, find_
 from leasekit.jobs.outcomes import Verdict, VerdictKind
 from leasekit.jobs.store import JobStore
 from leasekit.jobs.transitions import JobRecord
+from leasekit.lease.backlog import Backlog
+from leasekit.lease.calls import Phase
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, loss_error
 from leasekit.lease.lock_waits import Blockage, find_other_locker
@@ -62,7 +64,6 @@ class Attempt:
         failure_note: Text to append to the reason in that case.
         is_pending: Whether the executor has accepted the handler, but could not start it yet.
         is_uncounted: Whether the worker has recorded the `provisional_ending`.
-        backlog: The results of effects that the worker must store first.
         calls: The effects, tools and checkpoints of the handler.
         conclusion: What the worker records: the verdict, or why the output was not published.
     """
@@ -76,6 +77,7 @@ class Attempt:
         store: JobStore,
         scheduler: RenewalScheduler,
         session: SharedSession,
+        backlog: Backlog,
         retry: OutagePolicy,
         descriptors: DescriptorWatch,
         connections: ConnectionWatch,
@@ -92,6 +94,7 @@ class Attempt:
         self.is_uncounted = False
         self.conclusion: Verdict | None = None
         self._created_at = time.perf_counter()
+        self._is_interrupted = False
         self._verdict_lock = threading.Lock()
         self._payload = claim.payload
         self._settings = settings
@@ -103,9 +106,8 @@ class Attempt:
         self._warn = warn
         self._cancellation = Cancellation()
         self._client = LeaseClient(store.session, claim.lease, settings.ttl_ms, self._cancellation)
-        self._gate = WriteGate(self._client, session, "job")
+        self._gate = WriteGate(self._client, session, "job", backlog)
         self._gate.lock_waits.report = blocked.ReasonWriter(claim.job, session).report
-        self.backlog = self._gate.backlog
         self.calls = self._gate.calls
         self._user_code = UserCodeRun(
             self.name, self._gate, self._cancellation, settings.limit_seconds
@@ -201,7 +203,8 @@ class Attempt:
     def interrupt(self) -> None:
         """Ask the handler to stop. The lease is renewed until it does."""
         self.keep_failure()
-        self.calls.is_interrupted = True
+        self._is_interrupted = True
+        self.calls.advance(Phase.STOPPING)
         self._cancellation.lost.set()
 
     def end(self, handler_exit: HandlerExit) -> Verdict:
@@ -248,7 +251,7 @@ class Attempt:
         cause = self._cancellation.reason
         if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
             return handler_exit.verdict
-        if self.calls.is_interrupted:
+        if self._is_interrupted:
             return exits.stopped().verdict
         if handler_exit is None:
             if self.is_pending:
@@ -306,7 +309,7 @@ class Attempt:
         return HandlerExit(Verdict(success.kind, detail, success.result))
 
     def _check_may_publish(self) -> None:
-        self.backlog.store(self._store.session)
+        self._gate.backlog.store(self._store.session, self.name)
         self._client.confirm()
         lease, epoch = self._client.lease, self.claimed.epoch
         if lease.epoch != epoch:  # it expired, so the job may have been forgotten

@@ -30,6 +30,7 @@ from leasekit.jobs.names import quoted
 from leasekit.jobs.outcomes import VerdictKind
 from leasekit.jobs.store import JobStore, QueueState, QueueStep
 from leasekit.jobs.transitions import JobRecord
+from leasekit.lease.backlog import Backlog
 from leasekit.lease.outage import OutageView
 from leasekit.lease.renewal import RenewalScheduler
 from leasekit.lease.shared_session import SharedSession
@@ -128,6 +129,7 @@ class Worker:
         self._running: list[Attempt] = []  # in a slot
         self._concluded: list[Attempt] = []  # waiting to be recorded
         self._stuck: list[Attempt] = []  # outlasted their limit, and are no longer in a slot
+        self._backlog = Backlog()
         self._queues = list(settings.queues)  # the one that was served longest ago comes first
         self._batch_size = MAX_BATCH_SIZE
         self._setup_failures = 0
@@ -207,8 +209,8 @@ class Worker:
         """Free the slot of a handler that has ended. Return an exception that stops the worker."""
         self._conclude(attempt)
         self._running.remove(attempt)
-        if attempt not in self._concluded:  # its timeout is recorded, but a backlog can remain
-            self._stuck.append(attempt)
+        if attempt not in self._concluded:  # its timeout is recorded
+            attempt.close()
         verdict, error, stops_worker = handler_exit
         is_setup_failure = verdict.kind is VerdictKind.SETUP_FAILED
         self._setup_failures = self._setup_failures + 1 if is_setup_failure else 0
@@ -248,7 +250,7 @@ class Worker:
                 self._running.remove(attempt)
                 self._stuck.append(attempt)
         for attempt in self._stuck.copy():
-            if attempt.exit and not attempt.backlog and attempt not in self._concluded:
+            if attempt.exit and attempt not in self._concluded:
                 self._stuck.remove(attempt)
                 attempt.close()
         stuck = [attempt for attempt in self._stuck if attempt.exit is None]
@@ -287,7 +289,7 @@ class Worker:
         return step.has_more or self._has_unrecorded()
 
     def _has_unrecorded(self) -> bool:
-        return bool(self._concluded) or any(attempt.backlog for attempt in self._stuck)
+        return bool(self._concluded or self._backlog)
 
     # ---- Stopping
 
@@ -410,9 +412,9 @@ class Worker:
         return ClaimRequest(self._claim, slots, queues, grace_ms, own, admission)
 
     def _next_endings(self, store: JobStore, max_count: int) -> list[Ending]:
-        """Store the backlogs, and return the endings that fit in one transaction."""
-        for attempt in (*self._concluded[:max_count], *self._stuck):
-            attempt.backlog.store(store.session)
+        """Store the backlog, and return the endings that fit in one transaction."""
+        is_alone = max_count == 1 and self._concluded  # another job's rows may be locked
+        self._backlog.store(store.session, self._concluded[0].name if is_alone else None)
         batch: list[Ending] = []
         batch_bytes = 0
         for attempt in self._concluded[:max_count]:
@@ -464,6 +466,7 @@ class Worker:
             store,
             self._scheduler,
             self._shared_session,
+            self._backlog,
             self.retry,
             self._descriptors,
             self._connections,

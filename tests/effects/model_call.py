@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from leasekit.effects import protocol
 from leasekit.effects.transitions import Call, Effect
 from leasekit.errors import EffectUnknown, NotPerformed
+from leasekit.jobs import values
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.backlog import Backlog
 from leases import LeaseLost, OutcomeUnknown
@@ -29,7 +30,7 @@ LEASE_LOST: Final = "LeaseLost"
 _EXCEPTIONS: Final[dict[Hashable, Callable[[], Exception]]] = {
     LOST_REPLY: partial(OutcomeUnknown, "the connection was lost during a commit"),
     TIMEOUT: TimeoutError,
-    NOT_PERFORMED: NotPerformed,
+    NOT_PERFORMED: partial(protocol.Withdrawn, NotPerformed()),
     LEASE_LOST: partial(LeaseLost, "", 0, 0),
 }
 EFFECT_UNKNOWN: Final = "EffectUnknown"
@@ -90,8 +91,10 @@ class CallReplayer:
                 for response in (None, *history):
                     suspension = coroutine.send(response)
             except StopIteration as stop:
-                return None, CallEnd(None, stop.value)
-            except (EffectUnknown, LeaseLost, NotPerformed, TimeoutError) as error:
+                return None, CallEnd(None, values.decode("the result", stop.value.result))
+            except protocol.Withdrawn:
+                return None, CallEnd(NOT_PERFORMED)
+            except (EffectUnknown, LeaseLost, TimeoutError) as error:
                 return None, CallEnd(type(error).__name__)
         position = Position(suspension, lambda response: self._replay(call, (*history, response)))
         return self._positions.setdefault(suspension, position), None
@@ -101,6 +104,7 @@ class _ModelDriver:
     """The protocol's `Driver`, and the user's function and `check`."""
 
     def __init__(self, call: Call) -> None:
+        self.name = call.caller.name
         self.backlog = Backlog()
         self._call = call
         self._row: Effect | None = None

@@ -74,7 +74,7 @@ async def any_exception_clears(perform, driver, call, function, check):
         try:
             return await function(key)
         except TimeoutError:
-            raise NotPerformed from None
+            raise protocol.Withdrawn(NotPerformed()) from None
 
     return await perform(driver, call, convert_exception, check)
 

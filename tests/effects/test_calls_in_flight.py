@@ -9,6 +9,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, suppress
+from contextvars import Context
 from unittest import mock
 
 from leasekit import GiveUp, LeaseLost, Retry, add, coroutines, sql
@@ -70,7 +71,10 @@ class CallsInFlightTest(EffectTestCase):
             self.assert_ended("given up", "done")
 
     def test_failure_waits_for_a_thread_and_starts_no_other_call(self):
-        self.fail_beside(lambda held: self.assertRaises(LeaseLost, held.effect, "b", self.send))
+        def call_from_outside(held):
+            self.assertRaises(LeaseLost, Context().run, held.effect, "b", self.send)
+
+        self.fail_beside(call_from_outside)
 
     @requires_leasekit_sql
     def test_call_can_still_fence_its_transaction(self):

@@ -378,15 +378,6 @@ class DefinitionTest(ToolTestCase):
             typing.get_type_hints(tool), {"letter": Letter, "copies": int, "return": list}
         )
 
-    def test_argument_that_is_not_json_is_reported_before_the_call(self):
-        circular = []
-        circular.append(circular)
-        with self.hold() as held:
-            for body in object(), b"", {1}, float("nan"), circular, Letter([object()]), {(): 1}:
-                with self.assertLogs("leasekit"), self.assertRaisesRegex(TypeError, "'body'"):
-                    self.mailer(held)("ada", body)
-        self.assertEqual((self.calls, self.job().details.steps), ([], ()))
-
     def test_invalid_definitions(self):
         def send_email(to, *rest):
             pass

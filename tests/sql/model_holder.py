@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from leasekit.backends.base import Parameters, Query, Row, ServerLocation, Snapshot
 from leasekit.blocks.held import Held
 from leasekit.jobs import schema, sql
+from leasekit.lease.backlog import Backlog
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient
 from leasekit.lease.shared_session import SharedSession
@@ -145,7 +146,7 @@ class _HolderRun:
         self._session: Any = _ModelLeaseSession(self._call, program.has_one_database)
         self._client = LeaseClient(self._session, lease, TTL_MS, Cancellation())
         shared_session = SharedSession(self._session.backend, 0, self._session)
-        gate = _GateWithoutHistory(self._client, shared_session, "once")
+        gate = _GateWithoutHistory(self._client, shared_session, "once", Backlog())
         self._held = Held(NAME, lease.epoch, self._client.cancellation.lost, None)
         self._held._gate = gate
         self._state = state_of(gate)

@@ -35,7 +35,7 @@ from leasekit.cli.process.signals import Signals
 from leasekit.effects import protocol
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller
-from leasekit.errors import EffectResultUnavailable, EffectUnknown, NotPerformed
+from leasekit.errors import EffectResultUnavailable, EffectUnknown
 from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
 from leasekit.jobs.outcomes import JobResult
@@ -102,8 +102,8 @@ def effect(argv: Sequence[str]) -> int:
     try:
         with Signals() as signals, _reserve_step(steps_dir, options.step):
             signals.defer()  # so that no signal comes between COMMAND's exit and its record
-            with closing(_CommandCall(backend, options, signals, steps_dir)) as call:
-                result = run_synchronously(call.perform(caller))
+            with closing(_CommandCall(backend, caller, options, signals, steps_dir)) as call:
+                result = run_synchronously(call.perform())
     except EffectUnknown as error:
         raise CommandError(ExitStatus.UNKNOWN, str(error)) from None
     except EffectResultUnavailable as error:
@@ -111,8 +111,8 @@ def effect(argv: Sequence[str]) -> int:
     except LeaseLost:
         message = f"this attempt at {caller.name!r} is no longer current; COMMAND was not run"
         raise CommandError(ExitStatus.LOST, message) from None
-    except NotPerformed as error:
-        raise error.__cause__ or error from None
+    except protocol.Withdrawn as withdrawn:
+        raise withdrawn.error from None
     _write_output(_to_output(result))
     return 0
 
@@ -180,9 +180,16 @@ class _CommandCall:
     """One use of `leases effect`. It is also the protocol's `Driver`."""
 
     def __init__(
-        self, backend: Backend, options: EffectOptions, signals: Signals, steps_dir: str
+        self,
+        backend: Backend,
+        caller: Caller,
+        options: EffectOptions,
+        signals: Signals,
+        steps_dir: str,
     ) -> None:
+        self.name = caller.name
         self.backlog = Backlog()
+        self._caller = caller
         self._steps_dir = steps_dir
         self._backend = backend
         self._options = options
@@ -196,23 +203,27 @@ class _CommandCall:
                 retry = RetryPolicy(KILL_GRACE_SECONDS)
                 retry.call(lambda: self.backlog.store(self._session.open()))
 
-    async def perform(self, caller: Caller) -> object:
+    async def perform(self) -> object:
         with self.waiting():
             retry_briefly(partial(require_existing, self._backend))
-        scope = await protocol.run_with_retries(self, partial(read_scope, name=caller.name))
-        call = protocol.new_call(caller, scope, self._options.step, repeat=self._options.repeat)
-        return await protocol.perform(self, call, partial(self._run_command, call), None)
+        scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
+        call = protocol.new_call(
+            self._caller, scope, self._options.step, repeat=self._options.repeat
+        )
+        effect = await protocol.perform(self, call, partial(self._run_command, call), None)
+        protocol.check_has_result(self.name, call.step, effect)
+        return values.decode("the result", effect.result)
 
     async def _run_command(self, call: Call, key: str) -> JobResult:
         if signum := self._signals.shutdown_signal():
-            raise NotPerformed from Interrupted(signum)
+            raise protocol.Withdrawn(Interrupted(signum))
         environment = {**os.environ, "LEASE_KEY": key}
         try:
             status, output = capture_output(
                 self._options.command, environment, self._signals, values.MAX_JSON_BYTES
             )
         except CommandError as error:
-            raise NotPerformed from error
+            raise protocol.Withdrawn(error) from None
         if status:
             _write_output(output)
             ending = f"exit status {status}" if status > 0 else f"signal {-status}"

@@ -206,7 +206,10 @@ def _to_json(job: Job) -> dict[str, object]:
 
 def _details_to_json(details: Details) -> dict[str, object]:
     fields = details._asdict()
-    fields["steps"] = [step._asdict() for step in details.steps]
+    fields["steps"] = [
+        {**step._asdict(), **({"conflict": True} if step.conflict else {})}
+        for step in details.steps
+    ]
     fields["history"] = [to_json_object(event) for event in details.history]
     for key in "first_error", "last_error", "outcome":
         if event := fields[key]:

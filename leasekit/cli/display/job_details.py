@@ -14,7 +14,6 @@ from leasekit.cli.display.causes import (
 from leasekit.cli.display.columns import ELLIPSIS, format_duration, screen_size, truncate, width_of
 from leasekit.cli.display.shell import format_command
 from leasekit.cli.display.verbose import format_event, format_time
-from leasekit.errors import CONFLICT_PREFIX
 from leasekit.events.reader import Event
 from leasekit.queue.details import Details, StepStatus
 from leasekit.queue.status import Job
@@ -131,12 +130,8 @@ def _list_repairs(
     if job.state in ("done", "running", "held"):
         return
     can_retry = job.state in ("given up", "cancelled") and not job.effects
-    reason = job.reason or ""
-    if job.queue is None and details.outcome:
-        reason = details.outcome.detail
     for step in details.steps:
-        has_conflict = CONFLICT_PREFIX in reason and step.key in reason
-        is_open = step.state == "open" and (has_conflict or not step.repeat)
+        is_open = step.state == "open" and (step.conflict or not step.repeat)
         lacks_result = step.state == "done" and step.error is not None
         if lacks_result and job.state == "given up" and not step.repeat:
             can_retry &= not has_failed_without_result(job, step.step, step.error or "")
@@ -144,7 +139,7 @@ def _list_repairs(
             problem = "has an unknown outcome" if is_open else "took effect, but has no result"
             suggestions = suggest_resolve([job.name], step.step, step.attempt, db, is_open=is_open)
             yield f"step {step.step!r} {problem}", suggestions
-        elif has_conflict and step.state == "done":
+        elif step.conflict and step.state == "done":
             accept = "--attempt", str(step.attempt), "--accept"
             command = format_command("resolve", [job.name, step.step], *accept, db=db)
             advice = "to continue with its recorded result, without another call"

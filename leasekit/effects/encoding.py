@@ -1,0 +1,202 @@
+"""Turn a tool's argument into text that is equal for equal values, in every process.
+
+The database stores digests of it, so changing a formula would repeat the calls of unfinished jobs.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import decimal
+import hashlib
+import json
+import math
+import re
+import sys
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from enum import Enum
+from functools import cached_property
+from typing import Any, Final, NamedTuple
+
+DIGEST_LENGTH: Final = 32  # hexadecimal digits
+# `str` returns the whole value of an instance of any class that these modules define.
+TEXT_MODULES: Final = re.compile(
+    r"(uuid|pathlib|ipaddress|fractions|zoneinfo|pydantic\.networks)\b"
+)
+TAG: Final = "\0"  # precedes the name of a class
+_EXACT: Final = decimal.Context(decimal.MAX_PREC, None, decimal.MIN_EMIN, decimal.MAX_EMAX)
+MAX_PLAIN_EXPONENT: Final = 50  # of a Decimal that is written without one
+
+Convert = Callable[[Any], object]
+
+
+class Encoded(NamedTuple):
+    """The forms of one value."""
+
+    text: str  # its JSON, which can be part of a step's name
+    digest: str
+    detail: str | None  # a digest that also covers what the JSON omits, if there is anything
+
+
+def encode(value: object) -> Encoded:
+    """Raise an exception if the value cannot be compared without changing it."""
+    exact = _dump(describe(value))  # first, because it refuses an iterator that pydantic would use
+    try:
+        text = _dump(_to_json(value, lambda leaf: leaf, _field_to_json))
+    except (TypeError, ValueError):  # 0.21.0 refused the value, so no stored digest constrains this
+        return Encoded(_dump(_to_json(value, _to_plain, _to_plain)), digest(exact), None)
+    return Encoded(text, digest(text), None if exact == text else digest(exact))
+
+
+def digest(text: str) -> str:
+    """Return the digest that is stored."""
+    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:DIGEST_LENGTH]
+
+
+def is_model(value: object) -> bool:
+    """Return whether the value is an instance of a pydantic model."""
+    pydantic = sys.modules.get("pydantic.main")  # no model exists unless it is imported
+    return pydantic is not None and isinstance(value, pydantic.BaseModel)
+
+
+def read_attributes(value: Any) -> dict[str, Any] | None:
+    """Return the whole state of a model or a dataclass, and None for any other value."""
+    kind = type(value)
+    if is_model(value):
+        fields = {name: item for name, item in vars(value).items() if name in kind.model_fields}
+        return {**fields, **(value.model_extra or {}), **(value.__pydantic_private__ or {})}
+    if not dataclasses.is_dataclass(kind):
+        return None
+    others = {
+        name: item
+        for name, item in getattr(value, "__dict__", {}).items()
+        if not name.startswith("__") and not isinstance(getattr(kind, name, None), cached_property)
+    }
+    return {**others, **_read_fields(value)}
+
+
+def _read_fields(value: Any) -> dict[str, Any]:
+    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+
+
+def _dump(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"), sort_keys=True, allow_nan=False)
+
+
+# ---- The JSON
+
+
+def _to_json(value: Any, convert: Convert, convert_field: Convert) -> object:
+    """Return plain data. The functions convert the other types, outside and inside a model."""
+    if is_model(value):
+        # Its JSON mode would list a set in an arbitrary order, and make all secrets equal.
+        return _to_json(value.model_dump(), convert_field, convert_field)
+    if dataclasses.is_dataclass(type(value)):
+        convert = convert_field if hasattr(value, "__pydantic_fields__") else convert
+        return _to_json(_read_fields(value), convert, convert_field)
+    if isinstance(value, dict):
+        return {
+            _to_json(key, convert, convert_field): _to_json(item, convert, convert_field)
+            for key, item in value.items()
+        }
+    if isinstance(value, (list, tuple)):
+        return [_to_json(item, convert, convert_field) for item in value]
+    if isinstance(value, float):
+        return int(value) if value.is_integer() else value  # a model writes either 5 or 5.0
+    return convert(value)
+
+
+def _field_to_json(value: Any) -> object:
+    """Convert a field of a model as pydantic does."""
+    if isinstance(value, (set, frozenset)):
+        return sorted((_to_json(item, _field_to_json, _field_to_json) for item in value), key=_dump)
+    if hasattr(value, "get_secret_value"):
+        return _to_plain(value)
+    return sys.modules["pydantic_core"].to_jsonable_python(value)
+
+
+def _to_plain(value: Any) -> object:
+    """Convert a type that frameworks build from JSON, or raise TypeError."""
+    if hasattr(value, "get_secret_value"):
+        return digest(repr(value.get_secret_value()))
+    if value is None or isinstance(value, (str, int)):
+        return value
+    if isinstance(value, Enum):
+        return _to_json(value.value, _to_plain, _to_plain)
+    if isinstance(value, (set, frozenset, deque)):
+        items = [_to_json(item, _to_plain, _to_plain) for item in value]
+        return items if isinstance(value, deque) else sorted(items, key=_dump)
+    if isinstance(value, (datetime.date, datetime.time)):
+        return value.isoformat()
+    if isinstance(value, decimal.Decimal) and value.is_finite():
+        value = _EXACT.normalize(_EXACT.plus(value))  # a model writes either 9.5 or 9.50
+        return f"{value:f}" if abs(value.adjusted()) < MAX_PLAIN_EXPONENT else str(value)
+    if isinstance(value, (bytes, bytearray)):
+        return value.decode(errors="surrogateescape")
+    if isinstance(value, re.Pattern):
+        return [_to_plain(value.pattern), value.flags]
+    is_text = any(TEXT_MODULES.match(kind.__module__) for kind in type(value).__mro__)
+    if is_text or isinstance(value, (datetime.timedelta, complex)):
+        return str(value)
+    raise TypeError(f"it has a value of type {type(value).__name__}")
+
+
+# ---- What the JSON omits
+
+
+def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ()) -> object:
+    """Like the JSON, but with classes, and with the attributes that a model does not dump.
+
+    A value of an unknown type is described by its class. It is either converted by its model's own
+    serializer, or hidden, which means that its owner does not declare it as part of the value.
+    """
+    if value is None or (isinstance(value, (str, int)) and not isinstance(value, Enum)):
+        return value
+    if isinstance(value, float):
+        return _to_json(value, _to_plain, _to_plain) if math.isfinite(value) else repr(value)
+    if id(value) in path:
+        return TAG
+    path = (*path, id(value))
+    tag = TAG + type(value).__name__
+
+    def describe_part(part: object, *, is_omitted: bool = False) -> object:
+        return describe(part, is_hidden=is_hidden or is_omitted, path=path)
+
+    if (attributes := read_attributes(value)) is not None:
+        parts = {k: describe_part(v, is_omitted=hides(value, k)) for k, v in attributes.items()}
+        return {tag: {k: part for k, part in parts.items() if not _is_default(value, k, part)}}
+    if isinstance(value, dict):
+        if all(type(key) is str for key in value):
+            return {key: describe_part(item) for key, item in value.items()}
+        return {TAG: sorted(map(describe_part, value.items()), key=_dump)}
+    if isinstance(value, (list, tuple, deque)):
+        return list(map(describe_part, value))
+    if isinstance(value, (set, frozenset)):
+        return {TAG: sorted(map(describe_part, value), key=_dump)}
+    if isinstance(value, Iterator) and not is_hidden:
+        raise TypeError("it has an iterator, which a comparison would use up")
+    with suppress(TypeError):
+        return {tag: _to_plain(value)}
+    return {tag: None}
+
+
+def hides(owner: Any, name: str) -> bool:
+    """Return whether an attribute of a model or a dataclass is missing from its JSON."""
+    if not is_model(owner):
+        return name not in owner.__dataclass_fields__
+    field = type(owner).model_fields.get(name)
+    return bool(field.exclude) if field else name in owner.__private_attributes__
+
+
+def _is_default(owner: Any, name: str, description: object) -> bool:
+    """Ignore a model's defaults: a release can add one, and a factory's can differ each time."""
+    if not is_model(owner):
+        return False
+    field = type(owner).model_fields.get(name) or owner.__private_attributes__.get(name)
+    if field is None:
+        return False
+    if field.default_factory is not None:
+        return name not in owner.model_fields_set or description in ([], {})
+    return _dump(description) == _dump(describe(field.default, is_hidden=True))

@@ -1,0 +1,231 @@
+"""Store a tool's result that is not JSON, and rebuild it from the tool's return annotation.
+
+The annotation is the only source of types: nothing is unpickled, or imported by a stored name.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import decimal
+import importlib
+import inspect
+import json
+import typing
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from enum import Enum
+from functools import cached_property
+from types import NoneType, SimpleNamespace, UnionType
+from typing import Annotated, Any, Final, Literal, cast, get_args, get_origin
+
+from leasekit.effects.encoding import read_attributes
+from leasekit.effects.transitions import Effect, TypedResult
+from leasekit.jobs import values
+from leasekit.jobs.outcomes import JobResult
+
+RETURN_VALUE: Final = "the function's return value"
+JSON_TYPES: Final = NoneType, str, int, float, list, tuple, dict
+UNIONS: Final = typing.Union, UnionType
+# Without pydantic, these types can be rebuilt besides dataclasses and containers.
+SCALAR_TYPES: Final = Enum, datetime.date, datetime.time, decimal.Decimal, uuid.UUID
+# The base of LangGraph's Command and LangChain's ToolMessage, which refer to one run of a graph.
+FRAMEWORK_OUTPUT: Final = "ToolOutputMixin"
+
+
+class ResultType:
+    """Converts the results of `Held.effect`, which must be JSON."""
+
+    def store(self, value: object) -> JobResult:
+        """Return what to record for a return value, which can be anything."""
+        return values.to_step_result(value, RETURN_VALUE)
+
+    def rebuild(self, step: str, effect: Effect) -> Any:
+        """Return the recorded result of a step, or raise TypeError."""
+        return values.decode("the result", effect.result)
+
+
+class AnnotatedResultType(ResultType):
+    """Converts the results of a tool. Creating it raises TypeError if no result could be stored."""
+
+    def __init__(self, name: str, function: Callable[..., Any], annotation: object) -> None:
+        self._kind = _resolve(function, annotation)
+        bases = (base for kind in _list_classes(self._kind) for base in kind.__mro__)
+        # A decorator can convert the result, and still copy the annotation.
+        can_work = hasattr(function, "__wrapped__") or _can_work(self._kind, set())
+        if not can_work or any(base.__name__ == FRAMEWORK_OUTPUT for base in bases):
+            raise TypeError(
+                f"{name} was not called, because a result of type {self._name_kind()} cannot be "
+                "stored and replayed; wrap an inner function that acts and returns JSON, a "
+                "dataclass or a pydantic model, and build the result outside it"
+            )
+
+    def store(self, value: object) -> JobResult:
+        """Accept a value that is not JSON only if it comes back equal, and of the same type."""
+        result = super().store(value)
+        if result.error is None:
+            return result
+        for by_alias in True, False:
+            with suppress(Exception):  # validators and serializers can raise anything
+                data = self._dump(value, by_alias=by_alias)
+                if _is_same(value, self._build(json.dumps(data))):
+                    typed = TypedResult(*super().store(data))
+                    typed.type_name = type(value).__name__
+                    return typed
+        what = f"{RETURN_VALUE}, which a replay cannot rebuild as {self._name_kind()},"
+        return values.to_step_result(value, what)
+
+    def rebuild(self, step: str, effect: Effect) -> Any:
+        """Also build what an operator has supplied, if the annotation makes an object of it."""
+        data = super().rebuild(step, effect)
+        type_name = effect.binding and effect.binding.result_type
+        if not (type_name or effect.is_supplied()):
+            return data
+        try:
+            value = self._build(json.dumps(data))
+            if type_name and type(value).__name__ != type_name:
+                raise TypeError(f"it would become a {type(value).__name__}")
+        except Exception as error:
+            if not type_name:
+                return data
+            raise TypeError(
+                f"the result of step {step!r} is a {type_name}, which cannot be rebuilt as "
+                f"{self._name_kind()}; restore the tool's return type until the job has finished"
+            ) from error
+        return value if type_name or values.to_result(value).error else data
+
+    def _name_kind(self) -> str:
+        return inspect.formatannotation(self._kind)
+
+    @cached_property
+    def _adapter(self) -> Any:
+        return _new_adapter(self._kind)
+
+    def _dump(self, value: object, *, by_alias: bool) -> object:
+        if self._adapter is None:
+            return json.loads(json.dumps(value, default=_to_plain))
+        text = self._adapter.dump_json(value, by_alias=by_alias, round_trip=True, warnings=False)
+        return json.loads(text)
+
+    def _build(self, text: str) -> Any:
+        if self._adapter is None:
+            return _build(self._kind, json.loads(text))
+        validate = self._adapter.validate_json
+        has_names = "by_name" in inspect.signature(validate).parameters  # since pydantic 2.11
+        return validate(text, by_name=True) if has_names else validate(text)
+
+
+def _new_adapter(kind: Any) -> Any:
+    """Return None unless pydantic 2 is installed."""
+    try:
+        adapter_class = importlib.import_module("pydantic").TypeAdapter  # optional
+    except (ImportError, AttributeError):
+        return None
+    return adapter_class(kind)
+
+
+def _resolve(function: Callable[..., Any], annotation: object) -> Any:
+    """Evaluate a return annotation. One that names a missing type allows only JSON."""
+    function = inspect.unwrap(function)
+    local_names = {}
+    with suppress(Exception):  # a class that the handler defines is in the function's closure
+        local_names = dict(inspect.getclosurevars(function).nonlocals)
+    with suppress(Exception):
+        owner = SimpleNamespace(__annotations__={"return": annotation})
+        global_names = getattr(function, "__globals__", {})
+        kind = typing.get_type_hints(owner, global_names, local_names, include_extras=True)[
+            "return"
+        ]
+        return Any if kind is inspect.Signature.empty else kind
+    return Any
+
+
+def _list_classes(kind: Any) -> Iterator[type]:
+    if isinstance(origin := get_origin(kind) or kind, type):
+        yield origin
+    for argument in get_args(kind):
+        yield from _list_classes(argument)
+
+
+def _can_work(kind: Any, seen: set[type]) -> bool:
+    """Return False if it is certain that no value of a type, other than None, can be stored."""
+    origin, arguments = get_origin(kind) or kind, get_args(kind)
+    if origin in UNIONS:
+        return any(_can_work(each, seen) for each in arguments if each is not NoneType)
+    if origin in (Any, Annotated) or not isinstance(origin, type) or origin in seen:
+        return True
+    is_open = typing.Protocol in origin.__bases__ or issubclass(origin, JSON_TYPES)
+    if is_open or any(issubclass(each, origin) for each in JSON_TYPES):
+        return all(_can_work(each, seen) for each in arguments)
+    try:
+        if adapter := _new_adapter(kind):
+            return bool(getattr(adapter, "pydantic_complete", True))
+        if dataclasses.is_dataclass(origin):
+            hints = typing.get_type_hints(origin)
+            return all(
+                _can_work(hints[f.name], seen | {origin}) for f in dataclasses.fields(origin)
+            )
+    except Exception:
+        return False
+    return issubclass(origin, (*SCALAR_TYPES, set, frozenset))
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    """Unlike `==`, compare every attribute and every class, except that 5 is 5.0."""
+    if type(one) is not type(other) and {type(one), type(other)} != {int, float}:
+        return False
+    if (attributes := read_attributes(one)) is not None:
+        return _is_same(attributes, read_attributes(other))
+    if isinstance(one, dict):
+        return one.keys() == other.keys() and all(_is_same(one[key], other[key]) for key in one)
+    if isinstance(one, (list, tuple)):
+        return len(one) == len(other) and all(map(_is_same, one, other))
+    return bool(one == other)
+
+
+# ---- Without pydantic
+
+
+def _to_plain(value: Any) -> object:
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, (datetime.date, datetime.time)):
+        return value.isoformat()
+    return list(value) if isinstance(value, (set, frozenset)) else str(value)
+
+
+def _build(kind: Any, data: Any) -> Any:
+    """Make a value of a type from its JSON. The caller compares it with the original."""
+    origin, arguments = get_origin(kind) or kind, get_args(kind)
+    if origin is Annotated:
+        return _build(arguments[0], data)
+    if origin in UNIONS:
+        for each in arguments:
+            with suppress(Exception):
+                return _build(each, data)
+        raise TypeError(f"the value is no {kind}")
+    if origin is Literal and data not in arguments:
+        raise TypeError(f"the value is no {kind}")
+    if origin in (Any, object) or not inspect.isclass(origin):
+        return data
+    if dataclasses.is_dataclass(origin):
+        hints = typing.get_type_hints(origin)
+        names = data.keys() - {field.name for field in dataclasses.fields(origin) if not field.init}
+        return origin(**{name: _build(hints[name], data[name]) for name in names})
+    if issubclass(origin, (datetime.date, datetime.time)):
+        return origin.fromisoformat(data.replace("Z", "+00:00"))  # as pydantic writes it
+    if issubclass(origin, SCALAR_TYPES):
+        return kind(data)
+    if isinstance(data, dict) and (issubclass(origin, dict) or issubclass(dict, origin)):
+        return {key: _build(arguments[-1] if arguments else Any, data[key]) for key in data}
+    if isinstance(data, list) and (origin in (tuple, set, frozenset) or issubclass(list, origin)):
+        is_fixed = origin is tuple and arguments and ... not in arguments
+        kinds = arguments if is_fixed else [arguments[0] if arguments else Any] * len(data)
+        items = [_build(each, item) for each, item in zip(kinds, data, strict=True)]
+        return items if issubclass(list, origin) else cast(Any, origin)(items)
+    if isinstance(data, (int, float) if origin is float else origin):
+        return data
+    raise TypeError(f"the value is no {kind}")
