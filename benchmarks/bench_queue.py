@@ -20,6 +20,7 @@ parts (default: all):
   latency        time from `add` without a handle to the handler, and CPU usage of an idle worker
   folder         CPU time per published file, in a large output folder relative to an empty one
   backlog        time per job and peak memory, with a large backlog relative to a small one
+  effects        time for a job with many effects, relative to one with a tenth as many
   history        throughput with history relative to throughput without it
   log            time to look up one name, in a large history relative to a small one
 
@@ -47,7 +48,7 @@ from benchmarks.queue_history import measure_history, measure_log
 from benchmarks.queue_latency import measure_latency
 from benchmarks.queue_pgqueuer import compare_idle_load, compare_pgqueuer
 from benchmarks.queue_rounds import QueueSettings, skip_if_unavailable
-from benchmarks.queue_scaling import measure_backlog, measure_folder
+from benchmarks.queue_scaling import measure_backlog, measure_effects, measure_folder
 from benchmarks.queue_service import compare_services
 from benchmarks.queue_steps import compare_steps
 from benchmarks.queue_throughput import compare_processes, compare_procrastinate, compare_threads
@@ -63,6 +64,7 @@ PARTS: Final[dict[str, Callable[[QueueSettings], None]]] = {
     "latency": measure_latency,
     "folder": measure_folder,
     "backlog": measure_backlog,
+    "effects": measure_effects,
     "history": measure_history,
     "log": measure_log,
 }
@@ -74,6 +76,7 @@ FULL: Final = QueueSettings(
     idle_round_seconds=2.0,
     folder_files=50_000,
     backlog_sizes=(1_000, 1_000_000),
+    effect_counts=(200, 2_000),
     history_rounds=15,
     history_sizes=(1_000, 1_000_000),
     peer_rounds=11,
@@ -88,6 +91,7 @@ QUICK: Final = QueueSettings(
     idle_round_seconds=0.5,
     folder_files=500,
     backlog_sizes=(100, 2_000),
+    effect_counts=(2, 20),
     history_rounds=1,
     history_sizes=(100, 2_000),
     peer_rounds=1,

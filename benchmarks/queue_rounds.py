@@ -21,6 +21,7 @@ class QueueSettings(NamedTuple):
     idle_round_seconds: float
     folder_files: int
     backlog_sizes: tuple[int, int]  # the baseline first
+    effect_counts: tuple[int, int]  # in one job; the baseline first
     history_rounds: int
     history_sizes: tuple[int, int]  # events; the baseline first
     peer_rounds: int  # against pgqueuer and DBOS

@@ -1,9 +1,10 @@
-"""Measure whether a large output folder or a large backlog slows down a worker."""
+"""Measure whether a large output folder, a large backlog or many effects slow down a worker."""
 
 from __future__ import annotations
 
 import os
 import tempfile
+import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -19,7 +20,7 @@ from benchmarks.queue_rounds import (
     skip_if_unavailable,
 )
 from benchmarks.queue_runs import Run, job_names, run_jobs
-from leasekit import add, work
+from leasekit import Held, add, work
 
 DAY_SECONDS: Final = 86_400
 
@@ -86,6 +87,40 @@ def _publish_files(new_database: DatabaseFactory, folder: Path, jobs: int) -> Ru
             raise SystemExit(f"job {name} did not publish its file")
         path.unlink()
     return run
+
+
+def measure_effects(settings: QueueSettings) -> None:
+    """Compare a job that has many effects with one that has few."""
+    for backend, open_databases in BACKENDS.items():
+        with skip_if_unavailable(f"effects on {backend}"), open_databases() as new_database:
+            print(f"effects: one job, on {backend}")
+            candidates = {
+                f"{count:,} effects": partial(_time_effects, new_database, count)
+                for count in settings.effect_counts
+            }
+            times = alternate(candidates, settings.rounds)
+            for label, seconds in times.items():
+                print_result(f"time, {label}", [each * 1000 for each in seconds], "ms", digits=0)
+            few, many = times
+            print_result(f"  time / {few}", ratios(times[many], times[few]))
+
+
+def _time_effects(new_database: DatabaseFactory, count: int) -> float:
+    """Return the seconds that a worker takes for one job with that many effects."""
+
+    def handler(held: Held) -> None:
+        for number in range(count):
+            held.effect(str(number), lambda key: key)
+
+    database = new_database()
+    add("job", db=database.address)
+    started = time.perf_counter()
+    given_up = work(handler, attempts=1, db=database.address)
+    seconds = time.perf_counter() - started
+    stored = database.execute("SELECT count(*) FROM leases_effect WHERE state = 'done'")
+    if given_up or stored != [(count,)]:
+        raise SystemExit("the job did not record all its effects")
+    return seconds
 
 
 def measure_backlog(settings: QueueSettings) -> None:

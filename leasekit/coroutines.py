@@ -41,6 +41,7 @@ from leasekit.blocks.hold import hold as blocking_hold
 from leasekit.errors import Closed, Done, Taken
 from leasekit.files.edit import edit as blocking_edit
 from leasekit.jobs.schema import DEFAULT_QUEUE
+from leasekit.lease.calls import has_work_context
 from leasekit.lease.write_gate import WriteGate
 from leasekit.queue import api
 from leasekit.queue.results import ResultPoller
@@ -115,6 +116,7 @@ class _AsyncHold(Generic[_Held]):
         self._in_use = False
 
     async def __aenter__(self) -> _Held:
+        has_work_context.set(True)
         thread = _shared_thread(os.getpid(), next(_hold_counter) % HOLD_THREADS)
         manager = await _run_in(thread, self._create)  # validation accesses the file system
         retry = RetryPolicy(manager.wait)

@@ -310,8 +310,9 @@ class ToolConflict(GiveUp):
         return (
             f"{CONFLICT_PREFIX} {', '.join(map(repr, self.parameters))}: step {self.step!r} was "
             f"already called with another value (key {self.key}); {remedy}, as "
-            "`leases status NAME` shows; to prevent this, record the model's calls, or add the "
-            "argument to once_per if each value needs its own call"
+            "`leases status NAME` shows; to prevent this, record the model's calls and remove "
+            "generated values such as timestamps, or add the argument to once_per if each value "
+            "needs its own call"
         )
 
 

@@ -27,6 +27,7 @@ from leasekit.events.exceptions import describe_exception, format_traceback
 from leasekit.events.logger import log_event
 from leasekit.events.model import NewEvent
 from leasekit.lease.backlog import Backlog
+from leasekit.lease.calls import has_work_context
 from leasekit.lease.cancellation import Cancellation
 from leasekit.lease.client import LeaseClient, acquire, busy_timeout_seconds
 from leasekit.lease.durations import check_times, wait_seconds
@@ -179,6 +180,7 @@ class HoldContextManager:
         self._in_use = threading.Lock()
 
     def __enter__(self) -> Held:
+        has_work_context.set(True)
         return self.enter(self.wait)
 
     def enter(self, wait_seconds: float) -> Held:

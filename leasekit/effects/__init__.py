@@ -11,6 +11,7 @@ encoding      the text and the digests of one argument
 binding       what that step stores about its calls
 results       stores and rebuilds a result that is not JSON
 interrupts    keeps LangGraph's answers with the steps that asked
+subgraphs     keeps LangGraph's checkpoints with the steps that made them
 refusals      stores and rebuilds the exception of a refused call
 intents       keeps work that has an open intent from publishing and completing
 """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
@@ -23,11 +24,15 @@ def identify(
     values: Mapping[str, object],
     defaults: Mapping[str, object],
     once_per: Collection[str],
+    work_seconds: float,
 ) -> tuple[str, Arguments]:
-    """Return the step and the digests of a call, or raise TypeError."""
+    """Return the step and the digests of a call, or raise TypeError.
+
+    `work_seconds` is the time since the work began.
+    """
     encoded = {name: _encode_argument(tool, name, value) for name, value in values.items()}
     for name in once_per:
-        _check_is_stable(tool, name, values[name])
+        _check_is_stable(tool, name, values[name], work_seconds)
     shown = (f"{name}={_shorten(encoded[name].text)}" for name in sorted(once_per))
     step = f"{tool}({', '.join(shown)})"
     if len(step.encode()) > MAX_STEP_BYTES:
@@ -60,17 +65,15 @@ def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:
         ) from None
 
 
-def _check_is_stable(tool: str, name: str, value: object) -> None:
+def _check_is_stable(tool: str, name: str, value: object, work_seconds: float) -> None:
     """A value in `once_per` that differs in the next attempt would get a second call."""
     for owner in _list_objects(value):
-        for field, factory in _list_generated_fields(owner):
-            if _varies(factory):
-                raise TypeError(
-                    f"{tool} was not called, because the default_factory of "
-                    f"{type(owner).__name__}.{field} would give {name!r} another value in the next "
-                    "attempt; put plain values in once_per, such as an ID, and set or exclude that "
-                    "field"
-                )
+        for field in _list_unstable_fields(owner, work_seconds):
+            raise TypeError(
+                f"{tool} was not called, because the default_factory of {type(owner).__name__}."
+                f"{field} would give {name!r} another value in the next attempt; put plain values "
+                "in once_per, such as an ID, and leave that field out of the tool's arguments"
+            )
         _warn_once(tool, name)
 
 
@@ -88,17 +91,29 @@ def _list_objects(value: Any) -> Iterator[Any]:
         yield from _list_objects(part)
 
 
-def _list_generated_fields(owner: Any) -> Iterator[tuple[str, Callable[[], object]]]:
-    """Yield each field that a factory is known to have filled. A dataclass does not record that."""
-    if not encoding.is_model(owner):
-        for each in dataclasses.fields(owner):
-            if not each.init and each.default_factory is not dataclasses.MISSING:
-                yield each.name, each.default_factory
+def _list_unstable_fields(owner: Any, work_seconds: float) -> Iterator[str]:
+    """Yield each field that a factory is known to have filled with a value that varies."""
+    if encoding.is_model(owner):
+        for name, field in type(owner).model_fields.items():
+            if field.default_factory and not field.exclude and name not in owner.model_fields_set:
+                takes_data = getattr(field, "default_factory_takes_validated_data", False)
+                if _varies(partial(field.default_factory, *([dict(owner)] if takes_data else []))):
+                    yield name
         return
-    for name, field in type(owner).model_fields.items():
-        if field.default_factory and not field.exclude and name not in owner.model_fields_set:
-            takes_data = getattr(field, "default_factory_takes_validated_data", False)
-            yield name, partial(field.default_factory, *[dict(owner)] * bool(takes_data))
+    for each in dataclasses.fields(owner):  # which do not record whether the caller has set them
+        if (factory := each.default_factory) is not dataclasses.MISSING:
+            value = getattr(owner, each.name)
+            if _is_recent(value, factory, work_seconds) if each.init else _varies(factory):
+                yield each.name
+
+
+def _is_recent(value: Any, factory: Callable[[], Any], seconds: float) -> bool:
+    """Return whether the factory is a clock, and has shown that value in the last seconds."""
+    with suppress(Exception):
+        if isinstance(value, datetime.datetime):
+            return bool(0 <= (factory() - value).total_seconds() <= seconds)
+        return factory is time.time and bool(0 <= factory() - value <= seconds)
+    return False
 
 
 def _varies(factory: Callable[[], object]) -> bool:

@@ -128,6 +128,10 @@ def _to_plain(value: Any) -> object:
     if isinstance(value, (set, frozenset, deque)):
         items = [_to_json(item, _to_plain, _to_plain) for item in value]
         return items if isinstance(value, deque) else sorted(items, key=_dump)
+    if (
+        isinstance(value, datetime.datetime) and value.utcoffset() is not None
+    ):  # one step per instant
+        return value.astimezone(datetime.timezone.utc).isoformat().replace("+00:00", "Z")
     if isinstance(value, (datetime.date, datetime.time)):
         return value.isoformat()
     if isinstance(value, decimal.Decimal) and value.is_finite():
@@ -177,6 +181,8 @@ def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ())
         return {TAG: sorted(map(describe_part, value), key=_dump)}
     if isinstance(value, Iterator) and not is_hidden:
         raise TypeError("it has an iterator, which a comparison would use up")
+    if isinstance(value, datetime.datetime):
+        return {tag: value.isoformat()}  # with its offset
     with suppress(TypeError):
         return {tag: _to_plain(value)}
     return {tag: None}

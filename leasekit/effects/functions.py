@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from leasekit.backends.base import Session
-from leasekit.effects import protocol, refusals
+from leasekit.effects import protocol, refusals, subgraphs
 from leasekit.effects.binding import Arguments
 from leasekit.effects.interrupts import Questions
 from leasekit.effects.results import ResultType
@@ -166,6 +166,7 @@ class FunctionCall(ActiveCall):
         call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
+        subgraphs.number_by_step(self, call)
         await steps.questions.prepare(self, call, use.refusals, steps.used)
         try:
             return await protocol.perform(self, call, partial(self._call, call), confirm)

@@ -11,7 +11,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.effects import protocol, store
@@ -115,12 +115,16 @@ class Questions:
         )
 
 
+def read_task_config() -> Mapping[str, Any] | None:
+    """Return the `configurable` of the LangGraph task that runs this code, if one does."""
+    with suppress(AttributeError, KeyError, RuntimeError):
+        config: Mapping[str, Any] = sys.modules["langgraph.config"].get_config()["configurable"]
+        if config["checkpoint_ns"]:
+            return config
+    return None
+
+
 def _current_task() -> str | None:
-    """Identify the LangGraph task that runs this code, in the same way when it resumes."""
-    if (config := sys.modules.get("langgraph.config")) is None:
-        return None
-    try:
-        namespace = config.get_config()["configurable"]["checkpoint_ns"]
-    except (AttributeError, KeyError, RuntimeError):
-        return None
-    return digest(namespace)
+    """Identify that task, in the same way when it resumes."""
+    config = read_task_config()
+    return digest(config["checkpoint_ns"]) if config else None

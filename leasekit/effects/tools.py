@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, wraps
 from typing import Any, NamedTuple
@@ -13,7 +14,7 @@ from leasekit.effects.functions import StepUse, UserFunction, check_options, ste
 from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.tool_call import ToolCall
 from leasekit.errors import NotPerformed
-from leasekit.lease.calls import ActiveCall, has_work_context
+from leasekit.lease.calls import ActiveCall
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 
@@ -51,7 +52,6 @@ def make_tool(gate: WriteGate, options: ToolOptions, function: AnyFunction) -> A
     """Implement the decorator that `Held.tool` returns."""
     tool = _Tool(gate, options, function)
     gate.calls.has_async_tools |= tool.is_async
-    has_work_context.set(True)
 
     def call(*args: object, **kwargs: object) -> Any:
         return run_synchronously(tool.new_call(args, kwargs).coroutine)
@@ -136,7 +136,13 @@ class _Tool:
         compared = {k: v for k, v in bound.arguments.items() if k not in options.ignore}
         defaults = {name: _default_of(self._signature.parameters[name]) for name in compared}
         try:
-            step, digests = arguments.identify(self._name, compared, defaults, options.once_per)
+            step, digests = arguments.identify(
+                self._name,
+                compared,
+                defaults,
+                options.once_per,
+                time.monotonic() - self._gate.calls.started_at,
+            )
             result_type = self._result_type
         except TypeError as error:  # a framework would pass it to the model, which cannot help
             ActiveCall(self._gate.calls, self._name).decide(error)

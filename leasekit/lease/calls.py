@@ -157,6 +157,7 @@ class Calls:
         failure: The first of that decision, and the error with which the work waits for its calls.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_async_tools: Whether the work has made a tool of a coroutine function.
+        started_at: When the work began.
         limit_at: When `limit` passes.
         stop_at: Returns when the worker's grace period ends, or infinity if none is running.
     """
@@ -168,6 +169,7 @@ class Calls:
         self.failure: Exception | None = None
         self.unfinished: Exception | None = None
         self.has_async_tools = False
+        self.started_at = time.monotonic()
         self.limit_at = math.inf
         self.stop_at: Callable[[], float] = lambda: math.inf
         self._ttl_seconds = ttl_seconds

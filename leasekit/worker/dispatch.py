@@ -16,6 +16,7 @@ from leasekit.blocks.held import Held, gate_of
 from leasekit.jobs.names import check_queue_name
 from leasekit.jobs.schema import DEFAULT_QUEUE
 from leasekit.lease.callables import check_function
+from leasekit.lease.calls import has_work_context
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.worker import django_connections
 
@@ -65,6 +66,7 @@ def combine(handlers: Mapping[str, Handler], around: Hook | None) -> Handler:
         return value
 
     def run(held: Held) -> object:
+        has_work_context.set(True)
         connections.prepare()
         stack = ExitStack()
         stack.callback(connections.release)
@@ -98,6 +100,7 @@ def combine_async(handlers: Mapping[str, AsyncHandler], around: AsyncHook | None
         return value
 
     async def run(held: Held) -> object:
+        has_work_context.set(True)
         await connections.prepare()
         stack = AsyncExitStack()
         try:

@@ -235,10 +235,10 @@ class ConflictTest(RepairTestCase):
                 raise TimeoutError
 
             with suppress(TimeoutError):
-                send("it's $HOME", "first")
-            send("it's $HOME", "second")
+                send(token, "first")
+            send(token, "second")
 
-        calls = []
+        calls, token = [], "it's $HOME" * 20  # redaction cuts the reason after so long a token
         add("job")
         for decision in "--done", "--accept":
             self.assertEqual(work(handler), ["job"])
@@ -248,3 +248,23 @@ class ConflictTest(RepairTestCase):
             self.assertEqual(self.run_in_process(*command[1:]), (0, "", ""))
         work(handler)
         self.assertEqual((self.names("done"), calls), ({"job"}, ["first"]))
+
+    def test_conflict_of_an_earlier_attempt_is_not_offered_for_repair(self):
+        def handler(held):
+            @held.tool(once_per=[])
+            def send(body):
+                pass
+
+            send("first")
+            if held.epoch == 1:
+                send("second")
+            raise GiveUp("another reason")
+
+        add("job")
+        for has_conflict in True, False:
+            work(handler)
+            self.assertEqual(
+                "--accept" in "".join(self.commands(self.run_in_process("status", "job")[1])),
+                has_conflict,
+            )
+            self.run_in_process("retry", "job")

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, closing, suppress
 from contextvars import Context
 from unittest import mock
 
-from leasekit import GiveUp, LeaseLost, Retry, add, coroutines, sql
+from leasekit import GiveUp, LeaseLost, Retry, ServerBusy, add, coroutines, sql
 from leasekit.effects import store
 from tests.effects.support import EffectTestCase
 from tests.project.documentation import requires_leasekit_sql
@@ -195,6 +195,51 @@ class CallsInFlightTest(EffectTestCase):
         for name in "job", "hangs":
             self.assert_ended("unknown", "open", name=name)
             self.assertEqual(self.job(name).reason, "own reason")
+
+    def test_overdue_tool_starts_no_nested_call(self):
+        async def handler(held):
+            @held.tool(once_per=[])
+            async def send():
+                try:
+                    await asyncio.sleep(HANG_SECONDS)
+                finally:
+                    held.effect("cleanup", self.send)
+
+            await asyncio.wait_for(send(), CALL_SECONDS)
+
+        self.work_async(handler, ttl=1)
+        self.assert_ended("unknown", "open")
+
+    def test_result_that_arrives_after_the_attempt_is_kept_through_an_outage(self):
+        def record(session, **arguments):
+            if threading.current_thread().name != "leasekit-worker":
+                raise ServerBusy("down")
+            return real_record(session, **arguments)
+
+        async def handler(held):
+            @held.tool(once_per=[])
+            def pay():
+                may_return.wait(TIMEOUT_SECONDS)
+
+            await asyncio.to_thread(pay)
+
+        async def wait_for(state):
+            while self.job().state != state:
+                await asyncio.sleep(0.02)
+
+        async def main():
+            worker = asyncio.create_task(
+                coroutines.work(handler, limit=1, attempts=1, forever=True)
+            )
+            await asyncio.wait_for(wait_for("unknown"), TIMEOUT_SECONDS)
+            may_return.set()
+            await asyncio.wait_for(wait_for("done"), TIMEOUT_SECONDS)
+            worker.cancel()
+            await asyncio.wait([worker])
+
+        may_return, real_record = threading.Event(), store.record
+        with mock.patch.object(store, "record", record):
+            asyncio.run(main())
 
     def test_overdue_tool_is_cancelled(self):
         async def main():

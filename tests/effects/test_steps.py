@@ -2,10 +2,11 @@
 
 import asyncio
 import gc
+import sqlite3
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from unittest import mock
 
@@ -22,9 +23,11 @@ from leasekit import (
     result,
     status,
 )
+from leasekit.backends.sqlite import render_sql
 from leasekit.backends.urls import locate
 from leasekit.effects import store
 from leasekit.jobs.operations import read_scope
+from leasekit.jobs.sql import GET_STEP
 from leasekit.jobs.values import MAX_JSON_BYTES
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -98,6 +101,18 @@ class ReplayTest(EffectTestCase):
                 ) as transaction:
                     held.effect("mail", self.send)
             self.assertEqual(transaction.call_count, expected)
+
+    def test_reading_a_step_costs_the_same_however_many_the_job_has(self):
+        def count_instructions(key):
+            instructions = []
+            with closing(sqlite3.connect(self.db)) as connection:
+                connection.set_progress_handler(lambda: instructions.append(None), 1)
+                connection.execute(render_sql(GET_STEP), {"name": "job", "step": "0"}).fetchall()
+            return len(instructions)
+
+        with self.hold() as held:
+            counts = [held.effect(str(number), count_instructions) for number in range(12)]
+        self.assertEqual(counts[1], counts[-1])
 
     def test_finished_attempt_is_not_kept_in_memory(self):
         with self.hold() as held:

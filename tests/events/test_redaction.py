@@ -3,6 +3,7 @@
 `tests.integration.drivers.test_http_errors` checks the exceptions of real HTTP clients.
 """
 
+import json
 import unittest
 
 from leasekit.text import storable_text
@@ -34,6 +35,8 @@ httpx.get(url, auth=httpx.BasicAuth(user, ***))
 session.headers["Authorization"] = ***
 boto3.client("s3", aws_secret_access_key=***, region_name="eu")
 host=db password=*** dbname=jobs
+request failed: { user: 'ada', password: ***, page: 2 }
+  accessToken: ***,
 """
 WITHOUT_SECRET = """
 POST https://api.example.com: 422 invalid recipient bob@example.com
@@ -52,6 +55,7 @@ client = Client(api_key=api_key, max_tokens=100000000, timeout=5)
 https://api.example.com/?sort_key=name&monkey=1&code=404
 WWW-Authenticate: Bearer error="invalid_token"; missing bearer credentials; token: expired
 if password == expected:
+SyntaxError: unexpected token: '}'
 """
 
 
@@ -62,6 +66,12 @@ class RedactionTest(unittest.TestCase):
                 with self.subTest(line):
                     self.assertEqual(storable_text(line.replace("***", secret)), line)
                     self.assertEqual(storable_text(line), line)
+
+    def test_json_inside_json(self):
+        text = json.dumps({"password": 'two "quoted" words', "user": "ada"})
+        for _ in range(2):
+            text = json.dumps({"body": text})
+            self.assertRegex(storable_text(text), r'password\\+": \*\*\*, \\+"user')
 
     def test_password_in_a_url_need_not_be_escaped(self):
         for password in "a b", "a/b", "a@b", "a:?#b", "1234", "12.a", "a'b", "a@b@c":

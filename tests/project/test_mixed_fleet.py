@@ -5,7 +5,7 @@ import sys
 import unittest
 from collections import Counter
 
-from leasekit import ToolConflict, add, resolve, result, status
+from leasekit import ToolConflict, add, resolve, result, retry, status
 from leasekit.testing import run_job
 from tests.jobs.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS
@@ -42,6 +42,34 @@ def handle(held):
     os._exit(0)
 work(handle, grace=600, attempts=1)"""
 SOUND_WORKER = "import leasekit; leasekit.work(lambda held: held.attempt, attempts=1)"
+
+TOOL_ATTEMPT = """
+import dataclasses, enum, logging, os, sys
+from leasekit import Retry
+from leasekit.testing import run_job
+logging.disable()
+Letter = dataclasses.make_dataclass("Letter", [("lines", list)])
+Room = enum.IntEnum("Room", "SMALL")
+def handle(held):
+    @held.tool(once_per=["to", "letter"], refusals=[LookupError])
+    def send(to, letter, body, *rest, options={2: 1.0, 1: (None, "é" * 200)}) -> Letter | str:
+        print(body)
+        if body == "bad":
+            raise LookupError("no")
+        return Letter(["sent"]) if held.name == "typed" else "sent"
+    replies = []
+    for body in "bad", "good":
+        try:
+            replies.append(str(send("ada" * 50, Letter([Room.SMALL, 2.5]), body, True)))
+        except LookupError as error:
+            replies.append(str(error))
+    if held.epoch == 1:
+        raise Retry
+    return replies
+try:
+    print(run_job(handle, name=sys.argv[1], db=os.environ["LEASES_DB"]))
+except Exception as error:
+    print(type(error).__name__)"""
 
 
 @slow
@@ -105,6 +133,34 @@ class MixedFleetTest(SchemaTestCase):
             self.assertRegex(status(name, db=self.address).jobs[0].owner, f":{killed.pid}$")
             self.output_of(second(SOUND_WORKER))
             self.assertEqual(result(name, db=self.address), 1)
+
+
+@slow
+class ToolFleetTest(SchemaTestCase):
+    """One release calls a tool and leaves the job waiting, and the other makes the next attempt."""
+
+    release = "0.21.0"
+
+    def attempt(self, is_old, name):
+        """Return the tool's calls, and how the attempt ended."""
+        if is_old:
+            process = self.start_old(TOOL_ATTEMPT, name)
+        else:
+            process = self.start(name, program=(sys.executable, "-c", TOOL_ATTEMPT))
+        stdout, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
+        self.assertEqual(process.returncode, 0, stderr)
+        return stdout.splitlines()
+
+    def test_each_release_replays_the_results_and_refusals_of_the_other(self):
+        for name, is_old in ("upgrade", True), ("downgrade", False):
+            self.assertEqual(self.attempt(is_old, name), ["bad", "good", "Retry"])
+            self.assertEqual(self.attempt(not is_old, name), ["['no', 'sent']"])
+
+    def test_old_release_stops_at_a_result_that_it_cannot_rebuild(self):
+        self.assertEqual(self.attempt(False, "typed"), ["bad", "good", "Retry"])
+        self.assertEqual(self.attempt(True, "typed"), ["ToolConflict"])
+        retry("typed", db=self.address)
+        self.assertEqual(self.attempt(False, "typed"), ["""['no', "Letter(lines=['sent'])"]"""])
 
 
 class Release020FleetTest(MixedFleetTest):

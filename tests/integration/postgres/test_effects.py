@@ -20,6 +20,7 @@ from leasekit.jobs import sql
 from tests.cli import test_effect_command
 from tests.effects import (
     test_admission,
+    test_call_trees,
     test_calls_in_flight,
     test_jobs,
     test_repair,
@@ -65,6 +66,10 @@ class EarlierIntentTest(PostgresJobTestCase, test_jobs.EarlierIntentTest):
 
 class CallsInFlightTest(PostgresJobTestCase, test_calls_in_flight.CallsInFlightTest):
     pass
+
+
+class CallTreeTest(PostgresQueueTestCase, test_call_trees.CallTreeTest):
+    seeds = range(100, 130)
 
 
 class ToolReplayTest(PostgresQueueTestCase, test_tools.ReplayTest):

@@ -68,6 +68,10 @@ class MixedFleetTest(PostgresSchemaTestCase, test_mixed_fleet.MixedFleetTest):
     pass
 
 
+class ToolFleetTest(PostgresSchemaTestCase, test_mixed_fleet.ToolFleetTest):
+    pass
+
+
 class Release020FleetTest(PostgresSchemaTestCase, test_mixed_fleet.Release020FleetTest):
     pass
 

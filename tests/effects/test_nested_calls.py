@@ -1,0 +1,115 @@
+"""What a nested call raises or decides, where `test_call_trees` cannot show it."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+from leasekit import Retry, add
+from tests.effects.support import EffectTestCase
+from tests.support.holds import TIMEOUT_SECONDS
+
+
+def on_thread(function, *args):
+    """Call a function without the caller's context, and return its finished future."""
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function, *args)
+
+
+def new_inner(held, error):
+    @held.tool(once_per=["to"], refusals=[type(error)])
+    def inner(to, body="bad"):
+        if body == "bad":
+            raise error
+
+    return inner
+
+
+def call_outer(held, function, **options):
+    @held.tool(once_per=[], refusals=[LookupError], **options)
+    def outer():
+        return function()
+
+    return outer()
+
+
+class NestedCallTest(EffectTestCase):
+    def assert_outer(self, state):
+        states = {step.step: step.state for step in self.job().details.steps}
+        self.assertEqual(states["outer()"], state)
+
+    def test_refusal_from_another_thread_does_not_clear_the_outer_intent(self):
+        with self.assertRaises(LookupError), self.hold() as held:
+            call_outer(held, lambda: on_thread(new_inner(held, LookupError()), "ada").result())
+        self.assert_outer("open")
+
+    def test_refusal_from_an_earlier_future_does_not_clear_the_outer_intent(self):
+        with self.assertRaises(LookupError), self.hold() as held:
+            call_outer(held, on_thread(new_inner(held, LookupError()), "ada").result)
+        self.assert_outer("open")
+
+    def test_replayed_refusal_does_not_clear_the_outer_intent(self):
+        with self.failing_hold() as held:
+            self.assertRaises(LookupError, new_inner(held, LookupError()), "ada")
+            new_inner(held, LookupError())("ada", "good")
+        with self.assertRaises(LookupError), self.hold() as held:
+            call_outer(held, lambda: new_inner(held, LookupError())("ada"))
+        self.assert_outer("open")
+
+    def test_outer_tool_can_refuse_with_a_new_exception(self):
+        def translate():
+            try:
+                new_inner(held, LookupError())("ada")
+            except LookupError as error:
+                raise LookupError("no such customer") from error
+
+        with self.hold() as held:
+            self.assertRaises(LookupError, call_outer, held, translate)
+        self.assert_outer("cleared")
+
+    def test_one_exception_object_can_refuse_repeatedly(self):
+        error = LookupError()  # as the `side_effect` of a mock
+        with self.hold("earlier") as held:
+            for to in "ada", "bob":
+                self.assertRaises(LookupError, new_inner(held, error), to)
+
+        def refuse():
+            raise error
+
+        with self.hold() as held:
+            self.assertRaises(LookupError, call_outer, held, refuse)
+        self.assert_outer("cleared")
+
+    def test_operator_sees_the_value_that_a_caught_decision_has_kept_from_being_recorded(self):
+        def apologize():
+            with suppress(Retry):
+                new_inner(held, Retry())("ada")
+            return "charge 17"
+
+        with self.assertRaises(Retry), self.hold() as held:
+            call_outer(held, apologize)
+        self.assertIn("charge 17", self.job().details.steps[-1].error)
+
+    def test_decision_on_a_thread_without_context_stops_the_call_that_may_enclose_it(self):
+        def apologize():
+            on_thread(new_inner(held, Retry()), "ada")
+            return held.effect("model", self.send, repeat=True)
+
+        with self.assertRaises(Retry), self.hold() as held:
+            call_outer(held, apologize, repeat=True)
+        self.assertEqual(self.calls, [])
+
+    def test_decision_in_a_thread_pool_lets_its_other_calls_finish(self):
+        has_started, has_decided = threading.Event(), threading.Event()
+
+        def send():
+            has_started.set()
+            has_decided.wait(TIMEOUT_SECONDS)
+            return held.effect("mail", self.send)
+
+        add("job")
+        with self.assertRaises(Retry), self.hold() as held, ThreadPoolExecutor(2) as pool:
+            pool.submit(call_outer, held, send)
+            has_started.wait(TIMEOUT_SECONDS)
+            pool.submit(new_inner(held, Retry()), "ada").exception()
+            has_decided.set()
+        self.assert_outer("done")

@@ -1,0 +1,349 @@
+"""A tool compares its arguments and replays its result faithfully, or is not called.
+
+`tests.integration.agents.test_models` has the cases that need pydantic.
+"""
+
+import datetime
+import enum
+import gc
+import ipaddress
+import os
+import re
+import sys
+import time
+import unittest
+import uuid
+import weakref
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from contextvars import copy_context
+from dataclasses import InitVar, dataclass, field
+from decimal import Decimal
+from pathlib import PurePosixPath
+from typing import Any, Literal, Protocol, TypedDict
+from unittest import mock
+
+from leasekit import EffectResultUnavailable, ToolConflict, resolve
+from leasekit.testing import run_job
+from tests.effects.support import EffectTestCase
+
+DAY = datetime.date(2027, 1, 4)
+Room = enum.Enum("Room", {"SMALL": 1, "LARGE": 2})
+Colour = enum.Enum("Colour", {"RED": 1})
+
+
+@dataclass
+class Charge:
+    amount: float
+
+
+@dataclass
+class Refund:
+    amount: float
+
+
+@dataclass
+class LateCharge(Charge):
+    days: int = 0
+
+
+@dataclass
+class Transfer:
+    amount: int
+    account: InitVar[str]
+
+    def __post_init__(self, account):
+        self._account = account
+
+
+@dataclass
+class Receipt:
+    id: uuid.UUID
+    day: datetime.date
+    total: Decimal
+    room: Room
+    charges: list[Charge]
+    pair: tuple[int, str]
+    tags: set[str]
+    by_name: dict[str, Charge | None]
+    kind: Literal["paid"] = "paid"
+
+
+RECEIPT = Receipt(
+    uuid.UUID(int=7), DAY, Decimal("9.50"), Room.LARGE, [Charge(5)], (1, "a"), {"x"}, {"a": None}
+)
+
+
+class Connection:
+    """Nothing can rebuild it."""
+
+
+class ValueTestCase(EffectTestCase):
+    def book(self, held, what):
+        @held.tool(once_per=["what"])
+        def book(what):
+            self.calls.append(what)
+            return len(self.calls)
+
+        return book(what)
+
+    def pay(self, annotation, value, name="job"):
+        """Call a tool in a new attempt."""
+
+        def pay():
+            self.calls.append(name)
+            return value
+
+        pay.__annotations__ = {"return": annotation}
+        with self.failing_hold(name) as held:
+            replies = [held.tool(once_per=[])(pay)()]
+        return replies[0]
+
+    def assert_conflict(self, first, second):
+        with self.assertRaises(ToolConflict), self.hold(repr([first, second])) as held:
+            self.book(held, first)
+            self.book(held, second)
+
+    def assert_refused(self, call, message):
+        """The job must fail without a call, although its handler catches the error."""
+
+        def handler(held):
+            with suppress(TypeError):
+                call(held)
+
+        with self.assertRaisesRegex(TypeError, message):
+            run_job(handler, db=os.environ["LEASES_DB"])
+        self.assertEqual((self.calls, self.job().details.steps), ([], ()))
+
+    def assert_replays(self, annotation, value):
+        name = repr(annotation)
+        for _ in range(2):
+            replayed = self.pay(annotation, value, name)
+            self.assertEqual((type(replayed), replayed), (type(value), value))
+        self.assertEqual(self.calls.count(name), 1)
+
+
+class ArgumentTest(ValueTestCase):
+    def test_equal_values_of_the_types_that_frameworks_build_are_one_step(self):
+        groups = [
+            [DAY, datetime.date(2027, 1, 4)],
+            [datetime.datetime(2027, 1, 4)],
+            [datetime.datetime(2027, 1, 4, tzinfo=datetime.timezone.utc)],
+            [datetime.time(9)],
+            [datetime.timedelta(hours=1), datetime.timedelta(minutes=60)],
+            [Room.SMALL],
+            [Room.LARGE],
+            [Decimal("9.5"), Decimal("9.50")],
+            [Decimal(100), Decimal("1e2")],
+            [Decimal(0), Decimal("-0.0")],
+            [Decimal(10**40)],
+            [Decimal(10**40 + 1)],
+            [Decimal("1e999999")],
+            [uuid.UUID(int=1)],
+            [PurePosixPath("a/b")],
+            [ipaddress.ip_network("192.0.2.0/24")],
+            [re.compile("a")],
+            [re.compile("a", re.IGNORECASE)],
+            [b"\xff"],
+            [b"\xfe"],
+            [{8, 0}, frozenset([0, 8])],
+            [deque([8, 0])],
+            [{DAY: [Room.SMALL]}],
+            [RECEIPT],
+        ]
+        with self.hold() as held:
+            replies = [{self.book(held, value) for value in group} for group in groups]
+        self.assertEqual(replies, [{number + 1} for number in range(len(groups))])
+
+    def test_different_values_with_the_same_json_are_a_conflict(self):
+        self.assert_conflict(DAY, DAY.isoformat())
+        self.assert_conflict(Room.SMALL, Colour.RED)
+        times = "2027-01-04T09:00+00:00", "2027-01-04T10:00+01:00"
+        self.assert_conflict(*map(datetime.datetime.fromisoformat, times))
+        self.assert_conflict(Charge(5), Refund(5))
+        self.assert_conflict(Transfer(5, "ada"), Transfer(5, "bob"))
+
+    def test_argument_that_cannot_be_compared_decides_before_the_call(self):
+        circular, lines = [], iter(["one"])
+        circular.append(circular)
+        for what in object(), float("nan"), Decimal("NaN"), circular, Charge(len), {(): 1}, lines:
+            self.assert_refused(lambda held, what=what: self.book(held, what), "'what'")
+        self.assertEqual(list(lines), ["one"])
+
+    def test_dataclass_in_once_per_warns_once(self):
+        def post_letter(letter):
+            pass
+
+        post_letter.__name__ = f"post_{uuid.uuid4().hex}"  # the process remembers the name
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            for name in "ab":
+                with self.hold(name) as held:
+                    held.tool(once_per=["letter"])(post_letter)([Charge(1)])
+        self.assertEqual(len(logs.output), 1)
+
+    def test_field_that_is_always_generated_is_refused_in_once_per(self):
+        @dataclass
+        class Order:
+            id: uuid.UUID = field(init=False, default_factory=uuid.uuid4)
+
+        self.assert_refused(lambda held: self.book(held, {"a": [Order()]}), "Order.id")
+
+    def test_timestamp_is_refused_in_once_per_if_it_is_from_this_attempt(self):
+        for clock in datetime.datetime.now, time.time:
+
+            @dataclass
+            class Email:
+                at: object = field(default_factory=clock)
+
+            self.assert_refused(lambda held, email=Email: self.book(held, email()), "Email.at")
+        earlier = Email(time.time() - 1)
+        with self.hold("earlier") as held:
+            self.assertEqual(self.book(held, earlier), 1)
+
+    def test_finished_call_frees_its_arguments_although_its_context_lives_on(self):
+        with self.hold() as held:
+
+            @held.tool(once_per=[])
+            def upload(charge):
+                self.calls.append(copy_context())  # as a connection's callback does
+
+            charge = Charge(1)
+            reference = weakref.ref(charge)
+            upload(charge)
+            del charge
+            gc.collect()
+            self.assertIsNone(reference())
+
+
+class ReleaseTest(EffectTestCase):
+    def call(self, function, *args, **kwargs):
+        with self.failing_hold() as held:
+            replies = [held.tool(once_per=["to"], refusals=[KeyError])(function)(*args, **kwargs)]
+        return replies[0]
+
+    def setUp(self):
+        def send(to, body="hello"):
+            if body == "bad":
+                raise KeyError(body)
+            return "first release"
+
+        super().setUp()
+        self.assertRaises(KeyError, self.call, send, "ada", "bad")
+        self.call(send, "ada")
+
+    def test_new_parameter_is_no_conflict_while_it_has_its_default(self):
+        def send(to, body="hello", *files, cc=None, day=DAY, **headers):
+            self.fail()
+
+        self.assertEqual(self.call(send, "ada"), "first release")
+        self.assertEqual(self.call(send, "ada", cc=None), "first release")
+        self.assertRaises(KeyError, self.call, send, "ada", "bad")
+        self.assertRaisesRegex(ToolConflict, "'cc'", self.call, send, "ada", cc="bob")
+
+    def test_changed_default_is_a_conflict(self):
+        def send(to, body="goodbye"):
+            self.fail()
+
+        self.assertRaisesRegex(ToolConflict, "'body'", self.call, send, "ada")
+
+
+class ResultTest(ValueTestCase):
+    def setUp(self):
+        super().setUp()
+        self.choose_library()
+
+    def choose_library(self):
+        before = sys.modules.get("pydantic")
+        sys.modules["pydantic"] = None  # which makes its import fail
+        self.addCleanup(sys.modules.update, {"pydantic": before} if before else {})
+        self.addCleanup(sys.modules.pop, "pydantic")
+
+    def test_result_is_rebuilt_from_the_annotation(self):
+        self.assert_replays(Receipt, RECEIPT)
+        self.assert_replays("list[Charge] | None", [Charge(1.5)])
+        self.assert_replays(Charge | str, Charge(1))
+        self.assert_replays(datetime.date, DAY)
+
+    def test_json_result_stays_as_it_is_whatever_the_annotation(self):
+        class Reply(TypedDict):
+            amount: int
+
+        class Sized(Protocol):
+            def __len__(self): ...
+
+        for annotation in Charge, Reply, Sized, Mapping[str, Any], "Missing", dict | Connection:
+            self.assert_replays(annotation, {"amount": 1})
+
+    def test_class_that_the_handler_defines_is_found_in_a_string_annotation(self):
+        @dataclass
+        class Ticket:
+            number: int
+
+        with self.hold() as held:
+
+            @held.tool(once_per=[])
+            def open_ticket() -> "Ticket":
+                return Ticket(1)
+
+            self.assertEqual(open_ticket(), Ticket(1))
+
+    def test_result_that_comes_back_different_is_not_stored(self):
+        for annotation, value in (
+            (Charge, LateCharge(5)),
+            (Charge | Refund, Refund(5)),
+            (Sequence[Charge | Refund], [Refund(5)]),
+            (Any, Charge(5)),
+        ):
+            with self.subTest(annotation), self.assertRaises(EffectResultUnavailable):
+                self.pay(annotation, value, repr(annotation))
+
+    def test_annotation_that_cannot_work_decides_before_the_call(self):
+        @dataclass
+        class Session:
+            connection: Connection
+
+        for annotation in Connection, Connection | None, list[Connection], Session:
+
+            def call(held, annotation=annotation):
+                def connect() -> annotation:
+                    self.calls.append("connected")
+
+                held.tool(once_per=[])(connect)()
+
+            self.assert_refused(call, "inner function")
+
+    def test_replay_stops_if_the_annotation_no_longer_gives_the_recorded_type(self):
+        self.pay(Charge, Charge(5))
+        for annotation in Refund, Receipt:
+            self.assertRaisesRegex(TypeError, "is a Charge", self.pay, annotation, None)
+        self.assertEqual(self.pay(Charge, None), Charge(5))
+
+    def test_result_of_check_or_of_an_operator_is_rebuilt(self):
+        def pay() -> Charge:
+            raise TimeoutError
+
+        for name in "checked", "resolved":
+            with self.assertRaises(TimeoutError), self.hold(name) as held:
+                held.tool(once_per=[])(pay)()
+        resolve("resolved", "pay()", attempt=1, done={"amount": 1})
+        for name in "checked", "resolved":
+            with self.hold(name) as held:
+                self.assertEqual(
+                    held.tool(once_per=[], check=lambda _: Charge(1))(pay)(), Charge(1)
+                )
+
+    @unittest.skipUnless(sys.version_info >= (3, 14), "it requires deferred annotations")
+    def test_annotation_can_name_a_missing_type_or_a_later_class(self):
+        with self.hold() as held:
+
+            @held.tool(once_per=[], ignore=["client"], key="key")
+            def send(client: Missing, key: str) -> Later:  # noqa: F821
+                return Later(1)
+
+            @dataclass
+            class Later:
+                number: int
+
+            self.assertEqual(send(mock.Mock()), Later(1))
+        self.assertEqual(list(send.__annotations__), ["client", "return"])

@@ -1,0 +1,154 @@
+"""No step of a LangGraph task gets the answer to another step's `interrupt`."""
+
+import asyncio
+import os
+from contextlib import suppress
+
+from langchain_core.messages import AIMessage
+from langchain_core.tools import tool
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.errors import GraphInterrupt
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode
+from langgraph.types import Command, interrupt
+
+from leasekit import GiveUp, Retry, retry
+from leasekit.testing import run_job
+from tests.effects.support import EffectTestCase
+from tests.integration.support.backend import PostgresQueueTestCase
+
+MAX_ATTEMPTS = 8
+
+
+class InterruptTest(EffectTestCase):
+    """A person approves only the refund A. `calls` has the refunds that were paid."""
+
+    def setUp(self):
+        super().setUp()
+        self.saver, self.asked = InMemorySaver(), []
+
+    def refund(self, order: str) -> str:
+        """Refund an order. Those in lower case are too small to need an approval."""
+        if order.isupper() and interrupt(order) != "yes":
+            return "declined"
+        self.calls.append(order)
+        return "paid"
+
+    def wrap(self, held, **options):
+        return held.tool(once_per=["order"], **(options or {"refusals": [GraphInterrupt]}))(
+            self.refund
+        )
+
+    def converse(self, new_node, orders="", invoke=lambda graph, *args: graph.invoke(*args)):
+        """Answer each question in a new attempt, and return the last messages."""
+
+        def handler(held):
+            builder = StateGraph(MessagesState).add_node("tools", new_node(held))
+            graph = builder.add_edge(START, "tools").compile(checkpointer=self.saver)
+            calls = [{"name": "refund", "args": {"order": each}, "id": each} for each in orders]
+            start = {"messages": [AIMessage("", tool_calls=calls)]}
+            if self.asked:
+                start = Command(resume="yes" if self.asked[-1] == "A" else "no")
+            state = invoke(graph, start, {"configurable": {"thread_id": "thread"}})
+            if "__interrupt__" in state:
+                self.asked.append(state["__interrupt__"][0].value)
+                raise Retry(after=0)
+            return [message.content for message in state["messages"][1:]]
+
+        for _ in range(MAX_ATTEMPTS):
+            with suppress(Retry, ConnectionError):
+                return run_job(handler, db=os.environ["LEASES_DB"])
+        return self.fail(f"it keeps asking: {self.asked}")
+
+    def assert_gives_up(self, *arguments):
+        self.assertRaisesRegex(GiveUp, "stored approval", self.converse, *arguments)
+        self.assertEqual(self.job().state, "given up")
+        self.assertNotIn("B", self.calls)
+
+    def test_one_call_that_asks_works_beside_others(self):
+        replies = self.converse(lambda held: ToolNode([tool(self.wrap(held))]), "bAc")
+        self.assertEqual((replies, sorted(self.calls)), (["paid"] * 3, ["A", "b", "c"]))
+
+    def test_two_parallel_calls_give_up(self):
+        self.assert_gives_up(lambda held: ToolNode([tool(self.wrap(held))]), "AB")
+
+    def test_two_calls_that_ask_in_different_attempts_give_up_and_a_retry_pays_nothing(self):
+        def new_node(held):
+            return lambda state: {"messages": list(map(self.wrap(held), "AB"))}
+
+        self.assert_gives_up(new_node)
+        retry("job")
+        self.assert_gives_up(new_node)
+        self.assertEqual(self.calls, ["A"])
+
+    def test_repeatable_steps_give_up_too(self):
+        def new_node(held):
+            def node(state):
+                self.wrap(held, repeat=True)("A")
+                held.effect("B", lambda key: self.refund("B"), repeat=True)
+
+            return node
+
+        self.assert_gives_up(new_node)
+
+    def test_question_that_came_after_the_handler_had_ended_is_found_before_any_call(self):
+        def new_node(held):
+            @held.tool(once_per=["order"], refusals=[GraphInterrupt])
+            async def refund(order: str) -> str:
+                """Refund an order."""
+                await asyncio.sleep(0.2 if (order == "B") == (held.epoch == 1) else 0.02)
+                return self.refund(order)
+
+            return ToolNode([tool(refund)])
+
+        loop = asyncio.new_event_loop()
+        self.addCleanup(loop.close)
+        self.assert_gives_up(
+            new_node, "AB", lambda graph, *args: loop.run_until_complete(graph.ainvoke(*args))
+        )
+
+    def test_call_that_starts_beside_the_asker_waits_for_it(self):
+        def new_node(held):
+            has_started = asyncio.Event()
+
+            @held.tool(once_per=["order"], refusals=[GraphInterrupt])
+            async def refund(order):
+                has_started.set()
+                await asyncio.sleep(0.3 if order == "A" else 0)
+                return self.refund(order)
+
+            async def node(state):
+                first = asyncio.create_task(refund("A"))
+                await has_started.wait()
+                await asyncio.gather(first, *([refund("B")] if held.epoch > 1 else []))
+
+            return node
+
+        self.assert_gives_up(new_node, "", lambda graph, *args: asyncio.run(graph.ainvoke(*args)))
+
+    def test_replay_does_not_pass_its_answer_to_a_question_outside_any_step(self):
+        def new_node(held):
+            return lambda state: {"messages": [self.wrap(held)("A"), self.refund("B")]}
+
+        self.assertEqual(self.converse(new_node), ["paid", "declined"])
+        self.assertEqual((self.asked, self.calls), (["A", "B"], ["A"]))
+
+    def test_enclosing_call_is_not_a_second_asker_and_can_be_replayed(self):
+        def new_node(held):
+            @held.tool(once_per=[], repeat=True)
+            def agent():
+                return self.wrap(held)("A")
+
+            def node(state):
+                reply = agent()
+                if held.epoch == 2:
+                    raise ConnectionError
+                return {"messages": [reply]}
+
+            return node
+
+        self.assertEqual((self.converse(new_node), self.calls), (["paid"], ["A"]))
+
+
+class PostgresInterruptTest(PostgresQueueTestCase, InterruptTest):
+    pass

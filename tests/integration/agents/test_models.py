@@ -1,0 +1,117 @@
+"""Tools whose arguments and results are pydantic models."""
+
+import datetime
+import uuid
+from collections.abc import Iterable
+from decimal import Decimal
+
+from langchain_core.messages import ToolMessage
+from langgraph.types import Command
+from pydantic import BaseModel, Field, HttpUrl, PrivateAttr, SecretStr
+
+from leasekit import EffectResultUnavailable
+from tests.effects import test_tool_values
+from tests.effects.test_tool_values import DAY, ValueTestCase
+
+
+class Item(BaseModel):
+    name: str = "tea"
+
+
+class Gift(Item):
+    wrapping: str
+
+
+class Order(BaseModel):
+    item: Item = Item()
+    account: str = Field("", exclude=True)
+    trace: uuid.UUID = Field(default_factory=uuid.uuid4, exclude=True)
+    notes: list[str] = Field(default_factory=list)
+    _created: uuid.UUID = PrivateAttr(default_factory=uuid.uuid4)
+
+
+class ModelArgumentTest(ValueTestCase):
+    def test_defaults_and_generated_values_that_are_not_dumped_do_not_differ(self):
+        with self.hold() as held:
+            for order in Order(), Order(), Order(account="", notes=[]):
+                self.book(held, order)
+        self.assertEqual(len(self.calls), 1)
+
+    def test_models_that_differ_only_in_what_they_do_not_dump_are_a_conflict(self):
+        self.assert_conflict(Order(account="ada"), Order(account="bob"))
+        self.assert_conflict(Order(item=Gift(wrapping="red")), Order(item=Gift(wrapping="blue")))
+
+    def test_url_and_secret_can_be_arguments(self):
+        values = HttpUrl("https://a.example"), HttpUrl("https://b.example"), *map(SecretStr, "xy")
+        with self.hold() as held:
+            self.assertEqual([self.book(held, each) for each in values * 2], [1, 2, 3, 4] * 2)
+        self.assertNotIn('book(what="x")', [step.step for step in self.job().details.steps])
+
+    def test_lazy_field_is_refused_and_not_used_up(self):
+        class Batch(BaseModel):
+            lines: Iterable[int]
+
+        batch = Batch(lines=[1, 2])
+        self.assert_refused(lambda held: self.book(held, batch), "iterator")
+        self.assertEqual(list(batch.lines), [1, 2])
+
+    def test_generated_field_is_refused_in_once_per_unless_it_is_set(self):
+        for factory in datetime.date.today, lambda data: uuid.uuid4().hex:
+
+            class Email(BaseModel):
+                stamp: object = Field(default_factory=factory)
+
+            self.assert_refused(lambda held, email=Email: self.book(held, [email()]), "Email.stamp")
+        with self.hold("set") as held:
+            self.assertEqual(self.book(held, Email(stamp=DAY)), 1)
+
+    def test_new_parameter_can_have_its_default_in_a_field(self):
+        def send():
+            return "old"
+
+        with self.failing_hold() as held:
+            held.tool(once_per=[])(send)()
+        with self.hold() as held:
+
+            @held.tool(once_per=[])
+            def send(cc: str = Field("", description="A copy")):
+                return "new"
+
+            self.assertEqual(send(cc=""), "old")
+
+
+class ModelResultTest(test_tool_values.ResultTest):
+    """It repeats the tests of dataclasses with pydantic."""
+
+    def choose_library(self):
+        pass
+
+    def test_model_is_rebuilt(self):
+        class Invoice(BaseModel):
+            id: uuid.UUID = Field(default_factory=uuid.uuid4)
+            total: Decimal = Field(alias="Total")
+            note: str = Field("", serialization_alias="Note")
+            items: list[Item] = []
+
+        self.assert_replays(Invoice, Invoice(Total="9.50", note="thanks", items=[Item()]))
+        self.assert_replays(dict[str, Item], {"a": Item()})
+
+    def test_secret_or_excluded_field_is_not_stored(self):
+        class Login(BaseModel):
+            password: SecretStr
+
+        for value in Login(password="hunter2"), Order(account="ada"):
+            with self.assertRaises(EffectResultUnavailable) as caught:
+                self.pay(type(value), value, type(value).__name__)
+            self.assertNotIn("hunter2", str(caught.exception))
+
+    def test_output_of_a_framework_is_refused(self):
+        for annotation in Command, Command[str] | str, list[ToolMessage]:
+
+            def call(held, annotation=annotation):
+                def hand_over() -> annotation:
+                    self.calls.append("called")
+
+                held.tool(once_per=[])(hand_over)()
+
+            self.assert_refused(call, "inner function")

@@ -1,0 +1,122 @@
+"""A replay does not pass one step's subgraph or `@task` to other code of its LangGraph task."""
+
+import asyncio
+import os
+from contextlib import suppress
+from inspect import iscoroutinefunction
+from typing import TypedDict
+
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.func import task
+from langgraph.graph import START, StateGraph
+from langgraph.types import Command, interrupt
+
+from leasekit import Retry
+from leasekit.testing import run_job
+from tests.effects.support import EffectTestCase
+
+CONFIG = {"configurable": {"thread_id": "thread"}}
+
+
+class State(TypedDict):
+    text: str
+
+
+def graph_of(*nodes, **options):
+    builder = StateGraph(State).add_sequence([(f"n{i}", node) for i, node in enumerate(nodes)])
+    return builder.add_edge(START, "n0").compile(**options)
+
+
+class SubgraphTest(EffectTestCase):
+    """The refund of B fails once. `calls` has the refunds that were paid."""
+
+    def setUp(self):
+        super().setUp()
+        self.failures = {"B": ConnectionError()}
+
+    def refund(self, order):
+        if error := self.failures.pop(order, None):
+            raise error
+        self.calls.append(order)
+        return f"paid {order}"
+
+    def new_subgraph(self):
+        return graph_of(lambda state: {"text": self.refund(state["text"])})
+
+    def run_twice(self, new_node, answer=None):
+        """Return the graph's text after its second attempt."""
+        saver = InMemorySaver()
+
+        def handler(held):
+            graph = graph_of(node := new_node(held), checkpointer=saver)
+            start = {"text": ""} if held.epoch == 1 else answer
+            if iscoroutinefunction(node):
+                state = asyncio.run(graph.ainvoke(start, CONFIG))
+            else:
+                state = graph.invoke(start, CONFIG)
+            if "__interrupt__" in state:
+                raise Retry(after=0)
+            return state["text"]
+
+        with suppress(ConnectionError, Retry):
+            run_job(handler, db=os.environ["LEASES_DB"])
+        return run_job(handler, db=os.environ["LEASES_DB"])
+
+    def assert_both_are_paid(self, new_node):
+        self.assertEqual(self.run_twice(new_node), ["paid A", "paid B"])
+        self.assertCountEqual(self.calls, "AB")
+
+    def test_subgraph_after_a_replayed_step(self):
+        def new_node(held):
+            def delegate(order):
+                return self.new_subgraph().invoke({"text": order})["text"]
+
+            wrapped = held.tool(once_per=["order"], repeat=True)(delegate)
+            return lambda state: {"text": [wrapped("A"), delegate("B")]}
+
+        self.assert_both_are_paid(new_node)
+
+    def test_parallel_steps_that_start_in_another_order(self):
+        def new_node(held):
+            @held.tool(once_per=["order"], repeat=True)
+            async def delegate(order):
+                await asyncio.sleep(0.2 if (order, held.epoch) == ("B", 1) else 0)
+                return (await self.new_subgraph().ainvoke({"text": order}))["text"]
+
+            async def node(state):
+                return {"text": await asyncio.gather(delegate("A"), delegate("B"))}
+
+            return node
+
+        self.assert_both_are_paid(new_node)
+
+    def test_task_after_a_replayed_effect(self):
+        def new_node(held):
+            @task
+            async def refund(order):
+                return self.refund(order)
+
+            async def refund_a(key):
+                return await refund("A")
+
+            async def node(state):
+                return {"text": [await held.effect("A", refund_a), await refund("B")]}
+
+            return node
+
+        self.assert_both_are_paid(new_node)
+
+    def test_subgraph_inside_a_step_resumes_from_its_checkpoint(self):
+        def new_node(held):
+            subgraph = graph_of(
+                lambda state: {"text": self.refund("A")}, lambda state: {"text": interrupt("more?")}
+            )
+
+            def node(state):
+                return held.effect("agent", lambda key: subgraph.invoke(state), repeat=True)
+
+            return node
+
+        self.assertEqual(
+            (self.run_twice(new_node, Command(resume="no")), self.calls), ("no", ["A"])
+        )
