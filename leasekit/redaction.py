@@ -72,7 +72,7 @@ _SECRETS: Final = (
     # api_key="SECRET", {'token': 'SECRET'} and headers["Authorization"] = "SECRET"
     rf"""({_SECRET_NAME}(?:["']\s*:|(?:["']\]?)?\s*=)\s*){_QUOTED}""",
     # { password: 'SECRET' }, as Node.js prints an object, but not "invalid token: 'x'"
-    rf"((?:[{{,]|^|\n)\s*[\w$-]*{_SECRET_NAME}\s*:\s*){_QUOTED}",
+    rf"((?:[{{,\n]|^)[ \t]*[\w$-]*{_SECRET_NAME}\s*:\s*){_QUOTED}",
     # {"body": "{\"password\": \"SECRET\"}"}
     rf"""({_SECRET_NAME}(?:\\+["']\s*:|\s*[:=])\s*){_ESCAPED_QUOTED}""",
     # auth=("user", "SECRET") and HTTPBasicAuth("user", "SECRET")

@@ -10,8 +10,7 @@ arguments     derives a tool's step from its arguments
 encoding      the text and the digests of one argument
 binding       what that step stores about its calls
 results       stores and rebuilds a result that is not JSON
-interrupts    keeps LangGraph's answers with the steps that asked
-subgraphs     keeps LangGraph's checkpoints with the steps that made them
+graph_tasks   keeps LangGraph's answers and checkpoints with their own steps
 refusals      stores and rebuilds the exception of a refused call
 intents       keeps work that has an open intent from publishing and completing
 """

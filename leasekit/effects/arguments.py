@@ -17,6 +17,7 @@ from leasekit.effects.store import MAX_STEP_BYTES
 from leasekit.events.logger import get_logger
 
 MAX_SHOWN_LENGTH: Final = 100  # of a value in the name of a step
+SECONDS_PER_DAY: Final = 86_400
 
 
 def identify(
@@ -119,9 +120,16 @@ def _is_recent(value: Any, factory: Callable[[], Any], seconds: float) -> bool:
 def _varies(factory: Callable[[], object]) -> bool:
     with suppress(Exception):
         first, second = factory(), factory()
-        is_clock = isinstance(first, (datetime.date, datetime.time))  # it may not have ticked
-        return is_clock or encoding.describe(first) != encoding.describe(second)
+        return encoding.describe(first) != encoding.describe(second) or _is_now(first)
     return False
+
+
+def _is_now(value: object) -> bool:
+    """Recognize a clock that is too coarse to have ticked."""
+    if isinstance(value, (int, float)):
+        return abs(value - time.time()) < SECONDS_PER_DAY
+    days = (time.strftime("%Y-%m-%d", now) for now in (time.localtime(), time.gmtime()))
+    return any(day in str(value) for day in days)
 
 
 @cache

@@ -8,8 +8,9 @@ from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 MAX_REFUSALS: Final = 100  # of one step; a replay of an earlier one is a conflict
-MAX_QUESTIONS: Final = 100  # of one step
 RESULT_TYPE: Final = "return"  # which no parameter can be named
+INTERRUPT_TYPE: Final = "langgraph.errors.GraphInterrupt"
+UNKNOWN_TASK: Final = ""  # of an interrupt that 0.21.0 has stored only as a refusal
 
 Digests = Mapping[str, str]  # maps each compared parameter to a digest of its value
 
@@ -20,11 +21,6 @@ class Arguments(NamedTuple):
     digests: Digests  # of their JSON
     details: Digests  # of what some have besides, such as a class; see `detail_key`
     defaults: frozenset[str]  # the parameters whose values equal their defaults
-
-    def list_differences(self, stored: Digests) -> set[str]:
-        """Return the parameters that differ, except for new ones that have their default."""
-        names = {name for name, _ in stored.items() ^ self.digests.items()}
-        return names - (self.defaults - stored.keys())
 
 
 def detail_key(name: str, digest: str) -> str:
@@ -41,12 +37,11 @@ class Refusal(NamedTuple):
     state: list[Any] | None  # the exception's `args` and attributes, if it can be rebuilt
 
 
-class Question(NamedTuple):
-    """An interrupt of LangGraph that has passed through a step's function."""
+class Questions(NamedTuple):
+    """The interrupts of one LangGraph task that have passed through a step's function."""
 
-    task: str
     asker: str  # the step whose own code has asked; it can be nested in this one
-    digest: str
+    total: int  # the answers that the function takes from that task
 
 
 class Binding(NamedTuple):
@@ -56,14 +51,19 @@ class Binding(NamedTuple):
     refusals: tuple[Refusal, ...] = ()
     accepts_any: bool = False  # whether an operator has let other arguments replay the result
     result_type: str | None = None  # the name of the result's class, unless the result is JSON
-    details: Digests = MappingProxyType({})
+    details: Digests = MappingProxyType({})  # of the latest intent, and of the refusals
     conflict_epoch: int = 0  # of the latest caller that had other arguments
-    questions: tuple[Question, ...] = ()
+    questions: Mapping[str, Questions] = MappingProxyType({})  # by task
 
-    def list_differences(self, arguments: Arguments) -> list[str]:
-        """Return the names of the parameters whose values are not the bound ones."""
-        names = arguments.list_differences(self.digests)
-        for name, digest in self.digests.items():
+    def list_differences(self, arguments: Arguments, stored: Digests | None = None) -> list[str]:
+        """Return the parameters whose values are not the bound ones, or else the `stored` ones.
+
+        A parameter that is new does not differ while it has its default.
+        """
+        stored = self.digests if stored is None else stored
+        names = {name for name, _ in stored.items() ^ arguments.digests.items()}
+        names -= arguments.defaults - stored.keys()
+        for name, digest in stored.items():
             key = detail_key(name, digest)
             if key in self.details and arguments.details.get(key) not in (None, self.details[key]):
                 names.add(name)
@@ -71,18 +71,28 @@ class Binding(NamedTuple):
 
     def find_refusal(self, arguments: Arguments) -> Refusal | None:
         """Return how a call with these arguments was last refused, if it was."""
-        latest_first = reversed(self.refusals)
-        return next((r for r in latest_first if not arguments.list_differences(r.arguments)), None)
+        same = (r for r in self.refusals[::-1] if not self.list_differences(arguments, r.arguments))
+        return next(same, None)
+
+    def with_intent(self, arguments: Arguments) -> Binding:
+        """Return the binding for another call. Its outcome replaces any refusal that it repeats."""
+        without_details = arguments._replace(details={})
+        refusals = [r for r in self.refusals if self.list_differences(without_details, r.arguments)]
+        keys = {detail_key(*item) for each in refusals for item in each.arguments.items()}
+        details = {key: each for key, each in self.details.items() if key in keys}
+        details.update(arguments.details)
+        return Binding(
+            arguments.digests, tuple(refusals), details=details, questions=self.questions
+        )
 
     def with_refusal(self, refusal: Refusal) -> Binding:
         """Return the binding after a refused call."""
-        others = (each for each in self.refusals if each.arguments != refusal.arguments)
-        return self._replace(refusals=(*others, refusal)[-MAX_REFUSALS:])
+        return self._replace(refusals=(*self.refusals, refusal)[-MAX_REFUSALS:])
 
-    def with_question(self, question: Question) -> Binding:
-        """Return the binding after an interrupt."""
-        questions = dict.fromkeys((*self.questions, question))
-        return self._replace(questions=tuple(questions)[-MAX_QUESTIONS:])
+    def with_result_type(self, name: str | None) -> Binding:
+        """Return the binding of a step that is done. 0.21.0 must find no refusal to replay."""
+        refusals = tuple(each for each in self.refusals if each.arguments != self.digests)
+        return self._replace(result_type=name, refusals=refusals)
 
 
 # Of a step whose arguments are not known, for example because version 0.20.0 resolved it.
@@ -119,6 +129,10 @@ def decode(column: str) -> tuple[str, Binding | None]:
     result_type = digests.pop(RESULT_TYPE, None)
     refusals = tuple(Refusal(*each) for each in entries if each[0] is not None)
     notes: dict[str, Any] = next((each[-1] for each in entries if each[0] is None), {})
-    notes["questions"] = tuple(Question(*each) for each in notes.get("questions", ()))
+    notes["questions"] = {
+        task: Questions(*each) for task, each in notes.get("questions", {}).items()
+    }
+    if not notes["questions"] and any(each.type_name == INTERRUPT_TYPE for each in refusals):
+        notes["questions"] = {UNKNOWN_TASK: Questions("", 1)}
     known = {name: notes[name] for name in _NOTES if name in notes}
     return call_id, Binding(digests, refusals, accepts_any, result_type, **known)

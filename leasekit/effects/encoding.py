@@ -25,6 +25,7 @@ DIGEST_LENGTH: Final = 32  # hexadecimal digits
 TEXT_MODULES: Final = re.compile(
     r"(uuid|pathlib|ipaddress|fractions|zoneinfo|pydantic\.networks)\b"
 )
+CONVERTED_KEY: Final = re.compile(r"-?\d|(true|false|null)$")  # JSON can have made it a string
 TAG: Final = "\0"  # precedes the name of a class
 _EXACT: Final = decimal.Context(decimal.MAX_PREC, None, decimal.MIN_EMIN, decimal.MAX_EMAX)
 MAX_PLAIN_EXPONENT: Final = 50  # of a Decimal that is written without one
@@ -46,7 +47,8 @@ def encode(value: object) -> Encoded:
     try:
         text = _dump(_to_json(value, lambda leaf: leaf, _field_to_json))
     except (TypeError, ValueError):  # 0.21.0 refused the value, so no stored digest constrains this
-        return Encoded(_dump(_to_json(value, _to_plain, _to_plain)), digest(exact), None)
+        text = _dump(_to_json(value, _to_plain, _to_plain))
+        return Encoded(text, digest(text + exact), None)
     return Encoded(text, digest(text), None if exact == text else digest(exact))
 
 
@@ -170,9 +172,9 @@ def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ())
 
     if (attributes := read_attributes(value)) is not None:
         parts = {k: describe_part(v, is_omitted=hides(value, k)) for k, v in attributes.items()}
-        return {tag: {k: part for k, part in parts.items() if not _is_default(value, k, part)}}
+        return {tag: {k: part for k, part in parts.items() if _is_compared(value, k, part)}}
     if isinstance(value, dict):
-        if all(type(key) is str for key in value):
+        if all(type(key) is str and not CONVERTED_KEY.match(key) for key in value):
             return {key: describe_part(item) for key, item in value.items()}
         return {TAG: sorted(map(describe_part, value.items()), key=_dump)}
     if isinstance(value, (list, tuple, deque)):
@@ -182,7 +184,7 @@ def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ())
     if isinstance(value, Iterator) and not is_hidden:
         raise TypeError("it has an iterator, which a comparison would use up")
     if isinstance(value, datetime.datetime):
-        return {tag: value.isoformat()}  # with its offset
+        return {tag: [value.isoformat(), getattr(value.tzinfo, "key", None)]}  # with its zone
     with suppress(TypeError):
         return {tag: _to_plain(value)}
     return {tag: None}
@@ -191,18 +193,21 @@ def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ())
 def hides(owner: Any, name: str) -> bool:
     """Return whether an attribute of a model or a dataclass is missing from its JSON."""
     if not is_model(owner):
-        return name not in owner.__dataclass_fields__
+        return all(name != field.name for field in dataclasses.fields(owner))
     field = type(owner).model_fields.get(name)
     return bool(field.exclude) if field else name in owner.__private_attributes__
 
 
-def _is_default(owner: Any, name: str, description: object) -> bool:
-    """Ignore a model's defaults: a release can add one, and a factory's can differ each time."""
-    if not is_model(owner):
-        return False
+def _is_compared(owner: Any, name: str, description: object) -> bool:
+    """Ignore what no caller has chosen: a release can add it, and it can differ each time."""
+    if not is_model(owner):  # only an InitVar passes a value to an attribute that is not a field
+        kinds = (str(each.type) for each in owner.__dataclass_fields__.values())
+        return not hides(owner, name) or any("InitVar" in each for each in kinds)
     field = type(owner).model_fields.get(name) or owner.__private_attributes__.get(name)
     if field is None:
-        return False
+        return True
+    if field.default_factory in (list, dict, set):  # the caller can fill it without setting it
+        return bool(getattr(owner, name))
     if field.default_factory is not None:
-        return name not in owner.model_fields_set or description in ([], {})
-    return _dump(description) == _dump(describe(field.default, is_hidden=True))
+        return name in owner.model_fields_set
+    return _dump(description) != _dump(describe(field.default, is_hidden=True))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -12,9 +13,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from leasekit.backends.base import Session
-from leasekit.effects import protocol, refusals, subgraphs
+from leasekit.effects import graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
-from leasekit.effects.interrupts import Questions
 from leasekit.effects.results import ResultType
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller, Effect
@@ -24,7 +24,7 @@ from leasekit.jobs import values
 from leasekit.jobs.operations import OperationScope, read_scope
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.callables import check_function
-from leasekit.lease.calls import POLL_SECONDS, ActiveCall, enclosing_calls
+from leasekit.lease.calls import POLL_SECONDS, ActiveCall, enclosing_calls, ticks
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
@@ -54,7 +54,7 @@ class Steps:
     # The call that is using each step, or None if `Held.effect` has used the step up.
     used: dict[str, ActiveCall | None] = field(default_factory=dict)
     tools: dict[str, object] = field(default_factory=dict)  # the code of each, by its name
-    questions: Questions = field(default_factory=Questions)
+    askers: graph_tasks.Askers = field(default_factory=graph_tasks.Askers)
 
 
 _steps: Final[WeakKeyDictionary[WriteGate, Steps]] = WeakKeyDictionary()
@@ -107,6 +107,7 @@ class FunctionCall(ActiveCall):
         self._gate, self._use, self._step = gate, use, use.step
         self._steps = steps_of(gate)
         self._has_started = False  # its function
+        self._in_task: graph_tasks.TaskStep | None = None
         self.coroutine = self._perform_while_running()
         self.calls.active[self] = None
 
@@ -143,8 +144,8 @@ class FunctionCall(ActiveCall):
         effect = await self._perform()
         if not is_tool:
             used[self._step] = None
-        if not self._has_started:
-            self._steps.questions.skip(self._step)
+        if self._in_task:
+            self._in_task.finish(effect.binding, is_replay=not self._has_started)
         protocol.check_has_result(self.name, self._step, effect)
         return self._use.result_type.rebuild(self._step, effect)
 
@@ -166,8 +167,9 @@ class FunctionCall(ActiveCall):
         call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
-        subgraphs.number_by_step(self, call)
-        await steps.questions.prepare(self, call, use.refusals, steps.used)
+        if in_task := graph_tasks.enter_task(self, call, steps.askers):
+            self._in_task = in_task
+            await in_task.load(self)
         try:
             return await protocol.perform(self, call, partial(self._call, call), confirm)
         except protocol.Withdrawn as withdrawn:
@@ -187,7 +189,8 @@ class FunctionCall(ActiveCall):
             is_own = self.claim(error) and not isinstance(error, LeaseLost)
             is_refusal = is_own and isinstance(error, use.refusals)
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
-            await self._steps.questions.note(self, call, key, error)
+            if self._in_task:
+                await self._in_task.note_error(self, key, error)
             if is_refusal:
                 refusal = use.arguments and refusals.describe(error, use.arguments.digests)
                 raise protocol.Withdrawn(error, refusal) from None
@@ -222,13 +225,13 @@ class FunctionCall(ActiveCall):
     async def _value_of(self, argument: str, function: UserFunction, key: str) -> object:
         outer_calls = enclosing_calls.get()
         enclosing_calls.set((*outer_calls, self))
-        self.is_in_function = True
+        self.entered_tick = next(ticks)
         try:
             value = function(key)
             if self._use.is_async and inspect.isawaitable(value):
                 value = await value
         finally:
-            self.is_in_function = False
+            self.entered_tick = math.inf
             enclosing_calls.set(outer_calls)  # `reset` fails if another context closes this call
         if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
             if inspect.iscoroutine(value):

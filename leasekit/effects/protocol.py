@@ -84,12 +84,10 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
     # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
     if check or call.caller.epoch > 1:
         effect = await _run_fenced(driver, call, partial(store.find, call=call))
+    if effect and effect.state == "open" and check and (confirmed := await check(effect.key)):
+        effect = await _record(driver, call, effect, confirmed)
     if effect and effect.state == "done" and not effect.has_conflict(call):  # `begin` notes one
         return _check_arguments(call, effect)
-    if effect and effect.state == "open" and check:
-        confirmed = await check(effect.key)
-        if confirmed is not None:
-            return await _record(driver, call, effect, confirmed)
 
     withdraw = partial(store.withdraw, call=call)
     effect = await _run_fenced(driver, call, partial(store.begin, call=call), settle=withdraw)
@@ -106,7 +104,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
         withdraw = partial(withdraw, refusal=withdrawn.refusal)
         await run_with_retries(driver, withdraw, settle=withdraw)
         raise
-    return await _record(driver, call, effect, result)
+    return _check_arguments(call, await _record(driver, call, effect, result))
 
 
 async def note_failure(driver: Driver, call: Call, error: str) -> None:
@@ -139,7 +137,7 @@ def describe_refusal(step: str, error: LeaseLost) -> str:
 async def _record(driver: Driver, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Record a result, and return the row with the one that stands."""
     record = partial(store.record, call=call, intent=intent, result=result)
-    return _check_arguments(call, await run_with_retries(driver, record, settle=record))
+    return await run_with_retries(driver, record, settle=record)
 
 
 def _check_arguments(call: Call, effect: Effect) -> Effect:

@@ -52,8 +52,10 @@ class AnnotatedResultType(ResultType):
     def __init__(self, name: str, function: Callable[..., Any], annotation: object) -> None:
         self._kind = _resolve(function, annotation)
         bases = (base for kind in _list_classes(self._kind) for base in kind.__mro__)
+        is_union = get_origin(self._kind) in UNIONS
+        kinds = [k for k in get_args(self._kind) if k is not NoneType] if is_union else [self._kind]
         # A decorator can convert the result, and still copy the annotation.
-        can_work = hasattr(function, "__wrapped__") or _can_work(self._kind, set())
+        can_work = hasattr(function, "__wrapped__") or any(_can_work(k, set()) for k in kinds)
         if not can_work or any(base.__name__ == FRAMEWORK_OUTPUT for base in bases):
             raise TypeError(
                 f"{name} was not called, because a result of type {self._name_kind()} cannot be "
@@ -84,16 +86,24 @@ class AnnotatedResultType(ResultType):
             return data
         try:
             value = self._build(json.dumps(data))
-            if type_name and type(value).__name__ != type_name:
-                raise TypeError(f"it would become a {type(value).__name__}")
+            if type_name and not (effect.binding and effect.binding.accepts_any):
+                self._check_is_faithful(value, type_name, data)
         except Exception as error:
             if not type_name:
                 return data
             raise TypeError(
                 f"the result of step {step!r} is a {type_name}, which cannot be rebuilt as "
-                f"{self._name_kind()}; restore the tool's return type until the job has finished"
+                f"{self._name_kind()}; restore the tool's return type, or let `leases resolve "
+                "--accept` continue with the value that it builds now"
             ) from error
         return value if type_name or values.to_result(value).error else data
+
+    def _check_is_faithful(self, value: object, type_name: str, data: object) -> None:
+        """A constructor can replace a stored field, for example with the time."""
+        if type(value).__name__ != type_name:
+            raise TypeError(f"it would become a {type(value).__name__}")
+        if not any(_contains(self._dump(value, by_alias=each), data) for each in (True, False)):
+            raise TypeError("a field would be lost, or get another value")
 
     def _name_kind(self) -> str:
         return inspect.formatannotation(self._kind)
@@ -149,14 +159,14 @@ def _list_classes(kind: Any) -> Iterator[type]:
 
 
 def _can_work(kind: Any, seen: set[type]) -> bool:
-    """Return False if it is certain that no value of a type, other than None, can be stored."""
+    """Return False if it is certain that no value of a type can be stored."""
     origin, arguments = get_origin(kind) or kind, get_args(kind)
     if origin in UNIONS:
-        return any(_can_work(each, seen) for each in arguments if each is not NoneType)
+        return any(_can_work(each, seen) for each in arguments)
     if origin in (Any, Annotated) or not isinstance(origin, type) or origin in seen:
         return True
     is_open = typing.Protocol in origin.__bases__ or issubclass(origin, JSON_TYPES)
-    if is_open or any(issubclass(each, origin) for each in JSON_TYPES):
+    if is_open or origin is object or inspect.isabstract(origin):
         return all(_can_work(each, seen) for each in arguments)
     try:
         if adapter := _new_adapter(kind):
@@ -184,6 +194,17 @@ def _is_same(one: Any, other: Any) -> bool:
     return bool(one == other)
 
 
+def _contains(new: Any, stored: Any) -> bool:
+    """Compare JSON, in which a release can have added fields, and a set can have any order."""
+    if isinstance(new, dict) and isinstance(stored, dict):
+        return all(key in new and _contains(new[key], stored[key]) for key in stored)
+    if isinstance(new, list) and isinstance(stored, list) and len(new) == len(stored):
+        return all(map(_contains, new, stored)) or sorted(map(repr, new)) == sorted(
+            map(repr, stored)
+        )
+    return bool(new == stored)
+
+
 # ---- Without pydantic
 
 
@@ -193,7 +214,7 @@ def _to_plain(value: Any) -> object:
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, (datetime.date, datetime.time)):
-        return value.isoformat()
+        return value.isoformat().replace("+00:00", "Z")  # as pydantic writes it
     return list(value) if isinstance(value, (set, frozenset)) else str(value)
 
 
@@ -216,7 +237,7 @@ def _build(kind: Any, data: Any) -> Any:
         names = data.keys() - {field.name for field in dataclasses.fields(origin) if not field.init}
         return origin(**{name: _build(hints[name], data[name]) for name in names})
     if issubclass(origin, (datetime.date, datetime.time)):
-        return origin.fromisoformat(data.replace("Z", "+00:00"))  # as pydantic writes it
+        return origin.fromisoformat(data.replace("Z", "+00:00"))
     if issubclass(origin, SCALAR_TYPES):
         return kind(data)
     if isinstance(data, dict) and (issubclass(origin, dict) or issubclass(dict, origin)):

@@ -5,13 +5,13 @@ Every function here can be repeated after an error.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import binding, transitions
-from leasekit.effects.binding import Binding, Question, Refusal
+from leasekit.effects.binding import Binding, Questions, Refusal
 from leasekit.effects.swap import expect_step, swap_step, to_parameters
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
@@ -64,9 +64,11 @@ def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> No
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
-def add_question(session: Session, call: Call, key: str, question: Question) -> None:
+def add_questions(
+    session: Session, call: Call, key: str, questions: Mapping[str, Questions]
+) -> None:
     """Store that LangGraph has interrupted a call."""
-    transition = partial(transitions.add_question, key=key, question=question)
+    transition = partial(transitions.add_questions, key=key, questions=questions)
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 

@@ -9,7 +9,7 @@ correct it. If the result is missing and the step may be repeated, `resolve` or 
 clear it.
 
 A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
-`add_question` adds an interrupt of LangGraph, and `accept` ends a conflict.
+`add_questions` adds an interrupt of LangGraph, and `accept` ends a conflict.
 
 Only `begin` is fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
@@ -17,9 +17,10 @@ Only `begin` is fenced. The others state facts about a call, so any worker can a
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
-from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Question, Refusal
+from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Questions, Refusal
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs import values
@@ -110,7 +111,7 @@ class Effect(NamedTuple):
     def with_result(self, result: JobResult) -> Effect:
         """Return the row of the step once it is done."""
         type_name = result.type_name if isinstance(result, TypedResult) else None
-        binding = self.binding and self.binding._replace(result_type=type_name)
+        binding = self.binding and self.binding.with_result_type(type_name)
         return self._replace(
             state="done", result=result.json, result_error=result.error, binding=binding
         )
@@ -188,8 +189,7 @@ def _bind(effect: Effect | None, call: Call) -> Binding | None:
     earlier = (effect and effect.state != "forgotten" and effect.binding) or UNKNOWN_BINDING
     if call.arguments is None:
         return Binding({}, questions=earlier.questions) if earlier.questions else None
-    digests, details, _ = call.arguments
-    return Binding(digests, earlier.refusals, details=details, questions=earlier.questions)
+    return earlier.with_intent(call.arguments)
 
 
 def record(
@@ -225,12 +225,15 @@ def withdraw(
     return _update_job(new, now, job_transitions.reopen)
 
 
-def add_question(stored: StepRecord, now: int, *, key: str, question: Question) -> StepRecord:
+def add_questions(
+    stored: StepRecord, now: int, *, key: str, questions: Mapping[str, Questions]
+) -> StepRecord:
     """Note that LangGraph has interrupted the step's function."""
     effect = stored.effect
     if effect is None or effect.key != key or effect.state == "forgotten":
         return stored
-    binding = (effect.binding or UNKNOWN_BINDING).with_question(question)
+    binding = effect.binding or UNKNOWN_BINDING
+    binding = binding._replace(questions={**binding.questions, **questions})
     return stored._replace(effect=effect._replace(binding=binding))
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 
 from leasekit.backends.base import Session
 from leasekit.backends.retry import DATABASE_ERRORS, is_transient
@@ -15,13 +15,13 @@ class Backlog(dict[Callable[[Session], object], str]):
     thread can add one.
     """
 
-    def store(self, session: Session, name: str | None = None) -> None:
-        """Run all transactions, or those of one name. After a transient error, the others remain.
+    def store(self, session: Session, names: Container[str] | None = None) -> None:
+        """Run all transactions, or those of `names`. After a transient error, the others remain.
 
         One that the database refuses for good is dropped, which leaves its intent open.
         """
-        for transaction, its_name in self.copy().items():
-            if name in (None, its_name):
+        for transaction, name in self.copy().items():
+            if names is None or name in names:
                 try:
                     transaction(session)
                 except DATABASE_ERRORS as error:

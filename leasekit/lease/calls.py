@@ -47,7 +47,7 @@ EndCheck = Callable[[], Exception | None]
 enclosing_calls: Final[ContextVar[tuple[ActiveCall, ...]]] = ContextVar("enclosing", default=())
 # False on a thread that did not inherit its context, so that `enclosing_calls` says nothing.
 has_work_context: Final = ContextVar("has_work_context", default=False)
-_ticks: Final = itertools.count()
+ticks: Final = itertools.count(1)  # orders events across threads
 
 
 class Origin(NamedTuple):
@@ -55,7 +55,7 @@ class Origin(NamedTuple):
 
     work_id: int
     source: str | None  # as in `ActiveCall`; None for the lease and its database
-    tick: int
+    tick: int  # 0 if no other call can enclose that one
 
 
 class ActiveCall:
@@ -65,7 +65,7 @@ class ActiveCall:
         source: The name of the tool, or of an effect's step. Empty for a checkpoint.
         parent: The same holder's call whose function has made this one.
         pool: The name of its thread or thread pool if that has hidden its parent, and otherwise "".
-        is_in_function: Whether its function or `check` is running.
+        entered_tick: When its function or `check` was called. Infinity unless that is running.
         failure: The first decision of a call that is nested in it.
         commit_checks: By database, what verifies that its fenced transactions are durable.
         thread_id: Where it runs. None until it does.
@@ -79,19 +79,20 @@ class ActiveCall:
         outer = (each for each in reversed(enclosing_calls.get()) if each.calls is calls)
         self.parent: ActiveCall | None = next(outer, None)
         self.pool: str = self.parent.pool if self.parent else _name_unknown_pool()
-        self.is_in_function = False
+        self.entered_tick: float = math.inf
         self.failure: Exception | None = None
         self.commit_checks: dict[str, EndCheck] = {}
         self.thread_id: int | None = None
         self.loop: AbstractEventLoop | None = None
         self.cancel: Callable[[], object] | None = None
-        self._created_tick = next(_ticks)
+        self._created_tick = next(ticks)
 
     def list_ancestors(self) -> list[ActiveCall]:
         """Return the enclosing calls whose functions are still running, innermost first."""
         if self.parent is None:
             return []
-        return [self.parent] * self.parent.is_in_function + self.parent.list_ancestors()
+        others = self.parent.list_ancestors()
+        return [self.parent, *others] if self.parent.entered_tick < math.inf else others
 
     @contextmanager
     def running(self, *, is_async: bool) -> Iterator[None]:
@@ -118,14 +119,17 @@ class ActiveCall:
     def claim(self, error: Exception) -> bool:
         """Return whether this call has raised `error`, and did not get it from another call.
 
-        A program can raise one instance repeatedly, from the same tool or in later work.
+        One instance can be raised repeatedly: by other calls of the same tool, or in later work.
         """
         work_id, origin = id(self.calls), vars(error).get(ORIGIN_ATTRIBUTE)
         if origin and origin.tick > self._created_tick:
             return False
         if origin and origin.work_id == work_id and origin.source != self.source:
             return False
-        self.calls.mark(error, self.source)
+        may_be_nested = self.pool or enclosing_calls.get()
+        vars(error)[ORIGIN_ATTRIBUTE] = Origin(
+            work_id, self.source, next(ticks) if may_be_nested else 0
+        )
         return True
 
     def decide(self, error: Exception) -> None:
@@ -134,7 +138,7 @@ class ActiveCall:
         for ancestor in self.list_ancestors():
             ancestor.failure = ancestor.failure or error
         others = (each for each in self.calls.active.copy() if each.pool != self.pool)
-        may_be_nested = self.pool and any(each.is_in_function for each in others)
+        may_be_nested = self.pool and any(each.entered_tick < self._created_tick for each in others)
         self.calls.decide(error, Phase.HALTED if may_be_nested else Phase.STOPPING)
 
     def check_was_awaited(self) -> Exception | None:
@@ -194,9 +198,9 @@ class Calls:
             if not call.list_ancestors():
                 self.unfinished = self.unfinished or call.check_was_awaited()
 
-    def mark(self, error: Exception, source: str | None = None) -> None:
-        """Record that a call has raised `error` or, without a source, that the lease has."""
-        vars(error)[ORIGIN_ATTRIBUTE] = Origin(id(self), source, next(_ticks))
+    def mark(self, error: Exception) -> None:
+        """Record that this work's lease, or its database, has raised `error`."""
+        vars(error)[ORIGIN_ATTRIBUTE] = Origin(id(self), None, next(ticks))
 
     def is_from_lease(self, error: BaseException) -> bool:
         """Return whether this work's lease, or its database, has raised `error`."""

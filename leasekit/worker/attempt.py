@@ -309,7 +309,7 @@ class Attempt:
         return HandlerExit(Verdict(success.kind, detail, success.result))
 
     def _check_may_publish(self) -> None:
-        self._gate.backlog.store(self._store.session, self.name)
+        self._gate.backlog.store(self._store.session, [self.name])
         self._client.confirm()
         lease, epoch = self._client.lease, self.claimed.epoch
         if lease.epoch != epoch:  # it expired, so the job may have been forgotten

@@ -289,7 +289,14 @@ class Worker:
         return step.has_more or self._has_unrecorded()
 
     def _has_unrecorded(self) -> bool:
-        return bool(self._concluded or self._backlog)
+        return bool(self._concluded or self._list_late_names())
+
+    def _list_late_names(self) -> set[str]:
+        """Return the jobs in the backlog, except those whose calls are still retrying in a slot."""
+        if not self._backlog:
+            return set()
+        running = {attempt.name for attempt in self._running if attempt.conclusion is None}
+        return set(self._backlog.copy().values()) - running
 
     # ---- Stopping
 
@@ -413,8 +420,12 @@ class Worker:
 
     def _next_endings(self, store: JobStore, max_count: int) -> list[Ending]:
         """Store the backlog, and return the endings that fit in one transaction."""
-        is_alone = max_count == 1 and self._concluded  # another job's rows may be locked
-        self._backlog.store(store.session, self._concluded[0].name if is_alone else None)
+        if self._backlog:
+            names = {attempt.name for attempt in self._concluded[:max_count]}
+            is_alone = max_count == 1 and names  # another job's rows may be locked
+            self._backlog.store(
+                store.session, names if is_alone else names | self._list_late_names()
+            )
         batch: list[Ending] = []
         batch_bytes = 0
         for attempt in self._concluded[:max_count]:

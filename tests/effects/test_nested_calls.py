@@ -1,5 +1,6 @@
 """What a nested call raises or decides, where `test_call_trees` cannot show it."""
 
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -79,6 +80,36 @@ class NestedCallTest(EffectTestCase):
             self.assertRaises(LookupError, call_outer, held, refuse)
         self.assert_outer("cleared")
 
+    def test_parallel_calls_of_a_tool_can_share_the_exception_of_a_failed_task(self):
+        async def log_in():
+            await asyncio.sleep(0.05)
+            raise LookupError
+
+        async def send_both(held):
+            login = asyncio.create_task(log_in())
+
+            @held.tool(once_per=["to"], refusals=[LookupError])
+            async def send(to):
+                await login
+
+            await asyncio.gather(send("ada"), send("bob"), return_exceptions=True)
+
+        with self.hold() as held:
+            asyncio.run(send_both(held))
+        self.assertEqual({step.state for step in self.job().details.steps}, {"cleared"})
+
+    def test_refusal_of_a_nested_call_of_the_same_tool_is_not_its_own(self):
+        with self.assertRaises(LookupError), self.hold() as held:
+
+            @held.tool(once_per=["depth"], refusals=[LookupError])
+            def descend(depth):
+                if depth:
+                    raise LookupError
+                on_thread(descend, 1).result()
+
+            descend(0)
+        self.assertEqual([each.step for each in self.job().effects], ["descend(depth=0)"])
+
     def test_operator_sees_the_value_that_a_caught_decision_has_kept_from_being_recorded(self):
         def apologize():
             with suppress(Retry):
@@ -112,4 +143,23 @@ class NestedCallTest(EffectTestCase):
             has_started.wait(TIMEOUT_SECONDS)
             pool.submit(new_inner(held, Retry()), "ada").exception()
             has_decided.set()
+        self.assert_outer("done")
+
+    def test_call_that_began_before_another_function_is_not_nested_in_that(self):
+        has_started, may_decide = threading.Event(), threading.Event()
+
+        def postpone():
+            has_started.set()
+            may_decide.wait(TIMEOUT_SECONDS)
+            raise Retry
+
+        def send():
+            may_decide.set()
+            postponed.exception()
+            return held.effect("mail", self.send)
+
+        with self.assertRaises(Retry), self.hold() as held, ThreadPoolExecutor(1) as pool:
+            postponed = pool.submit(held.tool(once_per=[])(postpone))
+            has_started.wait(TIMEOUT_SECONDS)
+            call_outer(held, send)
         self.assert_outer("done")

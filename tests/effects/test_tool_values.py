@@ -162,7 +162,27 @@ class ArgumentTest(ValueTestCase):
         times = "2027-01-04T09:00+00:00", "2027-01-04T10:00+01:00"
         self.assert_conflict(*map(datetime.datetime.fromisoformat, times))
         self.assert_conflict(Charge(5), Refund(5))
+        self.assert_conflict({1: "a"}, {"1": "a"})
         self.assert_conflict(Transfer(5, "ada"), Transfer(5, "bob"))
+
+    def test_attribute_that_a_dataclass_sets_for_itself_is_not_compared(self):
+        first, second = Charge(5), Charge(5)
+        second.started_at = time.time()
+        with self.hold() as held:
+            self.assertEqual([self.book(held, each) for each in (first, second)], [1, 1])
+
+    def test_refusal_is_not_replayed_for_another_class(self):
+        with self.assertRaises(ToolConflict), self.hold() as held:
+
+            @held.tool(once_per=[], refusals=[KeyError])
+            def pay(what):
+                if what.amount > 5:
+                    raise KeyError
+
+            self.assertRaises(KeyError, pay, Charge(9))
+            pay(Charge(5))
+            self.assertRaises(KeyError, pay, Charge(9))
+            pay(Refund(9))
 
     def test_argument_that_cannot_be_compared_decides_before_the_call(self):
         circular, lines = [], iter(["one"])
@@ -222,13 +242,12 @@ class ReleaseTest(EffectTestCase):
             replies = [held.tool(once_per=["to"], refusals=[KeyError])(function)(*args, **kwargs)]
         return replies[0]
 
-    def setUp(self):
+    def run_first_release(self):
         def send(to, body="hello"):
             if body == "bad":
                 raise KeyError(body)
             return "first release"
 
-        super().setUp()
         self.assertRaises(KeyError, self.call, send, "ada", "bad")
         self.call(send, "ada")
 
@@ -236,15 +255,30 @@ class ReleaseTest(EffectTestCase):
         def send(to, body="hello", *files, cc=None, day=DAY, **headers):
             self.fail()
 
+        self.run_first_release()
         self.assertEqual(self.call(send, "ada"), "first release")
         self.assertEqual(self.call(send, "ada", cc=None), "first release")
         self.assertRaises(KeyError, self.call, send, "ada", "bad")
         self.assertRaisesRegex(ToolConflict, "'cc'", self.call, send, "ada", cc="bob")
 
+    def test_earlier_release_gets_no_refusal_for_a_call_that_has_since_succeeded(self):
+        def send(to, body="bad"):
+            raise KeyError
+
+        earlier = send
+        self.assertRaises(KeyError, self.call, earlier, "bob")
+
+        def send(to, body="bad", cc=None):
+            return "sent"
+
+        self.call(send, "bob")
+        self.assertRaises(ToolConflict, self.call, earlier, "bob")
+
     def test_changed_default_is_a_conflict(self):
         def send(to, body="goodbye"):
             self.fail()
 
+        self.run_first_release()
         self.assertRaisesRegex(ToolConflict, "'body'", self.call, send, "ada")
 
 
@@ -272,7 +306,14 @@ class ResultTest(ValueTestCase):
         class Sized(Protocol):
             def __len__(self): ...
 
-        for annotation in Charge, Reply, Sized, Mapping[str, Any], "Missing", dict | Connection:
+        for annotation in (
+            Charge,
+            Reply,
+            Sized,
+            Mapping[str, Any],
+            "Missing",
+            dict[str, Connection | None],
+        ):
             self.assert_replays(annotation, {"amount": 1})
 
     def test_class_that_the_handler_defines_is_found_in_a_string_annotation(self):
@@ -318,6 +359,18 @@ class ResultTest(ValueTestCase):
         for annotation in Refund, Receipt:
             self.assertRaisesRegex(TypeError, "is a Charge", self.pay, annotation, None)
         self.assertEqual(self.pay(Charge, None), Charge(5))
+
+    def test_replay_stops_if_a_field_gets_another_value_until_that_is_accepted(self):
+        @dataclass
+        class Stamped:
+            version: int = field(init=False, default_factory=lambda: version)
+
+        version = 1
+        self.pay(Stamped, Stamped())
+        version = 2
+        self.assertRaisesRegex(TypeError, "--accept", self.pay, Stamped, None)
+        resolve("job", "pay()", attempt=1, accept=True)
+        self.assertEqual(self.pay(Stamped, None).version, 2)
 
     def test_result_of_check_or_of_an_operator_is_rebuilt(self):
         def pay() -> Charge:

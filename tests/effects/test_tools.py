@@ -180,6 +180,12 @@ class ConflictTest(ToolTestCase):
         self.assertEqual(self.work(handler), ["job"])
         self.assertIn("'body'", self.job().reason)
 
+    def test_status_shows_a_conflict_that_check_has_revealed(self):
+        self.time_out()
+        add("job")
+        self.assert_conflict(check=lambda key: "found")
+        self.assertEqual([step.conflict for step in self.job().details.steps], [True])
+
     def test_only_a_tool_can_be_accepted(self):
         with self.failing_hold() as held:
             held.effect("mail", self.send)

@@ -56,9 +56,12 @@ def handle(held):
         print(body)
         if body == "bad":
             raise LookupError("no")
+        if held.name == "typed" and not refused:  # the old release must not replay this refusal
+            refused.append(body)
+            raise LookupError("later")
         return Letter(["sent"]) if held.name == "typed" else "sent"
-    replies = []
-    for body in "bad", "good":
+    replies, refused = [], []
+    for body in ["good", "good"] if held.name == "typed" else ["bad", "good"]:
         try:
             replies.append(str(send("ada" * 50, Letter([Room.SMALL, 2.5]), body, True)))
         except LookupError as error:
@@ -157,10 +160,10 @@ class ToolFleetTest(SchemaTestCase):
             self.assertEqual(self.attempt(not is_old, name), ["['no', 'sent']"])
 
     def test_old_release_stops_at_a_result_that_it_cannot_rebuild(self):
-        self.assertEqual(self.attempt(False, "typed"), ["bad", "good", "Retry"])
+        self.assertEqual(self.attempt(False, "typed"), ["good", "good", "Retry"])
         self.assertEqual(self.attempt(True, "typed"), ["ToolConflict"])
         retry("typed", db=self.address)
-        self.assertEqual(self.attempt(False, "typed"), ["""['no', "Letter(lines=['sent'])"]"""])
+        self.assertEqual(self.attempt(False, "typed"), [str(["Letter(lines=['sent'])"] * 2)])
 
 
 class Release020FleetTest(MixedFleetTest):

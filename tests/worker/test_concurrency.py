@@ -1,5 +1,6 @@
 """A worker that runs several handlers on threads, and records their outcomes in batches."""
 
+import itertools
 import signal
 import sys
 import threading
@@ -11,6 +12,7 @@ from functools import partial
 from unittest import mock
 
 from leasekit import JobFailed, OutcomeUnknown, ServerBusy, add, cancel, result, status
+from leasekit.effects import store as effect_store
 from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.endings import Ending
@@ -344,6 +346,44 @@ class BatchTest(QueueTestCase):
 
 
 class BlockedJobTest(QueueTestCase):
+    def run_beside_a_locked_step(self, on_refusal=lambda: None):
+        """The result of one job's effect cannot be stored until the other job is done."""
+
+        def record(session, real_record=effect_store.record, **arguments):
+            if time.monotonic() < deadline and not status().counts["done"]:
+                on_refusal()
+                was_refused.set()
+                raise ServerBusy("lock timeout")
+            return real_record(session, **arguments)
+
+        def handler(held):
+            if held.name == "locked":
+                return held.effect("mail", lambda key: "sent")
+            return was_refused.wait(TIMEOUT_SECONDS)
+
+        was_refused, deadline = threading.Event(), time.monotonic() + TIMEOUT_SECONDS
+        with mock.patch.object(effect_store, "record", record):
+            self.work(handler, concurrency=2, ttl=10**6)
+        self.assertLess(time.monotonic(), deadline)
+        self.assertEqual(self.jobs("state"), [("done",)] * 2)
+
+    @slow
+    def test_call_that_waits_for_its_locked_step_does_not_block_claims(self):
+        def add_once_the_result_is_in_the_backlog():
+            if next(refusals) == 1:
+                add("free")
+
+        refusals = itertools.count()
+        add("locked")
+        self.run_beside_a_locked_step(add_once_the_result_is_in_the_backlog)
+
+    @slow
+    @mock.patch("leasekit.effects.protocol.MAX_OUTAGE_SECONDS", 0)
+    def test_locked_step_in_the_backlog_does_not_block_the_ending_of_another_job(self):
+        add("locked", "free")
+        with in_full_batches(self):
+            self.run_beside_a_locked_step()
+
     @slow
     def test_job_whose_rows_are_locked_does_not_block_the_rest_of_its_batch(self):
         def refuse_locked(method):

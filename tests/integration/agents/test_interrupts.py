@@ -3,6 +3,7 @@
 import asyncio
 import os
 from contextlib import suppress
+from unittest import mock
 
 from langchain_core.messages import AIMessage
 from langchain_core.tools import tool
@@ -13,6 +14,7 @@ from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 
 from leasekit import GiveUp, Retry, retry
+from leasekit.effects import store
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.integration.support.backend import PostgresQueueTestCase
@@ -91,7 +93,7 @@ class InterruptTest(EffectTestCase):
 
         self.assert_gives_up(new_node)
 
-    def test_question_that_came_after_the_handler_had_ended_is_found_before_any_call(self):
+    def test_call_that_overtakes_the_asker_does_not_get_its_answer(self):
         def new_node(held):
             @held.tool(once_per=["order"], refusals=[GraphInterrupt])
             async def refund(order: str) -> str:
@@ -107,24 +109,37 @@ class InterruptTest(EffectTestCase):
             new_node, "AB", lambda graph, *args: loop.run_until_complete(graph.ainvoke(*args))
         )
 
-    def test_call_that_starts_beside_the_asker_waits_for_it(self):
+    def ask_in_subgraph(self, order):
+        builder = StateGraph(MessagesState)
+        builder.add_node("ask", lambda state: {"messages": [self.refund(order)]})
+        subgraph = builder.add_edge(START, "ask").compile()
+        return subgraph.invoke({"messages": []})["messages"][-1].content
+
+    def delegating(self, held):
+        @held.tool(once_per=["order"], repeat=True)
+        def refund(order: str) -> str:
+            """Let a sub-agent refund an order."""
+            return self.ask_in_subgraph(order)
+
+        return refund
+
+    def test_subgraphs_of_parallel_steps_give_up(self):
+        self.assert_gives_up(lambda held: ToolNode([tool(self.delegating(held))]), "AB")
+
+    def test_subgraphs_of_consecutive_steps_and_a_later_question_get_their_own_answers(self):
         def new_node(held):
-            has_started = asyncio.Event()
+            refund = self.delegating(held)
+            return lambda state: {"messages": [*map(refund, "BA"), *map(self.refund, "CD")]}
 
-            @held.tool(once_per=["order"], refusals=[GraphInterrupt])
-            async def refund(order):
-                has_started.set()
-                await asyncio.sleep(0.3 if order == "A" else 0)
-                return self.refund(order)
+        self.assertEqual(self.converse(new_node), ["declined", "paid", "declined", "declined"])
+        self.assertEqual((self.asked, self.calls), ([*"BACD"], ["A"]))
 
-            async def node(state):
-                first = asyncio.create_task(refund("A"))
-                await has_started.wait()
-                await asyncio.gather(first, *([refund("B")] if held.epoch > 1 else []))
+    def test_interrupt_that_the_previous_release_has_stored_counts(self):
+        def new_node(held):
+            return lambda state: {"messages": [self.wrap(held)("A"), self.refund("B")]}
 
-            return node
-
-        self.assert_gives_up(new_node, "", lambda graph, *args: asyncio.run(graph.ainvoke(*args)))
+        with mock.patch.object(store, "add_questions"):  # which 0.21.0 does not have
+            self.assertEqual(self.converse(new_node), ["paid", "declined"])
 
     def test_replay_does_not_pass_its_answer_to_a_question_outside_any_step(self):
         def new_node(held):

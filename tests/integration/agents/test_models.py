@@ -1,15 +1,18 @@
 """Tools whose arguments and results are pydantic models."""
 
 import datetime
+import time
 import uuid
 from collections.abc import Iterable
 from decimal import Decimal
+from types import SimpleNamespace
+from typing import Annotated
 
 from langchain_core.messages import ToolMessage
 from langgraph.types import Command
-from pydantic import BaseModel, Field, HttpUrl, PrivateAttr, SecretStr
+from pydantic import BaseModel, Field, HttpUrl, PlainSerializer, PrivateAttr, SecretStr
 
-from leasekit import EffectResultUnavailable
+from leasekit import EffectResultUnavailable, ToolConflict
 from tests.effects import test_tool_values
 from tests.effects.test_tool_values import DAY, ValueTestCase
 
@@ -41,6 +44,19 @@ class ModelArgumentTest(ValueTestCase):
         self.assert_conflict(Order(account="ada"), Order(account="bob"))
         self.assert_conflict(Order(item=Gift(wrapping="red")), Order(item=Gift(wrapping="blue")))
 
+    def test_model_beside_a_date_is_compared_as_pydantic_dumps_it(self):
+        class Price(BaseModel):
+            cents: Annotated[object, PlainSerializer(lambda value: value.cents)]
+
+        with self.assertRaises(ToolConflict), self.hold() as held:
+
+            @held.tool(once_per=[])
+            def book(what):
+                pass
+
+            for cents in 5, 500:
+                book([DAY, Price(cents=SimpleNamespace(cents=cents))])
+
     def test_url_and_secret_can_be_arguments(self):
         values = HttpUrl("https://a.example"), HttpUrl("https://b.example"), *map(SecretStr, "xy")
         with self.hold() as held:
@@ -56,7 +72,7 @@ class ModelArgumentTest(ValueTestCase):
         self.assertEqual(list(batch.lines), [1, 2])
 
     def test_generated_field_is_refused_in_once_per_unless_it_is_set(self):
-        for factory in datetime.date.today, lambda data: uuid.uuid4().hex:
+        for factory in datetime.date.today, lambda: int(time.time()), lambda data: uuid.uuid4().hex:
 
             class Email(BaseModel):
                 stamp: object = Field(default_factory=factory)

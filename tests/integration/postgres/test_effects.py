@@ -23,8 +23,10 @@ from tests.effects import (
     test_call_trees,
     test_calls_in_flight,
     test_jobs,
+    test_nested_calls,
     test_repair,
     test_steps,
+    test_tool_values,
     test_tools,
 )
 from tests.effects.support import EffectTestCase
@@ -70,6 +72,18 @@ class CallsInFlightTest(PostgresJobTestCase, test_calls_in_flight.CallsInFlightT
 
 class CallTreeTest(PostgresQueueTestCase, test_call_trees.CallTreeTest):
     seeds = range(100, 130)
+
+
+class NestedCallTest(PostgresQueueTestCase, test_nested_calls.NestedCallTest):
+    pass
+
+
+class ToolReleaseTest(PostgresQueueTestCase, test_tool_values.ReleaseTest):
+    pass
+
+
+class ToolResultTest(PostgresQueueTestCase, test_tool_values.ResultTest):
+    pass
 
 
 class ToolReplayTest(PostgresQueueTestCase, test_tools.ReplayTest):
