@@ -16,7 +16,6 @@ if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop
 
 POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
-UNWIND_SECONDS: Final = 0.25  # for a cancelled call to end; less than it takes to count as stuck
 ORIGIN_ATTRIBUTE: Final = "_leases_origin"  # of an exception
 
 
@@ -177,7 +176,7 @@ class Calls:
         self.limit_at = math.inf
         self.stop_at: Callable[[], float] = lambda: math.inf
         self._ttl_seconds = ttl_seconds
-        self._lock = threading.RLock()
+        self._lock = threading.Lock()
 
     def advance(self, phase: Phase) -> None:
         """Enter a phase, unless the work is past it."""
@@ -189,7 +188,7 @@ class Calls:
         with self._lock:
             if self.failure is None:
                 self.decision = self.failure = error
-            self.advance(phase)
+        self.advance(phase)
 
     def close(self, phase: Phase) -> None:
         """Enter a phase after the user's code, and look for the calls that it has left behind."""
@@ -218,65 +217,8 @@ class Calls:
             deadline = waiting_since + self._ttl_seconds
         return time.monotonic() >= deadline
 
-    async def wait(self, error: BaseException | None, *, is_async: bool) -> None:
-        """Wait until the calls have ended or are overdue. Suspend only if `is_async`.
-
-        `error` is what the user's code raised. Nothing that happens during the wait replaces it.
-        """
+    def note_failure(self, error: BaseException | None) -> None:
+        """Keep anything that happens during the wait from replacing the work's own error."""
         with self._lock:
             if isinstance(failure := self.unfinished if error is None else error, Exception):
                 self.failure = self.failure or failure
-        if is_async:
-            await self._wait_on_loop()
-        else:
-            self._block()
-
-    def _block(self) -> None:
-        for _ in self._polls():
-            running = self.list_running()
-            own = [call for call in running if call.thread_id == threading.get_ident()]
-            if any(_try_to_run(call.loop) for call in own):
-                continue
-            if len(own) == len(running):  # none can continue while this thread is blocked
-                return
-            time.sleep(POLL_SECONDS)
-
-    async def _wait_on_loop(self) -> None:
-        """A cancellation takes effect only afterwards."""
-        import asyncio  # slow to import
-
-        cancellation = None
-        for _ in self._polls():
-            try:
-                await asyncio.sleep(POLL_SECONDS)
-            except asyncio.CancelledError as error:
-                cancellation = error
-        if cancellation:
-            raise cancellation
-
-    def _polls(self) -> Iterator[None]:
-        """Yield whenever the caller should sleep. Cancel the overdue calls that allow it."""
-        started = time.monotonic()
-        while self.list_running() and not self.is_overdue(started):
-            yield
-        self.advance(Phase.HALTED)
-        cancelled = []
-        for call in self.list_running():
-            if (cancel := call.cancel) and call.loop and not call.loop.is_closed():
-                call.loop.call_soon_threadsafe(cancel)
-                cancelled.append(call)
-        deadline = time.monotonic() + UNWIND_SECONDS
-        while any(call in self.active for call in cancelled) and time.monotonic() < deadline:
-            yield
-
-
-def _try_to_run(loop: AbstractEventLoop | None) -> bool:
-    """Briefly run a loop that stopped with tasks pending, as after a framework's `run_sync`."""
-    if loop is None or loop.is_closed():
-        return False
-    import asyncio  # slow to import
-
-    if asyncio._get_running_loop():
-        return False
-    loop.run_until_complete(asyncio.sleep(POLL_SECONDS))
-    return True

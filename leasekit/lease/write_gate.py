@@ -11,6 +11,7 @@ from leasekit.backends.base import Session
 from leasekit.backends.retry import is_transient
 from leasekit.events.model import StepKind
 from leasekit.events.recorder import report_rejection
+from leasekit.lease import call_wait
 from leasekit.lease.backlog import Backlog
 from leasekit.lease.calls import ADMITTED, Action, ActiveCall, Calls, EndCheck, Phase
 from leasekit.lease.client import LeaseClient
@@ -71,7 +72,11 @@ class WriteGate:
 
                     await asyncio.sleep(0)  # a tool that was left to a new task then appears
                 if calls.active:
-                    await calls.wait(error, is_async=is_async)
+                    calls.note_failure(error)
+                    if is_async:
+                        await call_wait.wait_async(calls)
+                    else:
+                        call_wait.wait(calls)
         finally:
             self.end()
 
