@@ -114,6 +114,26 @@ class CallsInFlightTest(EffectTestCase):
         self.assert_ended("done", "done")
         self.assert_ended("given up", "cleared", name="refused")
 
+    def test_nested_call_of_a_tool_whose_caller_is_cancelled_does_not_fail_the_work(self):
+        async def handler(held):
+            has_started = asyncio.Event()
+
+            async def ask_model(key):
+                has_started.set()
+                await asyncio.sleep(CALL_SECONDS)
+
+            @held.tool(once_per=[])
+            async def send():
+                await held.effect("model", ask_model)
+
+            task = asyncio.create_task(send())
+            await has_started.wait()
+            task.cancel()
+            await asyncio.wait([task])
+
+        self.work_async(handler)
+        self.assert_ended("done", "done", "done")
+
     def test_tool_whose_caller_is_cancelled_before_it_starts_is_not_called(self):
         async def handler(held):
             @held.tool(once_per=[])

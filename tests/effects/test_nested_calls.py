@@ -1,11 +1,14 @@
 """What a nested call raises or decides, where `test_call_trees` cannot show it."""
 
 import asyncio
+import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import Context
 
-from leasekit import Retry, add
+from leasekit import Retry, add, coroutines
+from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 
@@ -119,6 +122,46 @@ class NestedCallTest(EffectTestCase):
         with self.assertRaises(Retry), self.hold() as held:
             call_outer(held, apologize)
         self.assertIn("charge 17", self.job().details.steps[-1].error)
+
+    def test_call_that_has_caught_a_decision_makes_no_further_call(self):
+        def apologize():
+            with suppress(Retry):
+                new_inner(held, Retry())("ada")
+            return held.effect("model", self.send, repeat=True)
+
+        with self.assertRaises(Retry), self.hold() as held:
+            call_outer(held, apologize, repeat=True)
+        self.assertEqual(self.calls, [])
+
+    def test_decision_on_a_thread_with_the_context_lets_other_calls_finish(self):
+        async def agent(held):
+            has_started, has_decided = asyncio.Event(), asyncio.Event()
+
+            @held.tool(once_per=[])
+            async def send():
+                has_started.set()
+                await has_decided.wait()
+                return held.effect("mail", self.send)
+
+            sending = asyncio.create_task(send())
+            await has_started.wait()
+            with suppress(Retry):
+                await asyncio.to_thread(new_inner(held, Retry()), "ada")
+            has_decided.set()
+            await sending
+
+        async def hold_block():
+            async with coroutines.hold("hold", once=True) as held:
+                await agent(held)
+
+        db = os.environ["LEASES_DB"]
+        for run in (
+            lambda: run_job(agent, name="asyncio", db=db),
+            lambda: run_job(lambda held: asyncio.run(agent(held)), name="thread", db=db),
+            lambda: asyncio.run(hold_block()),
+        ):
+            self.assertRaises(Retry, Context().run, run)
+        self.assertEqual(len(self.calls), 3)
 
     def test_decision_on_a_thread_without_context_stops_the_call_that_may_enclose_it(self):
         def apologize():

@@ -51,22 +51,26 @@ logging.disable()
 Letter = dataclasses.make_dataclass("Letter", [("lines", list)])
 Room = enum.IntEnum("Room", "SMALL")
 def handle(held):
-    @held.tool(once_per=["to", "letter"], refusals=[LookupError])
+    is_typed = held.name in ("typed", "checked")
+    check = lambda key: Letter(["sent"])
+    @held.tool(once_per=["to", "letter"], refusals=[LookupError], check=check)
     def send(to, letter, body, *rest, options={2: 1.0, 1: (None, "é" * 200)}) -> Letter | str:
         print(body)
         if body == "bad":
             raise LookupError("no")
-        if held.name == "typed" and not refused:  # the old release must not replay this refusal
+        if is_typed and not refused:  # the old release must not replay this refusal
             refused.append(body)
             raise LookupError("later")
+        if held.name == "checked":
+            raise TimeoutError
         return Letter(["sent"]) if held.name == "typed" else "sent"
     replies, refused = [], []
-    for body in ["good", "good"] if held.name == "typed" else ["bad", "good"]:
+    for body in ["good", "good"] if is_typed else ["bad", "good"]:
         try:
             replies.append(str(send("ada" * 50, Letter([Room.SMALL, 2.5]), body, True)))
         except LookupError as error:
             replies.append(str(error))
-    if held.epoch == 1:
+    if held.epoch == 1 + (held.name == "checked"):
         raise Retry
     return replies
 try:
@@ -164,6 +168,11 @@ class ToolFleetTest(SchemaTestCase):
         self.assertEqual(self.attempt(True, "typed"), ["ToolConflict"])
         retry("typed", db=self.address)
         self.assertEqual(self.attempt(False, "typed"), [str(["Letter(lines=['sent'])"] * 2)])
+
+    def test_old_release_stops_at_such_a_result_for_its_own_intent(self):
+        self.assertEqual(self.attempt(True, "checked"), ["good", "good", "TimeoutError"])
+        self.assertEqual(self.attempt(False, "checked"), ["Retry"])
+        self.assertEqual(self.attempt(True, "checked"), ["ToolConflict"])
 
 
 class Release020FleetTest(MixedFleetTest):

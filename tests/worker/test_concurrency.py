@@ -353,7 +353,7 @@ class BlockedJobTest(QueueTestCase):
             if time.monotonic() < deadline and not status().counts["done"]:
                 on_refusal()
                 was_refused.set()
-                raise ServerBusy("lock timeout")
+                raise OutcomeUnknown  # which, unlike a lock timeout, is not first retried for 5 s
             return real_record(session, **arguments)
 
         def handler(held):

@@ -141,6 +141,19 @@ class InterruptTest(EffectTestCase):
         with mock.patch.object(store, "add_questions"):  # which 0.21.0 does not have
             self.assertEqual(self.converse(new_node), ["paid", "declined"])
 
+    def test_step_that_asked_under_the_previous_release_is_the_only_asker(self):
+        def new_node(held):
+            def node(state):
+                self.wrap(held)("A")
+                if held.epoch == 2:
+                    raise ConnectionError
+                self.wrap(held)("B")
+
+            return node
+
+        with mock.patch.object(store, "add_questions"):
+            self.assert_gives_up(new_node)
+
     def test_replay_does_not_pass_its_answer_to_a_question_outside_any_step(self):
         def new_node(held):
             return lambda state: {"messages": [self.wrap(held)("A"), self.refund("B")]}
@@ -152,11 +165,14 @@ class InterruptTest(EffectTestCase):
         def new_node(held):
             @held.tool(once_per=[], repeat=True)
             def agent():
-                return self.wrap(held)("A")
+                reply = self.wrap(held)("A")
+                if held.epoch == 2:
+                    raise ConnectionError
+                return reply
 
             def node(state):
                 reply = agent()
-                if held.epoch == 2:
+                if held.epoch == 3:
                     raise ConnectionError
                 return {"messages": [reply]}
 
