@@ -99,7 +99,9 @@ class Database(NamedTuple):
     def read_step(self, step: str) -> StepRecord:
         effect = self.effect(step)
         has_other_intent = any(intent is not effect for intent in self.blocking_intents())
-        return StepRecord(effect, self.lease, self.sink, self.read_job(), has_other_intent)
+        if job := self.read_job():
+            job = job._replace(open_intent=OpenIntent.NONE)  # which GET_STEP omits
+        return StepRecord(effect, self.lease, self.sink, job, has_other_intent)
 
 
 class ModelSession:

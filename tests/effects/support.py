@@ -1,12 +1,14 @@
 """Fixtures for tests of effects: a receiver that counts calls, and stalled or killed workers."""
 
+import os
 from contextlib import contextmanager, suppress
 from unittest import mock
 
-from leasekit import NotPerformed, hold, status
+from leasekit import NotPerformed, ToolConflict, hold, status
 from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
+from leasekit.testing import run_job
 from tests.support.queues import QueueTestCase
 
 LONG_TTL_SECONDS = 600  # no renewal happens during a test
@@ -83,3 +85,50 @@ class EffectTestCase(QueueTestCase):
     def assert_job(self, state, attempts, name="job"):
         job = self.job(name)
         self.assertEqual((job.state, job.attempts), (state, attempts), job.reason)
+
+
+class ValueTestCase(EffectTestCase):
+    """Passes values through tools, as arguments and as results."""
+
+    def book(self, held, what):
+        @held.tool(once_per=["what"])
+        def book(what):
+            self.calls.append(what)
+            return len(self.calls)
+
+        return book(what)
+
+    def pay(self, annotation, value, name="job"):
+        """Call a tool in a new attempt."""
+
+        def pay():
+            self.calls.append(name)
+            return value
+
+        pay.__annotations__ = {"return": annotation}
+        with self.failing_hold(name) as held:
+            replies = [held.tool(once_per=[])(pay)()]
+        return replies[0]
+
+    def assert_conflict(self, first, second):
+        with self.assertRaises(ToolConflict), self.hold(repr([first, second])) as held:
+            self.book(held, first)
+            self.book(held, second)
+
+    def assert_refused(self, call, message):
+        """The job must fail without a call, although its handler catches the error."""
+
+        def handler(held):
+            with suppress(TypeError):
+                call(held)
+
+        with self.assertRaisesRegex(TypeError, message):
+            run_job(handler, db=os.environ["LEASES_DB"])
+        self.assertEqual((self.calls, self.job().details.steps), ([], ()))
+
+    def assert_replays(self, annotation, value):
+        name = repr(annotation)
+        for _ in range(2):
+            replayed = self.pay(annotation, value, name)
+            self.assertEqual((type(replayed), replayed), (type(value), value))
+        self.assertEqual(self.calls.count(name), 1)

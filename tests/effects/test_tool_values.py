@@ -7,7 +7,6 @@ import datetime
 import enum
 import gc
 import ipaddress
-import os
 import re
 import sys
 import time
@@ -16,7 +15,6 @@ import uuid
 import weakref
 from collections import deque
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import InitVar, dataclass, field
 from decimal import Decimal
@@ -25,8 +23,7 @@ from typing import Any, Literal, Protocol, TypedDict
 from unittest import mock
 
 from leasekit import EffectResultUnavailable, ToolConflict, resolve
-from leasekit.testing import run_job
-from tests.effects.support import EffectTestCase
+from tests.effects.support import EffectTestCase, ValueTestCase
 
 DAY = datetime.date(2027, 1, 4)
 Room = enum.Enum("Room", {"SMALL": 1, "LARGE": 2})
@@ -77,51 +74,6 @@ RECEIPT = Receipt(
 
 class Connection:
     """Nothing can rebuild it."""
-
-
-class ValueTestCase(EffectTestCase):
-    def book(self, held, what):
-        @held.tool(once_per=["what"])
-        def book(what):
-            self.calls.append(what)
-            return len(self.calls)
-
-        return book(what)
-
-    def pay(self, annotation, value, name="job"):
-        """Call a tool in a new attempt."""
-
-        def pay():
-            self.calls.append(name)
-            return value
-
-        pay.__annotations__ = {"return": annotation}
-        with self.failing_hold(name) as held:
-            replies = [held.tool(once_per=[])(pay)()]
-        return replies[0]
-
-    def assert_conflict(self, first, second):
-        with self.assertRaises(ToolConflict), self.hold(repr([first, second])) as held:
-            self.book(held, first)
-            self.book(held, second)
-
-    def assert_refused(self, call, message):
-        """The job must fail without a call, although its handler catches the error."""
-
-        def handler(held):
-            with suppress(TypeError):
-                call(held)
-
-        with self.assertRaisesRegex(TypeError, message):
-            run_job(handler, db=os.environ["LEASES_DB"])
-        self.assertEqual((self.calls, self.job().details.steps), ([], ()))
-
-    def assert_replays(self, annotation, value):
-        name = repr(annotation)
-        for _ in range(2):
-            replayed = self.pay(annotation, value, name)
-            self.assertEqual((type(replayed), replayed), (type(value), value))
-        self.assertEqual(self.calls.count(name), 1)
 
 
 class ArgumentTest(ValueTestCase):

@@ -12,6 +12,7 @@ from tests.support.slow import slow
 from tools.import_graph import PROJECT_ROOT, import_graph, imported_names
 
 FRAMEWORKS = {"adapters": ("django", "sqlalchemy"), "langgraph": ("langgraph",)}  # by directory
+NEWER_MODULES = ("annotationlib",)  # of the standard library, since Python 3.14
 
 
 @cache
@@ -39,7 +40,9 @@ def source_files(package):
 class ImportTest(unittest.TestCase):
     def assert_imports_only(self, path, *allowed):
         packages = {name.partition(".")[0] for name in imported_names(path)}
-        self.assertEqual(packages - {*sys.stdlib_module_names, *allowed}, set(), path)
+        self.assertEqual(
+            packages - {*sys.stdlib_module_names, *NEWER_MODULES, *allowed}, set(), path
+        )
 
     def assert_no_cycles(self, graph):
         self.assertTrue(any(graph.values()))

@@ -14,7 +14,9 @@ from pydantic import BaseModel, Field, HttpUrl, PlainSerializer, PrivateAttr, Se
 
 from leasekit import EffectResultUnavailable, ToolConflict
 from tests.effects import test_tool_values
-from tests.effects.test_tool_values import DAY, ValueTestCase
+from tests.effects.support import ValueTestCase
+
+DAY = datetime.date(2027, 1, 4)
 
 
 class Item(BaseModel):
