@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 MAX_REFUSALS: Final = 100  # of one step; a replay of an earlier one is a conflict
 RESULT_TYPE: Final = "return"  # which no parameter can be named
 INTERRUPT_TYPE: Final = "langgraph.errors.GraphInterrupt"
-UNKNOWN_TASK: Final = ""  # of an interrupt that 0.21.0 has stored only as a refusal
+UNKNOWN_POSITION: Final = "unknown"  # of an interrupt that 0.21.0 has stored only as a refusal
 
 Digests = Mapping[str, str]  # maps each compared parameter to a digest of its value
 
@@ -37,13 +37,6 @@ class Refusal(NamedTuple):
     state: list[Any] | None  # the exception's `args` and attributes, if it can be rebuilt
 
 
-class Questions(NamedTuple):
-    """The interrupts of one LangGraph task that have passed through a step's function."""
-
-    asker: str  # the step whose own code has asked; it can be nested in this one
-    total: int  # the answers that the function takes from that task
-
-
 class Binding(NamedTuple):
     """The arguments of a step's calls, and what else a replay depends on."""
 
@@ -53,7 +46,7 @@ class Binding(NamedTuple):
     result_type: str | None = None  # the name of the result's class, unless the result is JSON
     details: Digests = MappingProxyType({})  # of the latest intent, and of the refusals
     conflict_epoch: int = 0  # of the latest caller that had other arguments
-    questions: Mapping[str, Questions] = MappingProxyType({})  # by task
+    positions: Mapping[str, list[int]] = MappingProxyType({})  # see `graph_tasks`
 
     def list_differences(self, arguments: Arguments, stored: Digests | None = None) -> list[str]:
         """Return the parameters whose values are not the bound ones, or else the `stored` ones.
@@ -82,7 +75,7 @@ class Binding(NamedTuple):
         details = {key: each for key, each in self.details.items() if key in keys}
         details.update(arguments.details)
         return Binding(
-            arguments.digests, tuple(refusals), details=details, questions=self.questions
+            arguments.digests, tuple(refusals), details=details, positions=self.positions
         )
 
     def with_refusal(self, refusal: Refusal) -> Binding:
@@ -97,7 +90,7 @@ class Binding(NamedTuple):
 
 # Of a step whose arguments are not known, for example because version 0.20.0 resolved it.
 UNKNOWN_BINDING: Final = Binding({})
-_NOTES: Final = "details", "conflict_epoch", "questions"
+_NOTES: Final = "details", "conflict_epoch", "positions"
 
 
 def encode(call_id: str, binding: Binding | None) -> str:
@@ -129,10 +122,7 @@ def decode(column: str) -> tuple[str, Binding | None]:
     result_type = digests.pop(RESULT_TYPE, None)
     refusals = tuple(Refusal(*each) for each in entries if each[0] is not None)
     notes: dict[str, Any] = next((each[-1] for each in entries if each[0] is None), {})
-    notes["questions"] = {
-        task: Questions(*each) for task, each in notes.get("questions", {}).items()
-    }
-    if not notes["questions"] and any(each.type_name == INTERRUPT_TYPE for each in refusals):
-        notes["questions"] = {UNKNOWN_TASK: Questions("", 1)}
+    if any(each.type_name == INTERRUPT_TYPE for each in refusals):
+        notes.setdefault("positions", {UNKNOWN_POSITION: []})
     known = {name: notes[name] for name in _NOTES if name in notes}
     return call_id, Binding(digests, refusals, accepts_any, result_type, **known)

@@ -54,7 +54,7 @@ class Steps:
     # The call that is using each step, or None if `Held.effect` has used the step up.
     used: dict[str, ActiveCall | None] = field(default_factory=dict)
     tools: dict[str, object] = field(default_factory=dict)  # the code of each, by its name
-    askers: graph_tasks.Askers = field(default_factory=graph_tasks.Askers)
+    positions: graph_tasks.Positions = field(default_factory=graph_tasks.Positions)
 
 
 _steps: Final[WeakKeyDictionary[WriteGate, Steps]] = WeakKeyDictionary()
@@ -107,7 +107,6 @@ class FunctionCall(ActiveCall):
         self._gate, self._use, self._step = gate, use, use.step
         self._steps = steps_of(gate)
         self._has_started = False  # its function
-        self._in_task: graph_tasks.TaskStep | None = None
         self.coroutine = self._perform_while_running()
         self.calls.active[self] = None
 
@@ -144,8 +143,6 @@ class FunctionCall(ActiveCall):
         effect = await self._perform()
         if not is_tool:
             used[self._step] = None
-        if self._in_task:
-            self._in_task.finish(effect.binding, is_replay=not self._has_started)
         protocol.check_has_result(self.name, self._step, effect)
         return self._use.result_type.rebuild(self._step, effect)
 
@@ -167,16 +164,14 @@ class FunctionCall(ActiveCall):
         call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
-        if in_task := graph_tasks.enter_task(self, call, steps.askers):
-            self._in_task = in_task
-            await in_task.load(self)
+        in_task = await graph_tasks.enter_task(self, self, call, steps.positions, use.function)
         try:
-            return await protocol.perform(self, call, partial(self._call, call), confirm)
+            return await protocol.perform(self, call, partial(self._call, call, in_task), confirm)
         except protocol.Withdrawn as withdrawn:
             errors = [withdrawn.error]
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 
-    async def _call(self, call: Call, key: str) -> JobResult:
+    async def _call(self, call: Call, in_task: graph_tasks.TaskStep | None, key: str) -> JobResult:
         use = self._use
         try:
             self._gate.check_may_call(self)  # again, because committing the intent takes time
@@ -189,14 +184,16 @@ class FunctionCall(ActiveCall):
             is_own = self.claim(error) and not isinstance(error, LeaseLost)
             is_refusal = is_own and isinstance(error, use.refusals)
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
-            if self._in_task:
-                await self._in_task.note_error(self, key, error)
+            if in_task:
+                await in_task.save(self, key, error)
             if is_refusal:
                 refusal = use.arguments and refusals.describe(error, use.arguments.digests)
                 raise protocol.Withdrawn(error, refusal) from None
             if not self._gate.is_outage(error):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
+        if in_task:
+            await in_task.save(self, key, None)
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())
         if failure := self.failure or next(filter(None, failures), None):

@@ -170,7 +170,10 @@ def _can_work(kind: Any, seen: set[type]) -> bool:
         return all(_can_work(each, seen) for each in arguments)
     try:
         if adapter := _new_adapter(kind):
-            return bool(getattr(adapter, "pydantic_complete", True))
+            # A model can defer its schema. pydantic 2.9 and earlier raise an exception instead.
+            return (
+                not hasattr(adapter, "rebuild") or adapter.rebuild(raise_errors=False) is not False
+            )
         if dataclasses.is_dataclass(origin):
             hints = typing.get_type_hints(origin)
             return all(

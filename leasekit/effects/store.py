@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import binding, transitions
-from leasekit.effects.binding import Binding, Questions, Refusal
+from leasekit.effects.binding import Binding, Refusal
 from leasekit.effects.swap import expect_step, swap_step, to_parameters
 from leasekit.effects.transitions import Call, Caller, Effect, StepRecord
 from leasekit.events.logger import log_event
@@ -64,11 +64,11 @@ def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> No
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
-def add_questions(
-    session: Session, call: Call, key: str, questions: Mapping[str, Questions]
+def add_positions(
+    session: Session, call: Call, key: str, positions: Mapping[str, list[int]]
 ) -> None:
-    """Store that LangGraph has interrupted a call."""
-    transition = partial(transitions.add_questions, key=key, questions=questions)
+    """Store the positions that a call has taken in a LangGraph task."""
+    transition = partial(transitions.add_positions, key=key, positions=positions)
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 

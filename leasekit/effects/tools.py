@@ -6,7 +6,7 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
-from functools import cached_property, wraps
+from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
 from leasekit.effects import arguments
@@ -148,9 +148,11 @@ class _Tool:
             ActiveCall(self._gate.calls, self._name).decide(error)
             raise
 
+        function = partial(self._function, *args, **kwargs)
+
         def call_function(key: str) -> object:
             if options.key is None:
-                return self._function(*args, **kwargs)
+                return function()
             with_key = self._signature.bind_partial()
             with_key.arguments.update({**bound.arguments, options.key: key})
             return self._function(*with_key.args, **with_key.kwargs)

@@ -9,7 +9,7 @@ correct it. If the result is missing and the step may be repeated, `resolve` or 
 clear it.
 
 A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
-`add_questions` adds an interrupt of LangGraph, and `accept` ends a conflict.
+`add_positions` notes its use of LangGraph, and `accept` ends a conflict.
 
 Only `begin` is fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
-from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Questions, Refusal
+from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Refusal
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs import values
@@ -188,7 +188,7 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
 def _bind(effect: Effect | None, call: Call) -> Binding | None:
     earlier = (effect and effect.state != "forgotten" and effect.binding) or UNKNOWN_BINDING
     if call.arguments is None:
-        return Binding({}, questions=earlier.questions) if earlier.questions else None
+        return Binding({}, positions=earlier.positions) if earlier.positions else None
     return earlier.with_intent(call.arguments)
 
 
@@ -225,15 +225,15 @@ def withdraw(
     return _update_job(new, now, job_transitions.reopen)
 
 
-def add_questions(
-    stored: StepRecord, now: int, *, key: str, questions: Mapping[str, Questions]
+def add_positions(
+    stored: StepRecord, now: int, *, key: str, positions: Mapping[str, list[int]]
 ) -> StepRecord:
-    """Note that LangGraph has interrupted the step's function."""
+    """Note the positions that the step's function has taken in a LangGraph task."""
     effect = stored.effect
     if effect is None or effect.key != key or effect.state == "forgotten":
         return stored
     binding = effect.binding or UNKNOWN_BINDING
-    binding = binding._replace(questions={**binding.questions, **questions})
+    binding = binding._replace(positions={**binding.positions, **positions})
     return stored._replace(effect=effect._replace(binding=binding))
 
 

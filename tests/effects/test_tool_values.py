@@ -247,7 +247,7 @@ class ResultTest(ValueTestCase):
 
     def test_result_is_rebuilt_from_the_annotation(self):
         self.assert_replays(Receipt, RECEIPT)
-        self.assert_replays("list[Charge] | None", [Charge(1.5)])
+        self.assert_replays(list[Charge] | None, [Charge(1.5)])
         self.assert_replays(Charge | str, Charge(1))
         self.assert_replays(datetime.date, DAY)
 

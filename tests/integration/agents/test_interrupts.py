@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from unittest import mock
 
 from langchain_core.messages import AIMessage
@@ -13,7 +13,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 
-from leasekit import GiveUp, Retry, retry
+from leasekit import GiveUp, NotPerformed, Retry, retry
 from leasekit.effects import store
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
@@ -50,13 +50,15 @@ class InterruptTest(EffectTestCase):
             calls = [{"name": "refund", "args": {"order": each}, "id": each} for each in orders]
             start = {"messages": [AIMessage("", tool_calls=calls)]}
             if self.asked:
-                start = Command(resume="yes" if self.asked[-1] == "A" else "no")
+                start = answers.pop() if answers else None  # which continues after a failure
             state = invoke(graph, start, {"configurable": {"thread_id": "thread"}})
             if "__interrupt__" in state:
                 self.asked.append(state["__interrupt__"][0].value)
+                answers.append(Command(resume="yes" if self.asked[-1] == "A" else "no"))
                 raise Retry(after=0)
             return [message.content for message in state["messages"][1:]]
 
+        answers = []
         for _ in range(MAX_ATTEMPTS):
             with suppress(Retry, ConnectionError):
                 return run_job(handler, db=os.environ["LEASES_DB"])
@@ -134,11 +136,23 @@ class InterruptTest(EffectTestCase):
         self.assertEqual(self.converse(new_node), ["declined", "paid", "declined", "declined"])
         self.assertEqual((self.asked, self.calls), ([*"BACD"], ["A"]))
 
+    def test_subgraph_of_the_next_step_does_not_get_a_used_answer_after_a_failure(self):
+        def new_node(held):
+            def node(state):
+                first = self.delegating(held)("A")
+                if held.epoch == 2:
+                    raise ConnectionError
+                return {"messages": [first, self.delegating(held)("B")]}
+
+            return node
+
+        self.assertEqual(self.converse(new_node), ["paid", "declined"])
+
     def test_interrupt_that_the_previous_release_has_stored_counts(self):
         def new_node(held):
             return lambda state: {"messages": [self.wrap(held)("A"), self.refund("B")]}
 
-        with mock.patch.object(store, "add_questions"):  # which 0.21.0 does not have
+        with mock.patch.object(store, "add_positions"):  # which 0.21.0 does not have
             self.assertEqual(self.converse(new_node), ["paid", "declined"])
 
     def test_step_that_asked_under_the_previous_release_is_the_only_asker(self):
@@ -151,7 +165,7 @@ class InterruptTest(EffectTestCase):
 
             return node
 
-        with mock.patch.object(store, "add_questions"):
+        with mock.patch.object(store, "add_positions"):
             self.assert_gives_up(new_node)
 
     def test_replay_does_not_pass_its_answer_to_a_question_outside_any_step(self):
@@ -160,6 +174,38 @@ class InterruptTest(EffectTestCase):
 
         self.assertEqual(self.converse(new_node), ["paid", "declined"])
         self.assertEqual((self.asked, self.calls), (["A", "B"], ["A"]))
+
+    def test_answer_that_a_crash_has_left_waiting_is_not_passed_on(self):
+        def new_node(held):
+            def node(state):
+                first = self.wrap(held)("A")
+                if held.epoch == 2:
+                    crash.enter_context(mock.patch.object(self.saver, "put_writes"))
+                    raise ConnectionError
+                return {"messages": [first, self.refund("B")]}
+
+            crash.close()
+            return node
+
+        with ExitStack() as crash:
+            self.assertEqual(self.converse(new_node), ["paid", "declined"])
+        self.assertEqual(self.asked, ["A", "B"])
+
+    def test_replayed_refusal_keeps_its_answer(self):
+        def new_node(held):
+            @held.tool(once_per=[], refusals=[GraphInterrupt])
+            def refund(order):
+                if self.refund(order) != "paid":
+                    raise NotPerformed
+
+            def node(state):
+                self.assertRaises(NotPerformed, refund, "B")
+                refund("A")
+                return {"messages": [self.refund("C")]}
+
+            return node
+
+        self.assertEqual((self.converse(new_node), self.asked), (["declined"], [*"BAC"]))
 
     def test_enclosing_call_is_not_a_second_asker_and_can_be_replayed(self):
         def new_node(held):

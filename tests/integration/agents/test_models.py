@@ -105,7 +105,7 @@ class ModelResultTest(test_tool_values.ResultTest):
         pass
 
     def test_model_is_rebuilt(self):
-        class Invoice(BaseModel):
+        class Invoice(BaseModel, defer_build=True):  # as in OpenAI's SDK
             id: uuid.UUID = Field(default_factory=uuid.uuid4)
             total: Decimal = Field(alias="Total")
             note: str = Field("", serialization_alias="Note")

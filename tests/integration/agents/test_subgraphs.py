@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from inspect import iscoroutinefunction
 from typing import TypedDict
@@ -106,17 +107,28 @@ class SubgraphTest(EffectTestCase):
 
         self.assert_both_are_paid(new_node)
 
-    def test_subgraph_inside_a_step_resumes_from_its_checkpoint(self):
+    def test_step_on_a_plain_thread_finds_the_config_in_its_closure(self):
         def new_node(held):
-            subgraph = graph_of(
-                lambda state: {"text": self.refund("A")}, lambda state: {"text": interrupt("more?")}
-            )
+            def node(state, config):
+                @held.tool(once_per=["order"], repeat=True)
+                def delegate(order):
+                    return self.new_subgraph().invoke({"text": order}, config)["text"]
 
-            def node(state):
-                return held.effect("agent", lambda key: subgraph.invoke(state), repeat=True)
+                with ThreadPoolExecutor(1) as pool:
+                    return {"text": list(pool.map(delegate, "AB"))}
 
             return node
 
-        self.assertEqual(
-            (self.run_twice(new_node, Command(resume="no")), self.calls), ("no", ["A"])
-        )
+        self.assert_both_are_paid(new_node)
+
+    def test_subgraph_has_the_same_namespace_inside_a_step_and_resumes_there(self):
+        def new_node(held):
+            def pay(state, config):
+                self.assertRegex(config["configurable"]["checkpoint_ns"], r"^n0:[^|]+\|n0:")
+                return {"text": self.refund("A")}
+
+            subgraph = graph_of(pay, lambda state: {"text": interrupt("more?")})
+            return lambda state: held.effect("agent", lambda _: subgraph.invoke(state), repeat=True)
+
+        text = self.run_twice(new_node, Command(resume="no"))
+        self.assertEqual((text, self.calls), ("no", ["A"]))
