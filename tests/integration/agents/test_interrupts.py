@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from unittest import mock
 
 from langchain_core.messages import AIMessage
@@ -177,19 +177,20 @@ class InterruptTest(EffectTestCase):
 
     def test_answer_that_a_crash_has_left_waiting_is_not_passed_on(self):
         def new_node(held):
+            def put_writes(config, writes, task_id, task_path=""):
+                if held.epoch != 2 or not task_id.strip("0-"):  # it dies after saving its input
+                    InMemorySaver.put_writes(self.saver, config, writes, task_id, task_path)
+
             def node(state):
                 first = self.wrap(held)("A")
                 if held.epoch == 2:
-                    crash.enter_context(mock.patch.object(self.saver, "put_writes"))
                     raise ConnectionError
                 return {"messages": [first, self.refund("B")]}
 
-            crash.close()
+            self.saver.put_writes = put_writes
             return node
 
-        with ExitStack() as crash:
-            self.assertEqual(self.converse(new_node), ["paid", "declined"])
-        self.assertEqual(self.asked, ["A", "B"])
+        self.assertEqual((self.converse(new_node), self.asked), (["paid", "declined"], [*"AB"]))
 
     def test_replayed_refusal_keeps_its_answer(self):
         def new_node(held):
