@@ -152,7 +152,7 @@ class _Wrapper:
 
 
 class _AnswerWrapper(_Wrapper):
-    """Wraps `get_null_resume`, from which a subgraph also gets an answer that names no question."""
+    """Wraps `get_null_resume`, which every unanswered question calls, even in a subgraph."""
 
     def __call__(self, consume: bool = False) -> object:
         active, step = self._find_caller()
@@ -172,9 +172,7 @@ class _CounterWrapper(_Wrapper):
     def __call__(self) -> int:
         if (skipped := _skipped_position.get()) is not None:
             return skipped
-        active, step = self._find_caller()
-        if active and step and self._name == INTERRUPTS:
-            step.admit_question(active)
+        _, step = self._find_caller()
         with _lock:
             if step:
                 own = step.taken(self._name).get(step.identity, [])
