@@ -102,7 +102,7 @@ class FunctionCall(ActiveCall):
     """One use of `Held.effect`, whose result `coroutine` returns. It is also a `Driver`."""
 
     def __init__(self, gate: WriteGate, source: str, use: StepUse) -> None:
-        super().__init__(gate.calls, source)
+        super().__init__(gate.calls, source, may_repeat=use.repeat)
         self.name, self.backlog = gate.client.lease.resource, gate.backlog
         self._gate, self._use, self._step = gate, use, use.step
         self._steps = steps_of(gate)

@@ -62,6 +62,7 @@ class ActiveCall:
 
     Attributes:
         source: The name of the tool, or of an effect's step. Empty for a checkpoint.
+        may_repeat: Whether it is safe to discard its result and to call it again.
         parent: The same holder's call whose function has made this one.
         pool: The name of its thread or thread pool if that has hidden its parent, and otherwise "".
         entered_tick: When its function or `check` was called. Infinity unless that is running.
@@ -72,9 +73,10 @@ class ActiveCall:
         cancel: Cancels its task, if this library has created that.
     """
 
-    def __init__(self, calls: Calls, source: str = "") -> None:
+    def __init__(self, calls: Calls, source: str = "", *, may_repeat: bool = False) -> None:
         self.calls = calls
         self.source = source
+        self.may_repeat = may_repeat
         outer = (each for each in reversed(enclosing_calls.get()) if each.calls is calls)
         self.parent: ActiveCall | None = next(outer, None)
         self.pool: str = self.parent.pool if self.parent else _name_unknown_pool()
@@ -134,11 +136,14 @@ class ActiveCall:
     def decide(self, error: Exception) -> None:
         """Decide the work, and keep the enclosing calls from continuing as if nothing happened."""
         self.claim(error)
-        for ancestor in self.list_ancestors():
-            ancestor.failure = ancestor.failure or error
-        others = (each for each in self.calls.active.copy() if each.pool != self.pool)
-        may_be_nested = self.pool and any(each.entered_tick < self._created_tick for each in others)
-        self.calls.decide(error, Phase.HALTED if may_be_nested else Phase.STOPPING)
+        may_enclose = [
+            each
+            for each in self.calls.active.copy()
+            if self.pool not in ("", each.pool) and each.entered_tick < self._created_tick
+        ]
+        for call in *self.list_ancestors(), *(each for each in may_enclose if each.may_repeat):
+            call.failure = call.failure or error
+        self.calls.decide(error, Phase.HALTED if may_enclose else Phase.STOPPING)
 
     def check_was_awaited(self) -> Exception | None:
         """Return the error for work that ends without having waited for this call, if it must."""

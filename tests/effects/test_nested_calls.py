@@ -169,8 +169,18 @@ class NestedCallTest(EffectTestCase):
             return held.effect("model", self.send, repeat=True)
 
         with self.assertRaises(Retry), self.hold() as held:
-            call_outer(held, apologize, repeat=True)
+            call_outer(held, apologize)
         self.assertEqual(self.calls, [])
+
+    def test_repeatable_call_that_may_enclose_such_a_decision_is_not_recorded(self):
+        def apologize():
+            on_thread(new_inner(held, Retry()), "ada")
+            return "Sorry"
+
+        add("job")
+        with self.assertRaises(Retry), self.hold() as held:
+            call_outer(held, apologize, repeat=True)
+        self.assert_outer("open")
 
     def test_decision_in_a_thread_pool_lets_its_other_calls_finish(self):
         has_started, has_decided = threading.Event(), threading.Event()
