@@ -162,13 +162,11 @@ class Run:
 
 @slow
 class CallTreeTest(EffectTestCase):
-    seeds = SEEDS
-
     def test_stored_steps_agree_with_the_real_calls(self):
         logging.disable()
         self.addCleanup(logging.disable, logging.NOTSET)
         states = Counter()
-        for seed in self.seeds:
+        for seed in SEEDS:
             with self.subTest(seed=seed):
                 add(name := f"seed/{seed}")
                 run = Run(generate(seed))

@@ -71,7 +71,7 @@ class CallsInFlightTest(PostgresJobTestCase, test_calls_in_flight.CallsInFlightT
 
 
 class CallTreeTest(PostgresQueueTestCase, test_call_trees.CallTreeTest):
-    seeds = range(100, 130)
+    pass
 
 
 class NestedCallTest(PostgresQueueTestCase, test_nested_calls.NestedCallTest):
