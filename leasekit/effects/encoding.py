@@ -13,7 +13,7 @@ import json
 import math
 import re
 import sys
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum
@@ -173,6 +173,8 @@ def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ())
     if (attributes := read_attributes(value)) is not None:
         parts = {k: describe_part(v, is_omitted=hides(value, k)) for k, v in attributes.items()}
         return {tag: {k: part for k, part in parts.items() if _is_compared(value, k, part)}}
+    if isinstance(value, OrderedDict):
+        return {tag: describe_part(list(value.items()))}
     if isinstance(value, dict):
         if all(type(key) is str and not CONVERTED_KEY.match(key) for key in value):
             return {key: describe_part(item) for key, item in value.items()}
@@ -183,7 +185,7 @@ def describe(value: Any, *, is_hidden: bool = False, path: tuple[int, ...] = ())
         return {TAG: sorted(map(describe_part, value), key=_dump)}
     if isinstance(value, Iterator) and not is_hidden:
         raise TypeError("it has an iterator, which a comparison would use up")
-    if isinstance(value, datetime.datetime):
+    if isinstance(value, (datetime.datetime, datetime.time)):
         return {tag: [value.isoformat(), getattr(value.tzinfo, "key", None)]}  # with its zone
     with suppress(TypeError):
         return {tag: _to_plain(value)}
@@ -206,8 +208,8 @@ def _is_compared(owner: Any, name: str, description: object) -> bool:
     field = type(owner).model_fields.get(name) or owner.__private_attributes__.get(name)
     if field is None:
         return True
-    if field.default_factory in (list, dict, set):  # the caller can fill it without setting it
-        return bool(getattr(owner, name))
     if field.default_factory is not None:
+        if isinstance(value := getattr(owner, name), (list, dict, set)):
+            return bool(value)  # the caller can fill it without setting it
         return name in owner.model_fields_set
     return _dump(description) != _dump(describe(field.default, is_hidden=True))

@@ -164,7 +164,12 @@ class FunctionCall(ActiveCall):
         call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
-        in_task = await graph_tasks.enter_task(self, self, call, steps.positions, use.function)
+        in_task = None
+        if task := graph_tasks.find_task(use.function):
+            if caller.epoch > 1 and not steps.positions.is_loaded:
+                await steps.positions.load(self)
+            in_task = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
+            graph_tasks.enter_task(self, in_task, task[1], steps.positions)
         try:
             return await protocol.perform(self, call, partial(self._call, call, in_task), confirm)
         except protocol.Withdrawn as withdrawn:
@@ -185,7 +190,7 @@ class FunctionCall(ActiveCall):
             is_refusal = is_own and isinstance(error, use.refusals)
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
             if in_task:
-                await in_task.save(self, key, error)
+                await in_task.save(self, error)
             if is_refusal:
                 refusal = use.arguments and refusals.describe(error, use.arguments.digests)
                 raise protocol.Withdrawn(error, refusal) from None
@@ -193,7 +198,7 @@ class FunctionCall(ActiveCall):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
         if in_task:
-            await in_task.save(self, key, None)
+            await in_task.save(self, None)
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())
         if failure := self.failure or next(filter(None, failures), None):

@@ -5,13 +5,15 @@ and its subgraphs and `@task` calls get their checkpoints in order. A step that 
 such call, so the next one would take its place. Each step therefore stores the positions that its
 function has taken. In a later run it gets them again, and all other code skips them.
 
-That does not tell which of two open questions an answer is for, so only one step of a task may ask.
+That does not tell which of two open questions an answer is for, so only one step of a task may ask,
+and not while other code does.
 
-LangGraph has no public hook for this, so the module wraps the functions of a task's scratchpad.
+LangGraph has no public hook for this, so the module wraps parts of a task's private scratchpad.
 """
 
 from __future__ import annotations
 
+import itertools
 import sys
 import threading
 from collections import Counter, defaultdict
@@ -31,206 +33,253 @@ from leasekit.effects.encoding import digest
 from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
 from leasekit.events.logger import get_logger
-from leasekit.lease.calls import ActiveCall, enclosing_calls
+from leasekit.lease.calls import ActiveCall, enclosing_calls, has_work_context
+from leasekit.lease.shared_session import SharedSession
 
 SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
 INTERRUPTS: Final = "interrupt_counter"
 COUNTERS: Final = INTERRUPTS, "subgraph_counter", "call_counter"
 WAITING: Final = "waiting"  # stored like a counter; not empty while the step has an open question
 
+Taker = tuple[str, int]  # a step, and which of its calls in one run of the task, from 0
+
 _lock: Final = threading.RLock()
 _task_steps: Final[WeakKeyDictionary[ActiveCall, TaskStep]] = WeakKeyDictionary()
-_skipped_position: Final[ContextVar[int | None]] = ContextVar("skipped_position", default=None)
+_forced_position: Final[ContextVar[int | None]] = ContextVar("forced_position", default=None)
 
 
 @dataclass
 class Positions:
     """What one holder's steps have taken, also in earlier attempts."""
 
-    # By "TASK COUNTER", and then by the step and a digest of its arguments.
-    taken: dict[str, dict[tuple[str, str], list[int]]] = field(
-        default_factory=lambda: defaultdict(dict)
-    )
+    # By "TASK COUNTER".
+    taken: dict[str, dict[Taker, list[int]]] = field(default_factory=lambda: defaultdict(dict))
     is_loaded: bool = False
 
-
-class TaskStep:
-    """One call of a step in one run of a task."""
-
-    def __init__(self, call: Call, task: str, positions: Positions) -> None:
-        self.task = task
-        self._call, self._positions = call, positions
-        # After a refusal, a step can get other arguments. A new parameter has its default.
-        digests, _, defaults = call.arguments or ({}, {}, ())
-        given = sorted(each for each in digests.items() if each[0] not in defaults)
-        self.identity = call.step, digest(repr(given))
-        self.may_get_answer = True
-        self._unsaved: dict[str, list[int]] = {}
-
-    def taken(self, counter: str) -> dict[tuple[str, str], list[int]]:
-        """Return the positions of all steps in one counter of the task."""
-        return self._positions.taken[f"{self.task} {counter}"]
-
-    def take(self, counter: str, positions: list[int]) -> None:
-        """Set this step's positions. `save` stores them."""
-        step, arguments = self.identity
-        arguments = "" if counter == WAITING else arguments
-        self.taken(counter)[step, arguments] = positions
-        self._unsaved[f"{self.task} {counter}/{arguments}"] = positions
-
     async def load(self, driver: protocol.Driver) -> None:
-        """Read the positions of the earlier attempts, once for the holder."""
-        if self._positions.is_loaded or self._call.caller.epoch == 1:
-            return
+        """Read the positions of the earlier attempts."""
         read = partial(store.read_bindings, name=driver.name)
         bindings = await protocol.run_with_retries(driver, read)
         with _lock:
             for step, binding in bindings.items():
                 for key, positions in binding.positions.items():
-                    counter, _, arguments = key.partition("/")
-                    self._positions.taken[counter].setdefault((step, arguments), positions)
-            self._positions.is_loaded = True
+                    counter, _, number = key.partition("/")
+                    self.taken[counter].setdefault((step, int(number or 0)), positions)
+            self.is_loaded = True
 
-    async def save(self, driver: protocol.Driver, key: str, error: Exception | None) -> None:
+
+class TaskStep:
+    """One call of a step in one run of a task."""
+
+    def __init__(self, call: Call, task: str, positions: Positions, session: SharedSession) -> None:
+        self.call, self.task = call, task
+        self.numbers: dict[_Counter, int] = {}  # which of the step's calls each counter has seen
+        self.may_get_answer = True
+        self._positions, self._session = positions, session
+        self._unsaved: dict[str, list[int]] = {}
+
+    def taken(self, counter: str) -> dict[Taker, list[int]]:
+        """Return the positions of all steps in one counter of the task."""
+        return self._positions.taken[f"{self.task} {counter}"]
+
+    def take(self, counter: str, number: int, positions: list[int]) -> None:
+        """Set the positions of one of this step's calls. `save` stores them."""
+        self.taken(counter)[self.call.step, number] = positions
+        self._unsaved[f"{self.task} {counter}/{number}"] = positions
+
+    def save_early(self) -> None:
+        """If the worker dies in the function, `check` or `resolve` can settle the step."""
+        self._session.submit(partial(store.add_positions, call=self.call, positions=self._unsaved))
+
+    async def save(self, driver: protocol.Driver, error: Exception | None) -> None:
         """Store the positions, after the function has ended and before its outcome."""
         with _lock:
-            is_waiting = bool(self.taken(WAITING).get((self._call.step, "")))
+            is_waiting = self.is_waiting(self.call.step)
             if isinstance(error, sys.modules["langgraph.errors"].GraphInterrupt):
-                self.take(WAITING, [0] if is_waiting else [])
+                self.take(WAITING, 0, [0] if is_waiting else [])
             elif is_waiting:
-                self.take(WAITING, [])
+                self.take(WAITING, 0, [])
+            for counter in self.numbers if error is None else ():
+                counter.adopt_strays(self)
         if self._unsaved:
-            add = partial(store.add_positions, call=self._call, key=key, positions=self._unsaved)
+            add = partial(store.add_positions, call=self.call, positions=self._unsaved)
             with suppress(*DATABASE_ERRORS):  # the outcome must also reach the backlog
                 await protocol.run_with_retries(driver, add, settle=add)
 
-    def admit_question(self, active: ActiveCall) -> None:
-        """Give up, before an answer is taken, unless this step is the task's only asker."""
-        step = self._call.step
-        with _lock:
-            askers = *self.taken(INTERRUPTS).items(), *self.taken(WAITING).items()
-            other = next((each for (each, _), taken in askers if taken and each != step), None)
-            if other is None:
-                self.take(WAITING, [0])
-                return
-        active.decide(
-            GiveUp(
-                "two steps have called interrupt in one LangGraph task, which matches answers by "
-                "position, so one step could get the other's approval; raise Retry until a stored "
-                "approval exists, or ask outside the wrapped function until the answer names its "
-                f"call; the steps are {other!r} and {step!r}"
-            )
-        )
-        raise sys.modules["langgraph.errors"].GraphInterrupt(())  # as if it had no answer
+    def is_waiting(self, step: str) -> bool:
+        """Return whether a step has an open question in this task."""
+        return bool(self.taken(WAITING).get((step, 0)))
 
-    def note_open_question(self) -> None:
-        """After a failure, LangGraph offers the answer that an earlier step has used once more."""
-        askers = {step: bool(is_open) for (step, _), is_open in self.taken(WAITING).items()}
-        self.may_get_answer = askers.pop(self._call.step, False) or not askers
-
-    def has_unknown_position(self) -> bool:
-        """Return whether the step has asked under 0.21.0, and has no position in this task."""
-        has_asked = (self._call.step, "") in self._positions.taken[UNKNOWN_POSITION]
-        return has_asked and not self.taken(INTERRUPTS).get(self.identity)
+    def find_other_asker(self) -> str | None:
+        """Return another step that has called `interrupt`, or whose subgraph is waiting."""
+        askers = *self.taken(INTERRUPTS).items(), *self.taken(WAITING).items()
+        return next((step for (step, _), own in askers if own and step != self.call.step), None)
 
 
-class _Wrapper:
-    """Replaces a function of a scratchpad. `latest` is any step of its task."""
+class _Counter:
+    """Replaces the function inside one of a task's counters. `latest` is any step of the task."""
 
     latest: TaskStep
 
-    def __init__(self, name: str, original: Callable[..., Any]) -> None:
-        self._name, self._original = name, original
+    def __init__(self, name: str, next_position: int) -> None:
+        self.name, self.next_position = name, next_position
+        self.askers: dict[int, ActiveCall] = {}  # the steps of this run, by their positions
+        self._call_counts: Counter[str] = Counter()
+        self._take_counts: Counter[Taker] = Counter()
+        self._strays: list[tuple[int, bool]] = []  # what no step took, and if it had a context
+        self._first_calls: dict[str, tuple[int, int]] = {}  # each one's number, and strays so far
 
-    def _find_caller(self) -> tuple[ActiveCall, TaskStep] | tuple[None, None]:
-        """Return the innermost step of this task that encloses the running code."""
-        with _lock:
-            for active in reversed(enclosing_calls.get()):
-                if (step := _task_steps.get(active)) and step.task == self.latest.task:
-                    return active, step
-        return None, None
-
-
-class _AnswerWrapper(_Wrapper):
-    """Wraps `get_null_resume`, which every unanswered question calls, even in a subgraph."""
-
-    def __call__(self, consume: bool = False) -> object:
-        active, step = self._find_caller()
-        if active and step and _skipped_position.get() is None:
-            step.admit_question(active)
-            if not step.may_get_answer:
-                return None
-        return self._original(consume)
-
-
-class _CounterWrapper(_Wrapper):
-    def __init__(self, name: str, original: Callable[[], int]) -> None:
-        super().__init__(name, original)
-        self._next = original()
-        self._call_counts: Counter[tuple[str, str]] = Counter()
+    def add(self, step: TaskStep) -> None:
+        """Note a call of a step."""
+        self.latest = step
+        step.numbers[self] = number = self._call_counts[step.call.step]
+        self._call_counts[step.call.step] += 1
+        self._first_calls.setdefault(_identify(step.call), (number, len(self._strays)))
 
     def __call__(self) -> int:
-        if (skipped := _skipped_position.get()) is not None:
-            return skipped
-        _, step = self._find_caller()
+        if (forced := _forced_position.get()) is not None:
+            return forced
         with _lock:
-            if step:
-                own = step.taken(self._name).get(step.identity, [])
-                self._call_counts[step.identity] += 1
-                if (count := self._call_counts[step.identity]) <= len(own):
-                    return own[count - 1]
-            first, position = self._next, self.find_free_position()
-            self._next = position + 1
-            if step:
-                step.take(self._name, [*own, position])
-        if self._name == INTERRUPTS:
-            for each in range(first, position):
-                _use_up_answer(each)
+            active, step = _find_caller(self.latest.task)
+            if active is None or step is None or self not in step.numbers:
+                self._strays.append((position := self._take_free(), has_work_context.get()))
+                return position
+            taker = step.call.step, step.numbers[self]
+            own, count = step.taken(self.name).get(taker, []), self._take_counts[taker]
+            self._take_counts[taker] += 1
+            if count >= len(own):
+                step.take(self.name, taker[1], own := [*own, self._take_free()])
+                if self.name != INTERRUPTS:
+                    step.save_early()
+            if self.name == INTERRUPTS:
+                self.askers[own[count]] = active
+            return own[count]
+
+    def _take_free(self) -> int:
+        position = self.find_free()
+        self.next_position = position + 1
         return position
 
-    def find_free_position(self) -> int:
+    def find_free(self) -> int:
         """Return the next position that no step has taken."""
-        taken = {each for own in self.latest.taken(self._name).values() for each in own}
-        position = self._next
-        while position in taken:
-            position += 1
-        return position
+        taken = {each for own in self.latest.taken(self.name).values() for each in own}
+        return next(each for each in itertools.count(self.next_position) if each not in taken)
+
+    def adopt_strays(self, step: TaskStep) -> None:
+        """Give a step that has succeeded the other positions that its replay will skip.
+
+        Those are what its function may have taken on a plain thread and, if an equal call has
+        failed before, what was taken since: a replay succeeds at that first call.
+        """
+        number, start = self._first_calls[_identify(step.call)]
+        is_repeated = number != step.numbers[self]
+        if strays := [
+            n for n, has_context in self._strays[start:] if is_repeated or not has_context
+        ]:
+            own = step.taken(self.name).get((step.call.step, number), [])
+            step.take(self.name, number, [*own, *strays])
 
 
-def _use_up_answer(position: int) -> None:
-    """After a crash, the answer can still be waiting for the first question that is asked."""
-    token = _skipped_position.set(position)
-    with suppress(Exception):  # it has none yet
-        sys.modules["langgraph.types"].interrupt(None)
-    _skipped_position.reset(token)
+def _identify(call: Call) -> str:
+    return repr([call.step, call.arguments and call.arguments.digests])
 
 
-async def enter_task(
-    active: ActiveCall, driver: protocol.Driver, call: Call, positions: Positions, function: object
-) -> TaskStep | None:
-    """Register a call with the LangGraph task that makes it, if one does."""
-    if "langgraph.config" not in sys.modules:
-        return None
-    config = next((each for each in _list_configs(function) if each.get("checkpoint_ns")), None)
-    if config is None:
-        return None
-    scratchpad: Any = config.get(SCRATCHPAD_KEY)
-    if not all(hasattr(scratchpad, name) for name in (*COUNTERS, "get_null_resume")):
-        _warn_once()
-        return None
-    step = TaskStep(call, digest(config["checkpoint_ns"]), positions)
-    await step.load(driver)
+class _AnswerSource:
+    """Replaces `get_null_resume`, which every unanswered question calls, even in a subgraph."""
+
+    def __init__(self, scratchpad: Any) -> None:
+        self._get_answer: Callable[[bool], object] = scratchpad.get_null_resume
+        self._answers: list[object] = scratchpad.resume
+        self.interrupts: _Counter = scratchpad.interrupt_counter._counter
+
+    def __call__(self, consume: bool = False) -> object:
+        if _forced_position.get() is not None:
+            return self._get_answer(consume)
+        with _lock:
+            active, step = _find_caller(self.interrupts.latest.task)
+            if active and step:
+                if other := step.find_other_asker():
+                    raise _give_up(active, f"the steps {other!r} and {step.call.step!r}")
+                step.take(WAITING, 0, [0])
+            unanswered = range(len(self._answers), self.interrupts.next_position)
+            askers = [self.interrupts.askers.get(position) for position in unanswered]
+            if (asker := next(filter(None, askers), None)) and None in askers:
+                raise _give_up(asker, f"{asker.source!r} and code outside any step")
+        return self._get_answer(consume) if step is None or step.may_get_answer else None
+
+    def use_up_answer(self) -> None:
+        """After a crash, the answer that a step has used is still there for the next question."""
+        position, step = len(self._answers), self.interrupts.latest
+        takers = (taker for taker, own in step.taken(INTERRUPTS).items() if position in own)
+        if any(not step.is_waiting(name) for name, _ in takers):
+            token = _forced_position.set(position)
+            with suppress(Exception):  # there is none
+                sys.modules["langgraph.types"].interrupt(None)
+            _forced_position.reset(token)
+
+
+def _find_caller(task: str) -> tuple[ActiveCall, TaskStep] | tuple[None, None]:
+    """Return the innermost step of a task that encloses the running code."""
+    for active in reversed(enclosing_calls.get()):
+        if (step := _task_steps.get(active)) and step.task == task:
+            return active, step
+    return None, None
+
+
+def _give_up(active: ActiveCall, askers: str) -> Exception:
+    """Decide the work, and return what `interrupt` raises if it has no answer."""
+    active.decide(
+        GiveUp(
+            "two callers have used interrupt in one LangGraph task, which matches answers by "
+            "position, so one could get the other's approval; raise Retry until a stored approval "
+            "exists, or ask outside the wrapped function until the answer names its call; the "
+            f"callers are {askers}"
+        )
+    )
+    interrupt: Exception = sys.modules["langgraph.errors"].GraphInterrupt(())
+    return interrupt
+
+
+def find_task(function: object) -> tuple[str, Any] | None:
+    """Return the ID and the scratchpad of the LangGraph task that calls a step, if one does."""
+    configs = _list_configs(function) if "langgraph.config" in sys.modules else ()
+    for config in configs:
+        if namespace := config.get("checkpoint_ns"):
+            scratchpad = config.get(SCRATCHPAD_KEY)
+            counters = (getattr(scratchpad, name, None) for name in COUNTERS)
+            has_parts = hasattr(scratchpad, "get_null_resume") and hasattr(scratchpad, "resume")
+            if has_parts and all(hasattr(each, "_counter") for each in counters):
+                return digest(namespace), scratchpad
+            _warn_once()
+    return None
+
+
+def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> None:
+    """Wrap the parts of a scratchpad if necessary, and tell them about a call."""
     with _lock:
         _task_steps[active] = step
-        step.note_open_question()
-        for name in (*COUNTERS, "get_null_resume"):
-            if not isinstance(wrapper := getattr(scratchpad, name), _Wrapper):
-                wrapper = (_CounterWrapper if name in COUNTERS else _AnswerWrapper)(name, wrapper)
-            wrapper.latest = step
-            object.__setattr__(scratchpad, name, wrapper)  # it is frozen
-        if step.has_unknown_position():
-            step.take(INTERRUPTS, [scratchpad.interrupt_counter.find_free_position()])
-    return step
+        for name in COUNTERS:
+            # A retry of the node copies the scratchpad, and shares some of these objects.
+            owner = getattr(scratchpad, name)
+            counter = owner._counter
+            if not isinstance(counter, _Counter):
+                counter = _Counter(name, owner())
+            counter.add(step)
+            owner._counter = counter
+        interrupts = scratchpad.interrupt_counter._counter
+        if not isinstance(source := scratchpad.get_null_resume, _AnswerSource):
+            source = _AnswerSource(scratchpad)
+            object.__setattr__(scratchpad, "get_null_resume", source)  # it is frozen
+        source.interrupts = interrupts
+
+        # After a failure, LangGraph offers the answer that an earlier step has used once more.
+        askers = {name for name, _ in step.taken(WAITING)} - {step.call.step}
+        step.may_get_answer = step.is_waiting(step.call.step) or not askers
+        has_asked_before_upgrade = (step.call.step, 0) in positions.taken[UNKNOWN_POSITION]
+        if has_asked_before_upgrade and (step.call.step, 0) not in step.taken(INTERRUPTS):
+            if (position := interrupts.find_free()) < len(scratchpad.resume):
+                step.take(INTERRUPTS, 0, [position])
+        source.use_up_answer()
 
 
 def _list_configs(function: object) -> Iterator[Mapping[str, Any]]:

@@ -191,9 +191,11 @@ def _is_same(one: Any, other: Any) -> bool:
     if (attributes := read_attributes(one)) is not None:
         return _is_same(attributes, read_attributes(other))
     if isinstance(one, dict):
-        return one.keys() == other.keys() and all(_is_same(one[key], other[key]) for key in one)
+        return _is_same(set(one), set(other)) and all(_is_same(one[key], other[key]) for key in one)
     if isinstance(one, (list, tuple)):
         return len(one) == len(other) and all(map(_is_same, one, other))
+    if isinstance(one, (set, frozenset)):
+        return {(type(each), each) for each in one} == {(type(each), each) for each in other}
     return bool(one == other)
 
 

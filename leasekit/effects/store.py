@@ -64,11 +64,9 @@ def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> No
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
-def add_positions(
-    session: Session, call: Call, key: str, positions: Mapping[str, list[int]]
-) -> None:
+def add_positions(session: Session, call: Call, positions: Mapping[str, list[int]]) -> None:
     """Store the positions that a call has taken in a LangGraph task."""
-    transition = partial(transitions.add_positions, key=key, positions=positions)
+    transition = partial(transitions.add_positions, key=call.key, positions=positions)
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
