@@ -16,7 +16,7 @@ from __future__ import annotations
 import itertools
 import sys
 import threading
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
@@ -41,7 +41,7 @@ INTERRUPTS: Final = "interrupt_counter"
 COUNTERS: Final = INTERRUPTS, "subgraph_counter", "call_counter"
 WAITING: Final = "waiting"  # stored like a counter; not empty while the step has an open question
 
-Taker = tuple[str, int]  # a step, and which of its calls in one run of the task, from 0
+Taker = tuple[str, str]  # a step, and a digest of its call's arguments; empty for WAITING
 
 _lock: Final = threading.RLock()
 _task_steps: Final[WeakKeyDictionary[ActiveCall, TaskStep]] = WeakKeyDictionary()
@@ -63,8 +63,8 @@ class Positions:
         with _lock:
             for step, binding in bindings.items():
                 for key, positions in binding.positions.items():
-                    counter, _, number = key.partition("/")
-                    self.taken[counter].setdefault((step, int(number or 0)), positions)
+                    counter, _, arguments = key.partition("/")
+                    self.taken[counter].setdefault((step, arguments), positions)
             self.is_loaded = True
 
 
@@ -73,7 +73,12 @@ class TaskStep:
 
     def __init__(self, call: Call, task: str, positions: Positions, session: SharedSession) -> None:
         self.call, self.task = call, task
-        self.numbers: dict[_Counter, int] = {}  # which of the step's calls each counter has seen
+        # A parameter that a release has added since has its default.
+        digests, _, defaults = call.arguments or ({}, {}, ())
+        given = sorted(each for each in digests.items() if each[0] not in defaults)
+        self.taker: Taker = call.step, digest(repr(given))
+        self.counters: list[_Counter] = []
+        self.was_called = False  # whether its function has run
         self.may_get_answer = True
         self._positions, self._session = positions, session
         self._unsaved: dict[str, list[int]] = {}
@@ -82,24 +87,37 @@ class TaskStep:
         """Return the positions of all steps in one counter of the task."""
         return self._positions.taken[f"{self.task} {counter}"]
 
-    def take(self, counter: str, number: int, positions: list[int]) -> None:
-        """Set the positions of one of this step's calls. `save` stores them."""
-        self.taken(counter)[self.call.step, number] = positions
-        self._unsaved[f"{self.task} {counter}/{number}"] = positions
+    def take(self, counter: str, positions: list[int]) -> None:
+        """Add to this call's positions. `save` stores them."""
+        self._set(counter, self.taker[1], [*self.taken(counter).get(self.taker, ()), *positions])
 
-    def save_early(self) -> None:
+    def set_waiting(self, *, is_waiting: bool) -> None:
+        """Note whether the step has an open question."""
+        self._set(WAITING, "", [0] if is_waiting else [])
+
+    def _set(self, counter: str, arguments: str, positions: list[int]) -> None:
+        self.taken(counter)[self.call.step, arguments] = positions
+        self._unsaved[f"{self.task} {counter}/{arguments}"] = positions
+
+    def save_early(self, *, may_block: bool) -> None:
         """If the worker dies in the function, `check` or `resolve` can settle the step."""
-        self._session.submit(partial(store.add_positions, call=self.call, positions=self._unsaved))
+        add = partial(store.add_positions, call=self.call, positions=self._unsaved)
+        if may_block:
+            with suppress(*DATABASE_ERRORS):  # `save` tries again
+                self._session.call(add)
+        else:
+            self._session.submit(add)
 
     async def save(self, driver: protocol.Driver, error: Exception | None) -> None:
         """Store the positions, after the function has ended and before its outcome."""
         with _lock:
+            self.was_called = True
             is_waiting = self.is_waiting(self.call.step)
             if isinstance(error, sys.modules["langgraph.errors"].GraphInterrupt):
-                self.take(WAITING, 0, [0] if is_waiting else [])
+                self.set_waiting(is_waiting=is_waiting)
             elif is_waiting:
-                self.take(WAITING, 0, [])
-            for counter in self.numbers if error is None else ():
+                self.set_waiting(is_waiting=False)
+            for counter in self.counters if error is None else ():
                 counter.adopt_strays(self)
         if self._unsaved:
             add = partial(store.add_positions, call=self.call, positions=self._unsaved)
@@ -108,7 +126,7 @@ class TaskStep:
 
     def is_waiting(self, step: str) -> bool:
         """Return whether a step has an open question in this task."""
-        return bool(self.taken(WAITING).get((step, 0)))
+        return bool(self.taken(WAITING).get((step, "")))
 
     def find_other_asker(self) -> str | None:
         """Return another step that has called `interrupt`, or whose subgraph is waiting."""
@@ -123,37 +141,49 @@ class _Counter:
 
     def __init__(self, name: str, next_position: int) -> None:
         self.name, self.next_position = name, next_position
-        self.askers: dict[int, ActiveCall] = {}  # the steps of this run, by their positions
-        self._call_counts: Counter[str] = Counter()
-        self._take_counts: Counter[Taker] = Counter()
+        self.takers: dict[int, ActiveCall] = {}  # the steps of this run, by their positions
+        self._calls: dict[str, list[TaskStep]] = defaultdict(list)  # of this run, by step
         self._strays: list[tuple[int, bool]] = []  # what no step took, and if it had a context
-        self._first_calls: dict[str, tuple[int, int]] = {}  # each one's number, and strays so far
+        self._first_strays: dict[Taker, int] = {}  # how many there were at each one's first call
 
     def add(self, step: TaskStep) -> None:
         """Note a call of a step."""
         self.latest = step
-        step.numbers[self] = number = self._call_counts[step.call.step]
-        self._call_counts[step.call.step] += 1
-        self._first_calls.setdefault(_identify(step.call), (number, len(self._strays)))
+        step.counters.append(self)
+        self._calls[step.call.step].append(step)
+        self._first_strays.setdefault(step.taker, len(self._strays))
 
     def __call__(self) -> int:
         if (forced := _forced_position.get()) is not None:
             return forced
         with _lock:
             active, step = _find_caller(self.latest.task)
-            if active is None or step is None or self not in step.numbers:
+            if active is None or step is None or self not in step.counters:
                 self._strays.append((position := self._take_free(), has_work_context.get()))
                 return position
-            taker = step.call.step, step.numbers[self]
-            own, count = step.taken(self.name).get(taker, []), self._take_counts[taker]
-            self._take_counts[taker] += 1
-            if count >= len(own):
-                step.take(self.name, taker[1], own := [*own, self._take_free()])
-                if self.name != INTERRUPTS:
-                    step.save_early()
-            if self.name == INTERRUPTS:
-                self.askers[own[count]] = active
-            return own[count]
+            if earlier := self._list_unused(step):
+                position = min(earlier)
+            else:
+                step.take(self.name, [position := self._take_free()])
+            self.takers[position] = active
+        if not earlier and self.name != INTERRUPTS:  # an open question ends the function at once
+            step.save_early(may_block=active.loop is None)
+        return position
+
+    def _list_unused(self, step: TaskStep) -> list[int]:
+        """Return a step's positions from earlier runs, except those of a replayed refusal.
+
+        The others count for any arguments, which can differ in each run.
+        """
+        name = step.call.step
+        replayed = {each.taker for each in self._calls[name] if not each.was_called} - {step.taker}
+        return [
+            position
+            for taker, own in step.taken(self.name).items()
+            if taker[0] == name and taker not in replayed
+            for position in own
+            if position not in self.takers
+        ]
 
     def _take_free(self) -> int:
         position = self.find_free()
@@ -171,17 +201,10 @@ class _Counter:
         Those are what its function may have taken on a plain thread and, if an equal call has
         failed before, what was taken since: a replay succeeds at that first call.
         """
-        number, start = self._first_calls[_identify(step.call)]
-        is_repeated = number != step.numbers[self]
-        if strays := [
-            n for n, has_context in self._strays[start:] if is_repeated or not has_context
-        ]:
-            own = step.taken(self.name).get((step.call.step, number), [])
-            step.take(self.name, number, [*own, *strays])
-
-
-def _identify(call: Call) -> str:
-    return repr([call.step, call.arguments and call.arguments.digests])
+        is_repeated = [each.taker for each in self._calls[step.call.step]].count(step.taker) > 1
+        since = self._strays[self._first_strays[step.taker] :]
+        if strays := [each for each, has_context in since if is_repeated or not has_context]:
+            step.take(self.name, strays)
 
 
 class _AnswerSource:
@@ -200,9 +223,9 @@ class _AnswerSource:
             if active and step:
                 if other := step.find_other_asker():
                     raise _give_up(active, f"the steps {other!r} and {step.call.step!r}")
-                step.take(WAITING, 0, [0])
+                step.set_waiting(is_waiting=True)
             unanswered = range(len(self._answers), self.interrupts.next_position)
-            askers = [self.interrupts.askers.get(position) for position in unanswered]
+            askers = [self.interrupts.takers.get(position) for position in unanswered]
             if (asker := next(filter(None, askers), None)) and None in askers:
                 raise _give_up(asker, f"{asker.source!r} and code outside any step")
         return self._get_answer(consume) if step is None or step.may_get_answer else None
@@ -275,10 +298,10 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
         # After a failure, LangGraph offers the answer that an earlier step has used once more.
         askers = {name for name, _ in step.taken(WAITING)} - {step.call.step}
         step.may_get_answer = step.is_waiting(step.call.step) or not askers
-        has_asked_before_upgrade = (step.call.step, 0) in positions.taken[UNKNOWN_POSITION]
-        if has_asked_before_upgrade and (step.call.step, 0) not in step.taken(INTERRUPTS):
-            if (position := interrupts.find_free()) < len(scratchpad.resume):
-                step.take(INTERRUPTS, 0, [position])
+        has_asked_before_upgrade = (step.call.step, "") in positions.taken[UNKNOWN_POSITION]
+        if has_asked_before_upgrade and step.taker not in step.taken(INTERRUPTS):
+            is_answered = (position := interrupts.find_free()) < len(scratchpad.resume)
+            step.take(INTERRUPTS, [position] if is_answered else [])
         source.use_up_answer()
 
 
