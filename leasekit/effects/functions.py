@@ -171,9 +171,13 @@ class FunctionCall(ActiveCall):
             in_task = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
             graph_tasks.enter_task(self, in_task, task[1], steps.positions)
         try:
-            return await protocol.perform(self, call, partial(self._call, call, in_task), confirm)
+            effect = await protocol.perform(self, call, partial(self._call, call, in_task), confirm)
         except protocol.Withdrawn as withdrawn:
             errors = [withdrawn.error]
+        else:
+            if in_task and not self._has_started:
+                in_task.note_replay()
+            return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 
     async def _call(self, call: Call, in_task: graph_tasks.TaskStep | None, key: str) -> JobResult:

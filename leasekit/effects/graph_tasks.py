@@ -77,7 +77,7 @@ class TaskStep:
         digests, _, defaults = call.arguments or ({}, {}, ())
         given = sorted(each for each in digests.items() if each[0] not in defaults)
         self.taker: Taker = call.step, digest(repr(given))
-        self.counters: list[_Counter] = []
+        self.counters: list[_Counter] = []  # in the order of COUNTERS
         self.was_called = False  # whether its function has run
         self.may_get_answer = True
         self._positions, self._session = positions, session
@@ -101,6 +101,8 @@ class TaskStep:
 
     def save_early(self, *, may_block: bool) -> None:
         """If the worker dies in the function, `check` or `resolve` can settle the step."""
+        if not self._unsaved:
+            return
         add = partial(store.add_positions, call=self.call, positions=self._unsaved)
         if may_block:
             with suppress(*DATABASE_ERRORS):  # `save` tries again
@@ -124,6 +126,15 @@ class TaskStep:
             with suppress(*DATABASE_ERRORS):  # the outcome must also reach the backlog
                 await protocol.run_with_retries(driver, add, settle=add)
 
+    def note_replay(self) -> None:
+        """Read the step's answers, as its function would have."""
+        with _lock:
+            if self.is_waiting(self.call.step):  # `check` or `resolve` has settled it
+                self.set_waiting(is_waiting=False)
+            own = self.taken(INTERRUPTS).get(self.taker)
+        if own:
+            self.counters[0].read_skipped_answers(max(own) + 1)
+
     def is_waiting(self, step: str) -> bool:
         """Return whether a step has an open question in this task."""
         return bool(self.taken(WAITING).get((step, "")))
@@ -142,6 +153,7 @@ class _Counter:
     def __init__(self, name: str, next_position: int) -> None:
         self.name, self.next_position = name, next_position
         self.takers: dict[int, ActiveCall] = {}  # the steps of this run, by their positions
+        self._read_count = next_position  # of the answers, from the first
         self._calls: dict[str, list[TaskStep]] = defaultdict(list)  # of this run, by step
         self._strays: list[tuple[int, bool]] = []  # what no step took, and if it had a context
         self._first_strays: dict[Taker, int] = {}  # how many there were at each one's first call
@@ -160,15 +172,26 @@ class _Counter:
             active, step = _find_caller(self.latest.task)
             if active is None or step is None or self not in step.counters:
                 self._strays.append((position := self._take_free(), has_work_context.get()))
-                return position
-            if earlier := self._list_unused(step):
-                position = min(earlier)
             else:
-                step.take(self.name, [position := self._take_free()])
-            self.takers[position] = active
-        if not earlier and self.name != INTERRUPTS:  # an open question ends the function at once
+                earlier = self._list_unused(step)
+                self.takers[position := min(earlier) if earlier else self._take_free()] = active
+                if not earlier:
+                    step.take(self.name, [position])
+        if self.name == INTERRUPTS:
+            self.read_skipped_answers(position)
+            self._read_count = max(self._read_count, position + 1)
+        elif active and step and self in step.counters:
             step.save_early(may_block=active.loop is None)
         return position
+
+    def read_skipped_answers(self, end: int) -> None:
+        """LangGraph saves an answer only once it is read, and until then offers it to any caller."""
+        while self._read_count < end:
+            token = _forced_position.set(self._read_count)
+            self._read_count += 1
+            with suppress(Exception):  # a crash has lost it
+                sys.modules["langgraph.types"].interrupt(None)
+            _forced_position.reset(token)
 
     def _list_unused(self, step: TaskStep) -> list[int]:
         """Return a step's positions from earlier runs, except those of a replayed refusal.
@@ -229,16 +252,6 @@ class _AnswerSource:
             if (asker := next(filter(None, askers), None)) and None in askers:
                 raise _give_up(asker, f"{asker.source!r} and code outside any step")
         return self._get_answer(consume) if step is None or step.may_get_answer else None
-
-    def use_up_answer(self) -> None:
-        """After a crash, the answer that a step has used is still there for the next question."""
-        position, step = len(self._answers), self.interrupts.latest
-        takers = (taker for taker, own in step.taken(INTERRUPTS).items() if position in own)
-        if any(not step.is_waiting(name) for name, _ in takers):
-            token = _forced_position.set(position)
-            with suppress(Exception):  # there is none
-                sys.modules["langgraph.types"].interrupt(None)
-            _forced_position.reset(token)
 
 
 def _find_caller(task: str) -> tuple[ActiveCall, TaskStep] | tuple[None, None]:
@@ -302,7 +315,6 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
         if has_asked_before_upgrade and step.taker not in step.taken(INTERRUPTS):
             is_answered = (position := interrupts.find_free()) < len(scratchpad.resume)
             step.take(INTERRUPTS, [position] if is_answered else [])
-        source.use_up_answer()
 
 
 def _list_configs(function: object) -> Iterator[Mapping[str, Any]]:
