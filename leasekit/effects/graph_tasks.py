@@ -185,7 +185,7 @@ class _Counter:
         return position
 
     def read_skipped_answers(self, end: int) -> None:
-        """LangGraph saves an answer only once it is read, and until then offers it to any caller."""
+        """LangGraph saves an answer only once it is read, and until then offers it to others."""
         while self._read_count < end:
             token = _forced_position.set(self._read_count)
             self._read_count += 1
@@ -213,9 +213,13 @@ class _Counter:
         self.next_position = position + 1
         return position
 
+    def list_taken(self) -> set[int]:
+        """Return the positions of all steps."""
+        return {each for own in self.latest.taken(self.name).values() for each in own}
+
     def find_free(self) -> int:
         """Return the next position that no step has taken."""
-        taken = {each for own in self.latest.taken(self.name).values() for each in own}
+        taken = self.list_taken()
         return next(each for each in itertools.count(self.next_position) if each not in taken)
 
     def adopt_strays(self, step: TaskStep) -> None:
@@ -248,8 +252,8 @@ class _AnswerSource:
                     raise _give_up(active, f"the steps {other!r} and {step.call.step!r}")
                 step.set_waiting(is_waiting=True)
             unanswered = range(len(self._answers), self.interrupts.next_position)
-            askers = [self.interrupts.takers.get(position) for position in unanswered]
-            if (asker := next(filter(None, askers), None)) and None in askers:
+            asker = next(filter(None, map(self.interrupts.takers.get, unanswered)), None)
+            if asker and not self.interrupts.list_taken().issuperset(unanswered):
                 raise _give_up(asker, f"{asker.source!r} and code outside any step")
         return self._get_answer(consume) if step is None or step.may_get_answer else None
 

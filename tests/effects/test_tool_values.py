@@ -13,7 +13,7 @@ import time
 import unittest
 import uuid
 import weakref
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Mapping, Sequence
 from contextvars import copy_context
 from dataclasses import InitVar, dataclass, field
@@ -114,6 +114,7 @@ class ArgumentTest(ValueTestCase):
         times = "2027-01-04T09:00+00:00", "2027-01-04T10:00+01:00"
         self.assert_conflict(*map(datetime.datetime.fromisoformat, times))
         self.assert_conflict(Charge(5), Refund(5))
+        self.assert_conflict(OrderedDict(a=1, b=2), OrderedDict(b=2, a=1))
         self.assert_conflict({1: "a"}, {"1": "a"})
         self.assert_conflict(Transfer(5, "ada"), Transfer(5, "bob"))
 
@@ -287,6 +288,7 @@ class ResultTest(ValueTestCase):
             (Charge | Refund, Refund(5)),
             (Sequence[Charge | Refund], [Refund(5)]),
             (Any, Charge(5)),
+            (set[Any], {enum.IntEnum("Level", "LOW").LOW}),
         ):
             with self.subTest(annotation), self.assertRaises(EffectResultUnavailable):
                 self.pay(annotation, value, repr(annotation))

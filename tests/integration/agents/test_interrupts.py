@@ -175,7 +175,7 @@ class InterruptTest(EffectTestCase):
         self.assertEqual(self.converse(new_node), ["paid", "declined"])
         self.assertEqual((self.asked, self.calls), (["A", "B"], ["A"]))
 
-    def test_answer_that_a_crash_has_left_waiting_is_not_passed_on(self):
+    def assert_answer_is_not_passed_on_after_a_crash(self, ask):
         def new_node(held):
             def put_writes(config, writes, task_id, task_path=""):
                 if held.epoch != 2 or not task_id.strip("0-"):  # it dies after saving its input
@@ -185,16 +185,63 @@ class InterruptTest(EffectTestCase):
                 first = self.wrap(held)("A")
                 if held.epoch == 2:
                     raise ConnectionError
-                return {"messages": [first, self.refund("B")]}
+                return {"messages": [first, ask("B")]}
 
             self.saver.put_writes = put_writes
             return node
 
         self.assertEqual((self.converse(new_node), self.asked), (["paid", "declined"], [*"AB"]))
 
+    def test_answer_that_a_crash_has_left_waiting_does_not_reach_the_next_question(self):
+        self.assert_answer_is_not_passed_on_after_a_crash(self.refund)
+
+    def test_answer_that_a_crash_has_left_waiting_does_not_reach_a_subgraph(self):
+        self.assert_answer_is_not_passed_on_after_a_crash(self.ask_in_subgraph)
+
+    def test_step_beside_a_question_outside_any_step_gives_up(self):
+        def new_node(held):
+            def node(state):
+                with suppress(GraphInterrupt):  # as in a ToolNode, which reports only one
+                    self.refund("B")
+                self.wrap(held)("A")
+
+            return node
+
+        self.assert_gives_up(new_node)
+
+    def test_step_gets_its_answer_although_another_argument_has_changed(self):
+        def new_node(held):
+            @held.tool(once_per=["order"], refusals=[GraphInterrupt])
+            def refund(order, note):
+                return self.refund(order)
+
+            return lambda state: {"messages": [refund("A", f"attempt {held.epoch}")]}
+
+        self.assertEqual((self.converse(new_node), self.asked), (["paid"], ["A"]))
+
+    def test_question_between_a_refusal_and_an_equal_call_keeps_its_answer(self):
+        def new_node(held):
+            @held.tool(once_per=[])
+            def send():
+                if refusals:
+                    raise refusals.pop()
+
+            def node(state):
+                try:
+                    send()
+                except NotPerformed:
+                    interrupt("A")
+                    send()
+                return {"messages": [self.refund("B")]}
+
+            refusals = [NotPerformed()]
+            return node
+
+        self.assertEqual((self.converse(new_node), self.asked), (["declined"], ["A", "B"]))
+
     def test_replayed_refusal_keeps_its_answer(self):
         def new_node(held):
-            @held.tool(once_per=[], refusals=[GraphInterrupt])
+            @held.tool(once_per=[], repeat=True)
             def refund(order):
                 if self.refund(order) != "paid":
                     raise NotPerformed
@@ -207,6 +254,27 @@ class InterruptTest(EffectTestCase):
             return node
 
         self.assertEqual((self.converse(new_node), self.asked), (["declined"], [*"BAC"]))
+
+    def test_answer_that_a_crash_has_lost_does_not_make_the_next_question_repeat_for_ever(self):
+        def new_node(held):
+            def put_writes(config, writes, task_id, task_path=""):
+                if held.epoch != 2:
+                    InMemorySaver.put_writes(self.saver, config, writes, task_id, task_path)
+
+            @held.tool(once_per=[], repeat=True)
+            def agent():
+                return self.wrap(held)("A")
+
+            def node(state):
+                first = agent()
+                if held.epoch == 2:
+                    raise ConnectionError
+                return {"messages": [first, self.refund("B")]}
+
+            self.saver.put_writes = put_writes
+            return node
+
+        self.assertEqual(self.converse(new_node), ["paid", "declined"])
 
     def test_enclosing_call_is_not_a_second_asker_and_can_be_replayed(self):
         def new_node(held):

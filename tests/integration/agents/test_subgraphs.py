@@ -10,7 +10,7 @@ from typing import TypedDict
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.func import task
 from langgraph.graph import START, StateGraph
-from langgraph.types import Command, interrupt
+from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import Retry
 from leasekit.testing import run_job
@@ -44,12 +44,13 @@ class SubgraphTest(EffectTestCase):
     def new_subgraph(self):
         return graph_of(lambda state: {"text": self.refund(state["text"])})
 
-    def run_twice(self, new_node, answer=None):
+    def run_twice(self, new_node, answer=None, retry_policy=None):
         """Return the graph's text after its second attempt."""
         saver = InMemorySaver()
 
         def handler(held):
             graph = graph_of(node := new_node(held), checkpointer=saver)
+            graph.retry_policy = [retry_policy] if retry_policy else []
             start = {"text": ""} if held.epoch == 1 else answer
             if iscoroutinefunction(node):
                 state = asyncio.run(graph.ainvoke(start, CONFIG))
@@ -120,6 +121,57 @@ class SubgraphTest(EffectTestCase):
             return node
 
         self.assert_both_are_paid(new_node)
+
+    def test_subgraph_that_a_step_runs_on_a_plain_thread(self):
+        def new_node(held):
+            def node(state, config):
+                @held.tool(once_per=["order"], repeat=True)
+                def delegate(order):
+                    with ThreadPoolExecutor(1) as pool:
+                        run = pool.submit(self.new_subgraph().invoke, {"text": order}, config)
+                    return run.result()["text"]
+
+                return {"text": list(map(delegate, "AB"))}
+
+            return node
+
+        self.assert_both_are_paid(new_node)
+
+    def test_step_that_was_cut_off_after_its_subgraph_and_is_confirmed_by_check(self):
+        def new_node(held):
+            def delegate(key):
+                self.new_subgraph().invoke({"text": "A"})
+                raise SystemExit  # after which, as after SIGKILL, nothing is stored
+
+            def node(state):
+                try:
+                    first = held.effect("A", delegate, check=lambda key: "paid A")
+                except SystemExit:
+                    raise ConnectionError from None
+                return {"text": [first, self.new_subgraph().invoke({"text": "B"})["text"]]}
+
+            return node
+
+        self.failures.clear()
+        self.assert_both_are_paid(new_node)
+
+    def test_task_keeps_its_position_after_a_retry_of_the_node(self):
+        def new_node(held):
+            refund = task(lambda order: self.refund(order))
+
+            def node(state):
+                if failures:
+                    raise failures.pop()
+                first = held.effect("A", lambda key: refund("A").result())
+                interrupt("go on?")
+                return {"text": [first, refund("B").result()]}
+
+            return node
+
+        failures, self.failures = [ConnectionError()], {}
+        policy = RetryPolicy(initial_interval=0, jitter=False)
+        text = self.run_twice(new_node, Command(resume="yes"), retry_policy=policy)
+        self.assertEqual((text, self.calls), (["paid A", "paid B"], ["A", "B"]))
 
     def test_subgraph_has_the_same_namespace_inside_a_step_and_resumes_there(self):
         def new_node(held):
