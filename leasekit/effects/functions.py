@@ -164,23 +164,22 @@ class FunctionCall(ActiveCall):
         call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
-        in_task = None
         if task := graph_tasks.find_task(use.function):
             if caller.epoch > 1 and not steps.positions.is_loaded:
                 await steps.positions.load(self)
-            in_task = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
-            graph_tasks.enter_task(self, in_task, task[1], steps.positions)
+            step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
+            graph_tasks.enter_task(self, step, task[1], steps.positions)
         try:
-            effect = await protocol.perform(self, call, partial(self._call, call, in_task), confirm)
+            effect = await protocol.perform(self, call, partial(self._call, call), confirm)
         except protocol.Withdrawn as withdrawn:
             errors = [withdrawn.error]
         else:
-            if in_task and not self._has_started:
-                in_task.note_replay()
+            if self.task_step and not self._has_started:
+                self.task_step.note_replay()
             return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 
-    async def _call(self, call: Call, in_task: graph_tasks.TaskStep | None, key: str) -> JobResult:
+    async def _call(self, call: Call, key: str) -> JobResult:
         use = self._use
         try:
             self._gate.check_may_call(self)  # again, because committing the intent takes time
@@ -193,16 +192,16 @@ class FunctionCall(ActiveCall):
             is_own = self.claim(error) and not isinstance(error, LeaseLost)
             is_refusal = is_own and isinstance(error, use.refusals)
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
-            if in_task:
-                await in_task.save(self, error)
+            if self.task_step:
+                await self.task_step.save(self, error)
             if is_refusal:
                 refusal = use.arguments and refusals.describe(error, use.arguments.digests)
                 raise protocol.Withdrawn(error, refusal) from None
             if not self._gate.is_outage(error):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
-        if in_task:
-            await in_task.save(self, None)
+        if self.task_step:
+            await self.task_step.save(self, None)
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())
         if failure := self.failure or next(filter(None, failures), None):

@@ -24,7 +24,6 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from types import FunctionType
 from typing import Any, Final
-from weakref import WeakKeyDictionary
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.effects import protocol, store
@@ -44,7 +43,6 @@ WAITING: Final = "waiting"  # stored like a counter; not empty while the step ha
 Taker = tuple[str, str]  # a step, and a digest of its call's arguments; empty for WAITING
 
 _lock: Final = threading.RLock()
-_task_steps: Final[WeakKeyDictionary[ActiveCall, TaskStep]] = WeakKeyDictionary()
 _forced_position: Final[ContextVar[int | None]] = ContextVar("forced_position", default=None)
 
 
@@ -261,7 +259,7 @@ class _AnswerSource:
 def _find_caller(task: str) -> tuple[ActiveCall, TaskStep] | tuple[None, None]:
     """Return the innermost step of a task that encloses the running code."""
     for active in reversed(enclosing_calls.get()):
-        if (step := _task_steps.get(active)) and step.task == task:
+        if (step := active.task_step) and step.task == task:
             return active, step
     return None, None
 
@@ -297,7 +295,7 @@ def find_task(function: object) -> tuple[str, Any] | None:
 def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> None:
     """Wrap the parts of a scratchpad if necessary, and tell them about a call."""
     with _lock:
-        _task_steps[active] = step
+        active.task_step = step
         for name in COUNTERS:
             # A retry of the node copies the scratchpad, and shares some of these objects.
             owner = getattr(scratchpad, name)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import IntEnum
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop
@@ -68,6 +68,7 @@ class ActiveCall:
         entered_tick: When its function or `check` was called. Infinity unless that is running.
         failure: The first decision of a call that is nested in it.
         commit_checks: By database, what verifies that its fenced transactions are durable.
+        task_step: Its place in a LangGraph task; see `leasekit.effects.graph_tasks`.
         thread_id: Where it runs. None until it does.
         loop: The event loop on which it runs.
         cancel: Cancels its task, if this library has created that.
@@ -83,6 +84,7 @@ class ActiveCall:
         self.entered_tick: float = math.inf
         self.failure: Exception | None = None
         self.commit_checks: dict[str, EndCheck] = {}
+        self.task_step: Any = None
         self.thread_id: int | None = None
         self.loop: AbstractEventLoop | None = None
         self.cancel: Callable[[], object] | None = None
@@ -115,7 +117,7 @@ class ActiveCall:
     def end(self) -> None:
         """Forget the call. A task that it has started can keep this object alive."""
         self.calls.active.pop(self, None)
-        self.failure = self.cancel = None
+        self.failure = self.cancel = self.task_step = None
 
     def claim(self, error: Exception) -> bool:
         """Return whether this call has raised `error`, and did not get it from another call.

@@ -241,19 +241,21 @@ class InterruptTest(EffectTestCase):
 
     def test_replayed_refusal_keeps_its_answer(self):
         def new_node(held):
-            @held.tool(once_per=[], repeat=True)
+            @held.tool(once_per=[], refusals=[GraphInterrupt], repeat=True)
             def refund(order):
                 if self.refund(order) != "paid":
                     raise NotPerformed
+                if len(self.calls) == 1:
+                    raise ConnectionError  # which binds the step, so the refusal is replayed
+                return "paid"
 
             def node(state):
                 self.assertRaises(NotPerformed, refund, "B")
-                refund("A")
-                return {"messages": [self.refund("C")]}
+                return {"messages": [refund("A")]}
 
             return node
 
-        self.assertEqual((self.converse(new_node), self.asked), (["declined"], [*"BAC"]))
+        self.assertEqual((self.converse(new_node), self.asked), (["paid"], [*"BA"]))
 
     def test_answer_that_a_crash_has_lost_does_not_make_the_next_question_repeat_for_ever(self):
         def new_node(held):
