@@ -226,6 +226,10 @@ class CountedAttemptsTest(unittest.TestCase):
         records = [Record("test", EVENT, facts, "log:1")]
         return [each.partition(":")[0] for each in check_counts(records, rows.get, directory)]
 
+    def test_failed_call_is_a_cause_without_an_ending_only_if_it_was_the_claim(self):
+        self.assertEqual(self.violations(outage="1 90 110"), [])
+        self.assertEqual(self.violations(outage="1 150 350"), ["attempt counted without a cause"])
+
     def test_failure_kill_and_pause_are_causes(self):
         self.assertEqual(self.violations("failed", facts=[("unfinished", "job", 1)]), [])
         self.assertEqual(self.violations(facts=[("ended", 1)]), [])

@@ -135,6 +135,10 @@ def check_counted_attempts(query, directory, killed_pids, *, spared=()):
         delays = pauses[attempt.pid] + (outages[attempt.pid] if was_taken_over else [])
         if any(attempt.started_ms <= end and start <= ended_ms for start, end in delays):
             return True
+        # A worker that has lost the reply to its claim, and then the job, records no ending.
+        has_failed = any(start <= attempt.started_ms <= end for start, end in outages[attempt.pid])
+        if has_failed and not attempt.endings and ended_ms < math.inf:
+            return True
         was_killed = attempt.pid in killed_pids and not attempt.endings
         return was_killed and (name, attempt.epoch) not in spared
 
