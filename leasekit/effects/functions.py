@@ -186,6 +186,8 @@ class FunctionCall(ActiveCall):
         except Exception as error:
             raise protocol.Withdrawn(error) from None
         self._has_started = True
+        if self.task_step:  # a step keeps its first key, even if the installation's ID has changed
+            self.task_step.call = call._replace(key=key)
         try:
             value = await self._value_of("function", use.function, key)
         except Exception as error:

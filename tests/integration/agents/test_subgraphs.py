@@ -12,7 +12,7 @@ from langgraph.func import task
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
-from leasekit import Retry
+from leasekit import NotPerformed, Retry
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 
@@ -75,6 +75,20 @@ class SubgraphTest(EffectTestCase):
 
             wrapped = held.tool(once_per=["order"], repeat=True)(delegate)
             return lambda state: {"text": [wrapped("A"), delegate("B")]}
+
+        self.assert_both_are_paid(new_node)
+
+    def test_step_whose_stored_key_is_from_another_installation(self):
+        def new_node(held):
+            def delegate(order):
+                return self.new_subgraph().invoke({"text": order})["text"]
+
+            if held.epoch == 1:
+                self.assertRaises(NotPerformed, held.effect, "A", self.refuse)
+                self.execute("UPDATE leases_effect SET operation_id = 'salvaged'")
+            return lambda state: {
+                "text": [held.effect("A", lambda _: delegate("A")), delegate("B")]
+            }
 
         self.assert_both_are_paid(new_node)
 
