@@ -76,10 +76,11 @@ def read_attributes(value: Any) -> dict[str, Any] | None:
         for name, item in getattr(value, "__dict__", {}).items()
         if not name.startswith("__") and not isinstance(getattr(kind, name, None), cached_property)
     }
-    return {**others, **_read_fields(value)}
+    return {**others, **read_fields(value)}
 
 
-def _read_fields(value: Any) -> dict[str, Any]:
+def read_fields(value: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass."""
     return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
 
 
@@ -97,7 +98,7 @@ def _to_json(value: Any, convert: Convert, convert_field: Convert) -> object:
         return _to_json(value.model_dump(), convert_field, convert_field)
     if dataclasses.is_dataclass(type(value)):
         convert = convert_field if hasattr(value, "__pydantic_fields__") else convert
-        return _to_json(_read_fields(value), convert, convert_field)
+        return _to_json(read_fields(value), convert, convert_field)
     if isinstance(value, dict):
         return {
             _to_json(key, convert, convert_field): _to_json(item, convert, convert_field)
@@ -130,9 +131,8 @@ def _to_plain(value: Any) -> object:
     if isinstance(value, (set, frozenset, deque)):
         items = [_to_json(item, _to_plain, _to_plain) for item in value]
         return items if isinstance(value, deque) else sorted(items, key=_dump)
-    if (
-        isinstance(value, datetime.datetime) and value.utcoffset() is not None
-    ):  # one step per instant
+    if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
+        # One instant is one step, whatever its offset.
         return value.astimezone(datetime.timezone.utc).isoformat().replace("+00:00", "Z")
     if isinstance(value, (datetime.date, datetime.time)):
         return value.isoformat()

@@ -20,7 +20,7 @@ from functools import cached_property
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, cast, get_args, get_origin
 
-from leasekit.effects.encoding import read_attributes
+from leasekit.effects.encoding import read_attributes, read_fields
 from leasekit.effects.transitions import Effect, TypedResult
 from leasekit.jobs import values
 from leasekit.jobs.outcomes import JobResult
@@ -65,13 +65,13 @@ class AnnotatedResultType(ResultType):
 
     def store(self, value: object) -> JobResult:
         """Accept a value that is not JSON only if it comes back equal, and of the same type."""
-        result = super().store(value)
+        result = values.to_result(value)
         if result.error is None:
             return result
         for by_alias in True, False:
             with suppress(Exception):  # validators and serializers can raise anything
                 data = self._dump(value, by_alias=by_alias)
-                if _is_same(value, self._build(json.dumps(data))):
+                if _is_same(value, self._build(data)):
                     typed = TypedResult(*super().store(data))
                     typed.type_name = type(value).__name__
                     return typed
@@ -85,7 +85,7 @@ class AnnotatedResultType(ResultType):
         if not (type_name or effect.is_supplied()):
             return data
         try:
-            value = self._build(json.dumps(data))
+            value = self._build(data)
             if type_name and not (effect.binding and effect.binding.accepts_any):
                 self._check_is_faithful(value, type_name, data)
         except Exception as error:
@@ -118,9 +118,10 @@ class AnnotatedResultType(ResultType):
         text = self._adapter.dump_json(value, by_alias=by_alias, round_trip=True, warnings=False)
         return json.loads(text)
 
-    def _build(self, text: str) -> Any:
+    def _build(self, data: object) -> Any:
+        text = json.dumps(data)
         if self._adapter is None:
-            return _build(self._kind, json.loads(text))
+            return _build(self._kind, json.loads(text))  # a copy, which a constructor may change
         validate = self._adapter.validate_json
         has_names = "by_name" in inspect.signature(validate).parameters  # since pydantic 2.11
         return validate(text, by_name=True) if has_names else validate(text)
@@ -144,10 +145,8 @@ def _resolve(function: Callable[..., Any], annotation: object) -> Any:
     with suppress(Exception):
         owner = SimpleNamespace(__annotations__={"return": annotation})
         global_names = getattr(function, "__globals__", {})
-        kind = typing.get_type_hints(owner, global_names, local_names, include_extras=True)[
-            "return"
-        ]
-        return Any if kind is inspect.Signature.empty else kind
+        hints = typing.get_type_hints(owner, global_names, local_names, include_extras=True)
+        return Any if annotation is inspect.Signature.empty else hints["return"]
     return Any
 
 
@@ -215,7 +214,7 @@ def _contains(new: Any, stored: Any) -> bool:
 
 def _to_plain(value: Any) -> object:
     if dataclasses.is_dataclass(value):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+        return read_fields(value)
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, (datetime.date, datetime.time)):

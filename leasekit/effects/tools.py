@@ -99,6 +99,11 @@ class _Tool:
         self._reserve_name()
         visible = [each for each in self._signature.parameters.values() if each.name != options.key]
         self.visible_signature = self._signature.replace(parameters=visible)
+        self._defaults = {
+            each.name: default
+            for each in visible
+            if each.name not in options.ignore and (default := _default_of(each)) is not each.empty
+        }
 
     def _check_parameters(self) -> None:
         once_per, ignore, key = self._options.once_per, self._options.ignore, self._options.key
@@ -134,21 +139,17 @@ class _Tool:
         bound = self.visible_signature.bind(*args, **kwargs)
         bound.apply_defaults()
         compared = {k: v for k, v in bound.arguments.items() if k not in options.ignore}
-        defaults = {name: _default_of(self._signature.parameters[name]) for name in compared}
+        work_seconds = time.monotonic() - self._gate.calls.started_at
         try:
             step, digests = arguments.identify(
-                self._name,
-                compared,
-                defaults,
-                options.once_per,
-                time.monotonic() - self._gate.calls.started_at,
+                self._name, compared, self._defaults, options.once_per, work_seconds
             )
             result_type = self._result_type
         except TypeError as error:  # a framework would pass it to the model, which cannot help
             ActiveCall(self._gate.calls, self._name).decide(error)
             raise
 
-        function = partial(self._function, *args, **kwargs)
+        function = partial(self._function, *args, **kwargs)  # `graph_tasks` can search this
 
         def call_function(key: str) -> object:
             if options.key is None:
