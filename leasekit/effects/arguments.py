@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import json
 import time
-from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final
 
-from leasekit.effects import encoding
+from leasekit.effects import encoding, omitted, outlines
 from leasekit.effects.binding import Arguments, detail_key
 from leasekit.effects.store import MAX_STEP_BYTES
 from leasekit.events.logger import get_logger
 
-MAX_SHOWN_LENGTH: Final = 100  # of a value in the name of a step
 SECONDS_PER_DAY: Final = 86_400
 
 
@@ -34,10 +33,10 @@ def identify(
     encoded = {name: _encode_argument(tool, name, value) for name, value in values.items()}
     for name in once_per:
         _check_is_stable(tool, name, values[name], work_seconds)
-    shown = (f"{name}={_shorten(encoded[name].text)}" for name in sorted(once_per))
+    shown = (f"{name}={encoding.shorten(encoded[name].text)}" for name in sorted(once_per))
     step = f"{tool}({', '.join(shown)})"
     if len(step.encode()) > MAX_STEP_BYTES:
-        step = _shorten(step)
+        step = encoding.shorten(step)
     unchanged = set()
     for name, default in defaults.items():
         with suppress(Exception):  # no argument that can be compared equals such a default
@@ -47,13 +46,14 @@ def identify(
     details = {
         detail_key(k, each.digest): each.detail for k, each in encoded.items() if each.detail
     }
-    return step, Arguments(digests, details, frozenset(unchanged))
-
-
-def _shorten(text: str) -> str:
-    if len(text) <= MAX_SHOWN_LENGTH:
-        return text
-    return f"{text[:MAX_SHOWN_LENGTH]}...{encoding.digest(text)}"
+    outlined = {k: outlines.outline(values[k], json.loads(encoded[k].text)) for k in once_per}
+    unset = {
+        detail_key(name, digests[name]): by_model
+        for name, value in values.items()
+        if (by_model := omitted.find_unset(value))
+    }
+    stored = None if outlined == outlines.parse(step) else outlined
+    return step, Arguments(digests, details, frozenset(unchanged), stored, unset)
 
 
 def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:
@@ -68,7 +68,9 @@ def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:
 
 def _check_is_stable(tool: str, name: str, value: object, work_seconds: float) -> None:
     """A value in `once_per` that differs in the next attempt would get a second call."""
-    for owner in _list_objects(value):
+    for _, owner in omitted.list_parts(value):
+        if encoding.read_attributes(owner) is None:
+            continue
         for field in _list_unstable_fields(owner, work_seconds):
             raise TypeError(
                 f"{tool} was not called, because the default_factory of {type(owner).__name__}."
@@ -76,20 +78,6 @@ def _check_is_stable(tool: str, name: str, value: object, work_seconds: float) -
                 "in once_per, such as an ID, and leave that field out of the tool's arguments"
             )
         _warn_once(tool, name)
-
-
-def _list_objects(value: Any) -> Iterator[Any]:
-    """Yield the models and dataclasses that are part of a value's JSON."""
-    parts: Collection[object] = ()
-    if (attributes := encoding.read_attributes(value)) is not None:
-        yield value
-        parts = [part for name, part in attributes.items() if not encoding.hides(value, name)]
-    elif isinstance(value, dict):
-        parts = value.values()
-    elif isinstance(value, (list, tuple, set, frozenset, deque)):
-        parts = value
-    for part in parts:
-        yield from _list_objects(part)
 
 
 def _list_unstable_fields(owner: Any, work_seconds: float) -> Iterator[str]:

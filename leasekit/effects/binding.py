@@ -7,6 +7,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from leasekit.effects.omitted import Omitted
+from leasekit.effects.outlines import Outlines
+
 MAX_REFUSALS: Final = 100  # of one step; a replay of an earlier one is a conflict
 RESULT_TYPE: Final = "return"  # which no parameter can be named
 INTERRUPT_TYPE: Final = "langgraph.errors.GraphInterrupt"
@@ -21,6 +24,22 @@ class Arguments(NamedTuple):
     digests: Digests  # of their JSON
     details: Digests  # of what some have besides, such as a class; see `detail_key`
     defaults: frozenset[str]  # the parameters whose values equal their defaults
+    once_per: Outlines | None  # unless the name of the step shows them
+    unset: dict[str, Omitted]  # by `detail_key`, for the arguments that have a model
+    changed: frozenset[str] = frozenset()  # the keys whose unset fields make them differ
+
+    def after(self, first_unset: Mapping[str, Omitted], *, is_in_graph: bool) -> Arguments:
+        """Compare the unset fields with those of the step's first call in this attempt.
+
+        Storing a model sets all its fields, and both an earlier attempt and LangGraph can do that.
+        """
+        changed = (
+            key
+            for key, by_model in self.unset.items()
+            if first_unset.get(key, by_model) != by_model
+            and (any(by_model.values()) or not is_in_graph)
+        )
+        return self._replace(changed=frozenset(changed))
 
 
 def detail_key(name: str, digest: str) -> str:
@@ -47,6 +66,8 @@ class Binding(NamedTuple):
     details: Digests = MappingProxyType({})  # of the latest intent, and of the refusals
     conflict_epoch: int = 0  # of the latest caller that had other arguments
     positions: Mapping[str, list[int]] = MappingProxyType({})  # see `graph_tasks`
+    once_per: Outlines | None = None  # as in `Arguments`
+    omitted: Omitted = MappingProxyType({})  # from the JSON of the result
 
     def list_differences(self, arguments: Arguments, stored: Digests | None = None) -> list[str]:
         """Return the parameters whose values are not the bound ones, or else the `stored` ones.
@@ -58,7 +79,8 @@ class Binding(NamedTuple):
         names -= arguments.defaults - stored.keys()
         for name, digest in stored.items():
             key = detail_key(name, digest)
-            if key in self.details and arguments.details.get(key) not in (None, self.details[key]):
+            details = {self.details.get(key), arguments.details.get(key)} - {None}
+            if len(details) > 1 or key in arguments.changed:
                 names.add(name)
         return sorted(names)
 
@@ -74,23 +96,22 @@ class Binding(NamedTuple):
         keys = {detail_key(*item) for each in refusals for item in each.arguments.items()}
         details = {key: each for key, each in self.details.items() if key in keys}
         details.update(arguments.details)
-        return Binding(
-            arguments.digests, tuple(refusals), details=details, positions=self.positions
-        )
+        new = Binding(arguments.digests, tuple(refusals), details=details)
+        return new._replace(positions=self.positions, once_per=arguments.once_per)
 
     def with_refusal(self, refusal: Refusal) -> Binding:
         """Return the binding after a refused call."""
         return self._replace(refusals=(*self.refusals, refusal)[-MAX_REFUSALS:])
 
-    def with_result_type(self, name: str | None) -> Binding:
+    def with_result_type(self, name: str | None, omitted: Omitted) -> Binding:
         """Return the binding of a step that is done. 0.21.0 must find no refusal to replay."""
         refusals = tuple(each for each in self.refusals if each.arguments != self.digests)
-        return self._replace(result_type=name, refusals=refusals)
+        return self._replace(result_type=name, omitted=omitted, refusals=refusals)
 
 
 # Of a step whose arguments are not known, for example because version 0.20.0 resolved it.
 UNKNOWN_BINDING: Final = Binding({})
-_NOTES: Final = "details", "conflict_epoch", "positions"
+_NOTES: Final = "details", "conflict_epoch", "positions", "once_per", "omitted"
 
 
 def encode(call_id: str, binding: Binding | None) -> str:

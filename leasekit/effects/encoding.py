@@ -21,6 +21,7 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 DIGEST_LENGTH: Final = 32  # hexadecimal digits
+MAX_SHOWN_LENGTH: Final = 100  # of a value in the name of a step
 # `str` returns the whole value of an instance of any class that these modules define.
 TEXT_MODULES: Final = re.compile(
     r"(uuid|pathlib|ipaddress|fractions|zoneinfo|pydantic\.networks)\b"
@@ -55,6 +56,13 @@ def encode(value: object) -> Encoded:
 def digest(text: str) -> str:
     """Return the digest that is stored."""
     return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:DIGEST_LENGTH]
+
+
+def shorten(text: str) -> str:
+    """Replace the end of a long text with a digest."""
+    if len(text) <= MAX_SHOWN_LENGTH:
+        return text
+    return f"{text[:MAX_SHOWN_LENGTH]}...{digest(text)}"
 
 
 def is_model(value: object) -> bool:

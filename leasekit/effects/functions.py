@@ -7,21 +7,20 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
-from weakref import WeakKeyDictionary
+from typing import Any, NamedTuple, TypeVar
 
 from leasekit.backends.base import Session
 from leasekit.effects import graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
 from leasekit.effects.results import ResultType
+from leasekit.effects.steps import steps_of
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller, Effect
 from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
-from leasekit.jobs.operations import OperationScope, read_scope
+from leasekit.jobs.operations import read_scope
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.callables import check_function
 from leasekit.lease.calls import POLL_SECONDS, ActiveCall, enclosing_calls, ticks
@@ -44,25 +43,6 @@ class StepUse(NamedTuple):
     arguments: Arguments | None = None
     refusals: tuple[type[Exception], ...] = (NotPerformed,)
     result_type: ResultType = ResultType()
-
-
-@dataclass
-class Steps:
-    """What one holder remembers between its effects."""
-
-    scope: OperationScope | None = None
-    # The call that is using each step, or None if `Held.effect` has used the step up.
-    used: dict[str, ActiveCall | None] = field(default_factory=dict)
-    tools: dict[str, object] = field(default_factory=dict)  # the code of each, by its name
-    positions: graph_tasks.Positions = field(default_factory=graph_tasks.Positions)
-
-
-_steps: Final[WeakKeyDictionary[WriteGate, Steps]] = WeakKeyDictionary()
-
-
-def steps_of(gate: WriteGate) -> Steps:
-    """Return the steps of the holder that uses `gate`. They live as long as the gate."""
-    return _steps.get(gate) or _steps.setdefault(gate, Steps())
 
 
 def perform_function(
@@ -135,6 +115,10 @@ class FunctionCall(ActiveCall):
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
         used, is_tool = self._steps.used, self._use.arguments is not None
         await self._admit()
+        if self._use.arguments is not None:
+            await self._steps.load(self)
+            self._step, arguments = self._steps.choose(self._step, self._use.arguments)
+            self._use = self._use._replace(step=self._step, arguments=arguments)
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
             if not is_tool or user is None or user in self.list_ancestors():
                 raise protocol.reused_step_error(self._step)
@@ -162,11 +146,13 @@ class FunctionCall(ActiveCall):
             self.name, client.lease.owner, client.initial_epoch, self._gate.kind == "job"
         )
         call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
-        call = call._replace(arguments=use.arguments)
+        task = graph_tasks.find_task(use.function)
+        if arguments := use.arguments:
+            first_unset = steps.unset.get(use.step, {})
+            call = call._replace(arguments=arguments.after(first_unset, is_in_graph=bool(task)))
         confirm = partial(self._confirm, use.check) if use.check else None
-        if task := graph_tasks.find_task(use.function):
-            if caller.epoch > 1 and not steps.positions.is_loaded:
-                await steps.positions.load(self)
+        if task:
+            await steps.load(self)
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
             graph_tasks.enter_task(self, step, task[1], steps.positions)
         try:
@@ -176,6 +162,8 @@ class FunctionCall(ActiveCall):
         else:
             if self.task_step and not self._has_started:
                 self.task_step.note_replay()
+            if arguments and arguments.unset:
+                steps.unset.setdefault(use.step, arguments.unset)
             return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 

@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.effects import protocol, store
-from leasekit.effects.binding import UNKNOWN_POSITION
+from leasekit.effects.binding import UNKNOWN_POSITION, Binding
 from leasekit.effects.encoding import digest
 from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
@@ -52,18 +52,13 @@ class Positions:
 
     # By "TASK COUNTER".
     taken: dict[str, dict[Taker, list[int]]] = field(default_factory=lambda: defaultdict(dict))
-    is_loaded: bool = False
 
-    async def load(self, driver: protocol.Driver) -> None:
-        """Read the positions of the earlier attempts."""
-        read = partial(store.read_bindings, name=driver.name)
-        bindings = await protocol.run_with_retries(driver, read)
+    def add(self, step: str, binding: Binding) -> None:
+        """Note the positions that a step has taken in earlier attempts."""
         with _lock:
-            for step, binding in bindings.items():
-                for key, positions in binding.positions.items():
-                    counter, _, arguments = key.partition("/")
-                    self.taken[counter].setdefault((step, arguments), positions)
-            self.is_loaded = True
+            for key, positions in binding.positions.items():
+                counter, _, arguments = key.partition("/")
+                self.taken[counter].setdefault((step, arguments), positions)
 
 
 class TaskStep:
@@ -72,7 +67,7 @@ class TaskStep:
     def __init__(self, call: Call, task: str, positions: Positions, session: SharedSession) -> None:
         self.call, self.task = call, task
         # A parameter that a release has added since has its default.
-        digests, _, defaults = call.arguments or ({}, {}, ())
+        digests, _, defaults, *_ = call.arguments or ({}, {}, ())
         given = sorted(each for each in digests.items() if each[0] not in defaults)
         self.taker: Taker = call.step, digest(repr(given))
         self.counters: list[_Counter] = []  # in the order of COUNTERS

@@ -13,13 +13,15 @@ import inspect
 import json
 import typing
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, cast, get_args, get_origin
 
+from leasekit.effects import omitted
+from leasekit.effects.binding import UNKNOWN_BINDING
 from leasekit.effects.encoding import read_attributes, read_fields
 from leasekit.effects.transitions import Effect, TypedResult
 from leasekit.jobs import values
@@ -70,10 +72,10 @@ class AnnotatedResultType(ResultType):
             return result
         for by_alias in True, False:
             with suppress(Exception):  # validators and serializers can raise anything
-                data = self._dump(value, by_alias=by_alias)
-                if _is_same(value, self._build(data)):
+                data, rest = self._dump(value, by_alias=by_alias), omitted.find(value)
+                if _is_same(value, omitted.restore(self._build(data), rest)):
                     typed = TypedResult(*super().store(data))
-                    typed.type_name = type(value).__name__
+                    typed.type_name, typed.omitted = type(value).__name__, rest
                     return typed
         what = f"{RETURN_VALUE}, which a replay cannot rebuild as {self._name_kind()},"
         return values.to_step_result(value, what)
@@ -81,12 +83,13 @@ class AnnotatedResultType(ResultType):
     def rebuild(self, step: str, effect: Effect) -> Any:
         """Also build what an operator has supplied, if the annotation makes an object of it."""
         data = super().rebuild(step, effect)
-        type_name = effect.binding and effect.binding.result_type
+        binding = effect.binding or UNKNOWN_BINDING
+        type_name = binding.result_type
         if not (type_name or effect.is_supplied()):
             return data
         try:
-            value = self._build(data)
-            if type_name and not (effect.binding and effect.binding.accepts_any):
+            value = omitted.restore(self._build(data), binding.omitted)
+            if type_name and not binding.accepts_any:
                 self._check_is_faithful(value, type_name, data)
         except Exception as error:
             if not type_name:
@@ -194,8 +197,12 @@ def _is_same(one: Any, other: Any) -> bool:
     if isinstance(one, (list, tuple)):
         return len(one) == len(other) and all(map(_is_same, one, other))
     if isinstance(one, (set, frozenset)):
-        return {(type(each), each) for each in one} == {(type(each), each) for each in other}
-    return bool(one == other)
+        return set(map(_identify, one)) == set(map(_identify, other))
+    return bool(one == other) and omitted.zone_of(one) == omitted.zone_of(other)
+
+
+def _identify(member: Hashable) -> Hashable:
+    return type(member), member, omitted.zone_of(member)
 
 
 def _contains(new: Any, stored: Any) -> bool:

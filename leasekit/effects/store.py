@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 from leasekit.backends.base import Parameters, Row, Session, Transaction, worker_id
 from leasekit.effects import binding, transitions
@@ -27,6 +27,14 @@ MAX_STEP_BYTES: Final = 1024  # in UTF-8; PostgreSQL indexes it together with th
 _JOB_COLUMN_COUNT: Final = 18  # in GET_STEP; as `parse_job` takes them
 
 StepTransition = Callable[[StepRecord, int], StepRecord]  # takes the step and the current time
+
+
+class BoundStep(NamedTuple):
+    """The fields of `Effect` that later attempts need for all steps."""
+
+    state: str
+    epoch: int
+    binding: Binding
 
 
 def check_step_name(step: str) -> None:
@@ -70,10 +78,15 @@ def add_positions(session: Session, call: Call, positions: Mapping[str, list[int
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
-def read_bindings(session: Session, name: str) -> dict[str, Binding]:
-    """Return the binding of each step of a name that has one."""
-    rows = session.read((sql.LIST_CALL_IDS, {"name": name})).results[0]
-    return {step: bound for step, column in rows if (bound := binding.decode(column)[1])}
+def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
+    """Return each step of a name that has a binding."""
+    return {
+        step: BoundStep(state, epoch, bound)
+        for step, state, epoch, column in session.read((sql.LIST_CALL_IDS, {"name": name})).results[
+            0
+        ]
+        if (bound := binding.decode(column)[1])
+    }
 
 
 def set_call_error(session: Session, call: Call, error: str) -> None:

@@ -10,8 +10,9 @@ from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
 from leasekit.effects import arguments
-from leasekit.effects.functions import StepUse, UserFunction, check_options, steps_of
+from leasekit.effects.functions import StepUse, UserFunction, check_options
 from leasekit.effects.results import AnnotatedResultType
+from leasekit.effects.steps import steps_of
 from leasekit.effects.tool_call import ToolCall
 from leasekit.errors import NotPerformed
 from leasekit.lease.calls import ActiveCall

@@ -21,6 +21,7 @@ from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
 from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Refusal
+from leasekit.effects.omitted import Omitted
 from leasekit.events.model import NewEvent, StepKind
 from leasekit.jobs import transitions as job_transitions
 from leasekit.jobs import values
@@ -60,6 +61,7 @@ class TypedResult(JobResult):
     """A tool's result that is stored as JSON, but was returned as something else."""
 
     type_name: str
+    omitted: Omitted
 
 
 class Effect(NamedTuple):
@@ -110,8 +112,10 @@ class Effect(NamedTuple):
 
     def with_result(self, result: JobResult) -> Effect:
         """Return the row of the step once it is done."""
-        type_name = result.type_name if isinstance(result, TypedResult) else None
-        binding = self.binding and self.binding.with_result_type(type_name)
+        typed = (
+            (result.type_name, result.omitted) if isinstance(result, TypedResult) else (None, {})
+        )
+        binding = self.binding and self.binding.with_result_type(*typed)
         return self._replace(
             state="done", result=result.json, result_error=result.error, binding=binding
         )

@@ -506,7 +506,10 @@ SELECT step, (SELECT fence FROM sink WHERE resource = {{name}}), {_EFFECT_COLUMN
 FROM leases_effect AS effect
 WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
 """
-LIST_CALL_IDS: Final = "SELECT step, call_id FROM leases_effect WHERE name = {name}"
+LIST_CALL_IDS: Final = """
+SELECT step, state, epoch, call_id FROM leases_effect
+WHERE name = {name} AND state <> 'forgotten' ORDER BY epoch, step
+"""
 # `retry` does not help these jobs. With CROSS JOIN, SQLite reads only their steps.
 LIST_MISSING_RESULTS: Final = f"""
 SELECT job.name, step, attempt, effect.result_error

@@ -13,16 +13,17 @@ import time
 import unittest
 import uuid
 import weakref
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Mapping, Sequence
 from contextvars import copy_context
-from dataclasses import InitVar, dataclass, field
+from dataclasses import InitVar, dataclass, field, make_dataclass
 from decimal import Decimal
 from pathlib import PurePosixPath
 from typing import Any, Literal, Protocol, TypedDict
 from unittest import mock
+from zoneinfo import ZoneInfo, available_timezones
 
-from leasekit import EffectResultUnavailable, ToolConflict, resolve
+from leasekit import EffectResultUnavailable, NotPerformed, ToolConflict, resolve
 from tests.effects.support import EffectTestCase, ValueTestCase
 
 DAY = datetime.date(2027, 1, 4)
@@ -70,6 +71,13 @@ class Receipt:
 RECEIPT = Receipt(
     uuid.UUID(int=7), DAY, Decimal("9.50"), Room.LARGE, [Charge(5)], (1, "a"), {"x"}, {"a": None}
 )
+
+
+@dataclass
+class Ticket:
+    item: str
+    id: uuid.UUID = field(default_factory=uuid.uuid4)
+    tags: list[str] = field(default_factory=list)
 
 
 class Connection:
@@ -235,6 +243,111 @@ class ReleaseTest(EffectTestCase):
         self.assertRaisesRegex(ToolConflict, "'body'", self.call, send, "ada")
 
 
+class RenamedStepTest(EffectTestCase):
+    """A later attempt gives a call another step's name."""
+
+    def attempt(self, *values, name="job", once_per=("what",), note=""):
+        def book(what, note):
+            self.calls.append(what)
+            if note == "refuse":
+                raise NotPerformed
+            return len(self.calls)
+
+        replies = []
+        with self.failing_hold(name) as held:
+            tool = held.tool(once_per=once_per)(book)
+            replies += (tool(each, note) for each in values)
+        return replies
+
+    def test_value_that_a_release_converts_is_a_conflict(self):
+        longer = make_dataclass("Charge", ["amount", ("currency", str, "EUR")])
+        for number, (old, new) in enumerate(
+            [
+                ("42", 42),
+                (10.5, Decimal("10.50")),
+                ("true", True),
+                ("2027-01-04T09:00", datetime.datetime(2027, 1, 4, 9)),
+                (
+                    "2027-01-04T10:00+01:00",
+                    datetime.datetime.fromisoformat("2027-01-04T09:00+00:00"),
+                ),
+                ("09:00", datetime.time(9)),
+                (uuid.UUID(int=0xABC << 100).hex.upper(), uuid.UUID(int=0xABC << 100)),
+                (["b", "a", "b"], {"a", "b"}),
+                (["x" * 200, "1"], ["x" * 200, 1]),
+                ({"amount": 5}, longer(5)),
+                (Charge(5), longer(5)),
+            ]
+        ):
+            for name, first, second in (f"up{number}", old, new), (f"down{number}", new, old):
+                with self.subTest(first=first, second=second):
+                    self.attempt(first, name=name)
+                    self.assertRaises(ToolConflict, self.attempt, second, name=name)
+
+    def test_other_calls_continue_although_an_attempt_skips_the_earlier_ones(self):
+        pairs = [
+            ("007", "7"),
+            ("41", 42),
+            (None, "none"),
+            (["1", "2"], [2, 1]),
+            (["a"], {"a", "b"}),
+            (Counter(a=1), Counter(a=1, b=2)),
+            (Charge(5), LateCharge(5)),
+            (Charge(5), {"days": 5}),
+            (Ticket("tea"), Ticket("coffee")),
+            (Ticket("tea", tags=["a"]), Ticket("tea", tags=["b"])),
+        ]
+        for number, pair in enumerate(pairs):
+            for each in pair:
+                self.attempt(each, name=str(number))
+        self.assertEqual(self.calls, [each for pair in pairs for each in pair])
+
+    def test_generated_id_is_a_conflict_until_that_is_accepted(self):
+        self.attempt(Ticket("tea"))
+        with self.assertRaises(ToolConflict) as caught:
+            self.attempt(Ticket("tea"))
+        resolve("job", caught.exception.step, attempt=1, accept=True)
+        self.assertEqual(self.attempt(Ticket("tea"), Ticket("tea")), [1, 2])
+
+    def test_similar_call_is_new_if_the_earlier_one_was_replayed_or_refused(self):
+        first = Ticket("tea")
+        self.assertRaises(NotPerformed, self.attempt, Ticket("tea"), note="refuse")
+        self.attempt(first)
+        self.assertEqual(self.attempt(first, Ticket("tea")), [2, 3])
+
+    def test_refused_step_yields_only_to_a_similar_one_from_a_later_attempt(self):
+        self.assertRaises(NotPerformed, self.attempt, "42", note="refuse")
+        self.attempt(42)
+        self.assertRaises(ToolConflict, self.attempt, "42")
+
+        self.attempt("42", name="known")
+        with self.assertRaises(NotPerformed), self.hold("known") as held:
+
+            @held.tool(once_per=["what"])
+            def book(what, note):
+                raise NotPerformed
+
+            book("42", "")
+            book(42, "")
+        self.assertEqual(self.attempt(42, name="known"), [4])
+
+    def test_call_is_replayed_after_a_change_of_once_per(self):
+        self.attempt("x" * 200, once_per=[])
+        for once_per in ["what"], ["note"], ["what", "note"]:
+            self.assertEqual(self.attempt("x" * 200, "x" * 200, once_per=once_per), [1, 1])
+        self.assertEqual(self.attempt("other"), [2])
+
+    def test_renamed_call_repeats_an_open_step_with_its_key(self):
+        def book(what, key):
+            self.calls.append(key)
+            raise TimeoutError
+
+        for once_per in [], ["what"], ["what"]:
+            with self.assertRaises(TimeoutError), self.hold() as held:
+                held.tool(once_per=once_per, key="key", repeat=True)(book)(DAY)
+        self.assertEqual(self.calls, self.calls[:1] * 3)
+
+
 class ResultTest(ValueTestCase):
     def setUp(self):
         super().setUp()
@@ -251,6 +364,20 @@ class ResultTest(ValueTestCase):
         self.assert_replays(list[Charge] | None, [Charge(1.5)])
         self.assert_replays(Charge | str, Charge(1))
         self.assert_replays(datetime.date, DAY)
+
+    @unittest.skipUnless(available_timezones(), "it requires the time zone database")
+    def test_time_keeps_its_zone(self):
+        @dataclass(frozen=True)
+        class Meeting:
+            start: datetime.datetime
+            breaks: dict[str, tuple[datetime.datetime, ...]]
+
+        start = datetime.datetime(2027, 10, 31, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Oslo"))
+        meeting = Meeting(start, {"tea": (start,)})
+        for _ in range(2):
+            self.assertEqual(repr(self.pay(Meeting, meeting)), repr(meeting))
+        with self.assertRaises(EffectResultUnavailable):
+            self.pay(set[datetime.datetime], {start.replace(day=1)}, "set")
 
     def test_json_result_stays_as_it_is_whatever_the_annotation(self):
         class Reply(TypedDict):

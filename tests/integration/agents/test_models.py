@@ -9,8 +9,19 @@ from types import SimpleNamespace
 from typing import Annotated
 
 from langchain_core.messages import ToolMessage
-from langgraph.types import Command
-from pydantic import BaseModel, Field, HttpUrl, PlainSerializer, PrivateAttr, SecretStr
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, StateGraph
+from langgraph.types import Command, interrupt
+from pydantic import (
+    BaseModel,
+    Field,
+    HttpUrl,
+    PlainSerializer,
+    PrivateAttr,
+    RootModel,
+    SecretStr,
+    model_serializer,
+)
 
 from leasekit import EffectResultUnavailable, ToolConflict
 from tests.effects import test_tool_values
@@ -38,9 +49,50 @@ class Order(BaseModel):
 class ModelArgumentTest(ValueTestCase):
     def test_defaults_and_generated_values_that_are_not_dumped_do_not_differ(self):
         with self.hold() as held:
-            for order in Order(), Order(), Order(account="", notes=[]):
+            for order in Order(), Order():
                 self.book(held, order)
         self.assertEqual(len(self.calls), 1)
+
+    def test_unset_field_differs_from_its_default_within_an_attempt(self):
+        self.assert_conflict([Item()], [Item(name="tea")])
+        self.calls.clear()
+        for order in Order(), Order(account="", notes=[]):  # as if it were saved and loaded
+            with self.failing_hold() as held:
+                self.book(held, order)
+        self.assertEqual(len(self.calls), 1)
+
+    def test_model_from_a_checkpoint_equals_its_original(self):
+        class State(BaseModel):
+            item: Item
+
+        def ask(state):
+            self.book(held, state.item)
+            interrupt("continue?")
+
+        builder = StateGraph(State).add_node(ask).add_edge(START, "ask")
+        graph, config = builder.compile(InMemorySaver()), {"configurable": {"thread_id": "1"}}
+        with self.hold() as held:
+            graph.invoke({"item": Item()}, config)
+            graph.invoke(Command(resume="yes"), config)
+        self.assertEqual(len(self.calls), 1)
+
+    def test_model_whose_keys_vary_is_not_taken_for_an_earlier_one(self):
+        class Filter(BaseModel, extra="allow"):
+            a: int
+
+        class Sparse(BaseModel):
+            a: int
+            b: int | None = None
+
+            @model_serializer
+            def dump(self):
+                return {name: value for name, value in self if value is not None}
+
+        for kind in Filter, Sparse, RootModel[dict[str, int]]:
+            for data in {"a": 1}, {"a": 1, "b": 2}:
+                with self.failing_hold(kind.__name__) as held:
+                    self.book(held, kind.model_validate(data))
+        self.assertEqual(len(self.calls), 6)
 
     def test_models_that_differ_only_in_what_they_do_not_dump_are_a_conflict(self):
         self.assert_conflict(Order(account="ada"), Order(account="bob"))
@@ -113,6 +165,11 @@ class ModelResultTest(test_tool_values.ResultTest):
 
         self.assert_replays(Invoice, Invoice(Total="9.50", note="thanks", items=[Item()]))
         self.assert_replays(dict[str, Item], {"a": Item()})
+
+    def test_model_keeps_its_unset_fields(self):
+        for _ in range(2):
+            items = self.pay(list[Item], [Item(), Item(name="tea")])
+            self.assertEqual([each.model_fields_set for each in items], [set(), {"name"}])
 
     def test_secret_or_excluded_field_is_not_stored(self):
         class Login(BaseModel):

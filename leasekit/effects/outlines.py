@@ -1,0 +1,122 @@
+"""Recognize a value in `once_per` although a release, or a factory, has changed its JSON.
+
+An outline is that JSON with the name of each part's type: a list of the name and the content.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import decimal
+import json
+import re
+from collections.abc import Hashable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from leasekit.effects.encoding import hides, is_model, read_attributes, shorten
+
+GENERATED: Final = "generated"  # replaces the type of a field that a dataclass may have filled
+SETS: Final = frozenset({"set", "frozenset"})
+PARAMETER: Final = re.compile(r"(?:, )?(\w+)=")  # in the name of a step
+
+Outline = list[Any]
+Outlines = Mapping[str, Outline]  # by the parameters in `once_per`
+
+
+def outline(value: Any, data: Any) -> Outline:
+    """Return the outline of a value whose JSON is `data`."""
+    kind = type(value).__name__
+    if isinstance(data, dict):
+        parts = read_attributes(value) or (value if isinstance(value, dict) else {})
+        content = {key: outline(parts.get(key, item), item) for key, item in data.items()}
+        for name in _list_generated_fields(value) & data.keys():
+            if not isinstance(data[name], (dict, list)):
+                content[name] = [GENERATED, None]
+        return [_name_mapping(value, data), content]
+    if isinstance(data, list):
+        items = value if isinstance(value, (list, tuple)) and len(value) == len(data) else data
+        return [kind, list(map(outline, items, data))]
+    return [kind, shorten(data) if isinstance(data, str) else data]
+
+
+def _name_mapping(value: Any, data: dict[str, Any]) -> str:
+    """Give two values the same name only if their keys are equal, or a release has changed them."""
+    if isinstance(value, dict):
+        return "dict"
+    kind = type(value)
+    if is_model(value):
+        declared = [name for name in kind.model_fields if not hides(value, name)]
+        if value.model_extra or kind.__pydantic_root_model__ or len(data) < len(declared):
+            return f"{kind.__name__} {sorted(data)}"
+    return kind.__name__
+
+
+def _list_generated_fields(value: Any) -> set[str]:
+    """Unlike a model, a dataclass does not record which fields its creator has set."""
+    if not dataclasses.is_dataclass(value):
+        return set()
+    return {
+        field.name
+        for field in dataclasses.fields(value)
+        if field.default_factory is not dataclasses.MISSING
+        or getattr(field.default, "default_factory", None)  # of pydantic's `Field`
+        or (not field.init and field.default is dataclasses.MISSING)
+    }
+
+
+def parse(step: str) -> Outlines | None:
+    """Return the outlines that the name of a tool's step shows, or None if it is shortened."""
+    outlines, position = {}, step.find("(") + 1
+    with suppress(ValueError):
+        while match := PARAMETER.match(step, position):
+            data, position = json.JSONDecoder().raw_decode(step, match.end())
+            outlines[match[1]] = outline(data, data)
+    return outlines if step[position:] == ")" else None
+
+
+def summarize(each: Outline) -> Hashable:
+    """Return a key that two outlines share only if they cannot be alike without being equal."""
+    kind, content = each
+    if isinstance(content, dict):
+        return kind, frozenset((key, summarize(part)) for key, part in content.items())
+    if isinstance(content, list):
+        return kind, frozenset(map(summarize, content))
+    return object() if kind == GENERATED else kind
+
+
+def is_alike(one: Outline, other: Outline) -> bool:
+    """Return whether the same input can have become both values."""
+    (kind, content), (other_kind, other_content) = one, other
+    kinds = {kind, other_kind}
+    if GENERATED in kinds:
+        return True
+    if isinstance(content, dict) and isinstance(other_content, dict):
+        shared = content.keys() & other_content.keys()
+        # A class can gain or lose a field, and can replace a dictionary.
+        can_differ = bool(shared) and len(kinds) == (2 if "dict" in kinds else 1)
+        has_same_keys = can_differ or content.keys() == other_content.keys()
+        return has_same_keys and all(is_alike(content[key], other_content[key]) for key in shared)
+    if isinstance(content, list) and isinstance(other_content, list):
+        if len(kinds) == 2 and kinds & SETS:
+            return _includes(content, other_content) and _includes(other_content, content)
+        return len(content) == len(other_content) and all(map(is_alike, content, other_content))
+    if len(kinds) == 1 or isinstance(content, (dict, list)) or None in (content, other_content):
+        return bool(content == other_content)
+    return _normalize(content) == _normalize(other_content)
+
+
+def _includes(whole: list[Outline], items: list[Outline]) -> bool:
+    return all(any(is_alike(item, each) for each in whole) for item in items)
+
+
+def _normalize(scalar: object) -> object:
+    """Return what remains of a number, a time or an ID after a conversion to another type."""
+    text = str(scalar).strip()
+    with suppress(decimal.InvalidOperation):
+        if (number := decimal.Decimal(text)).is_finite():
+            return number
+    for kind in datetime.datetime, datetime.time:
+        with suppress(ValueError):
+            return kind.fromisoformat(text.replace("Z", "+00:00"))
+    return "".join(filter(str.isalnum, text.casefold()))
