@@ -124,7 +124,7 @@ def _is_now(value: object) -> bool:
 def _warn_once(tool: str, name: str) -> None:
     get_logger().warning(
         "the argument %r of the tool %s is in once_per, but has a model or a dataclass: a new "
-        "field or a generated value would repeat the calls of unfinished jobs; prefer plain "
+        "field or a generated value would stop unfinished jobs, or repeat calls; prefer plain "
         "values, such as an ID",
         name,
         tool,
