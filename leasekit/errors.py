@@ -309,7 +309,7 @@ class ToolConflict(GiveUp):
             remedy = "first settle its unknown outcome by `leases resolve`"
         return (
             f"{CONFLICT_PREFIX} {', '.join(map(repr, self.parameters))}: step {self.step!r} was "
-            f"already called with another value (key {self.key}); {remedy}, as "
+            f"already called with another value or type (key {self.key}); {remedy}, as "
             "`leases status NAME` shows; to prevent this, record the model's calls and remove "
             "generated values such as timestamps, or add the argument to once_per if each value "
             "needs its own call"

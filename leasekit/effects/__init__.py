@@ -4,12 +4,13 @@ transitions   the rules, as pure functions
 store         the transactions that apply them
 protocol      the order of those transactions and the call
 functions     `Held.effect`, for Python functions; `leasekit.cli.commands.effect` serves commands
-steps         what a holder remembers of its steps, and of the earlier attempts' ones
+steps         what a holder remembers between its effects
 tools         `Held.tool`: the wrapper that a framework sees
 tool_call     what a tool's call adds to an effect
 arguments     derives a tool's step from its arguments
 encoding      the text and the digests of one argument
-outlines      recognizes an argument whose JSON has changed between attempts
+earlier_steps finds an earlier attempt's call that now names another step
+outlines      recognizes an argument whose JSON has changed
 omitted       the unset fields and time zones that JSON loses
 binding       what that step stores about its calls
 results       stores and rebuilds a result that is not JSON

@@ -12,7 +12,7 @@ from functools import cache, partial
 from typing import Any, Final
 
 from leasekit.effects import encoding, omitted, outlines
-from leasekit.effects.binding import Arguments, detail_key
+from leasekit.effects.binding import Arguments, detail_key, unset_key
 from leasekit.effects.store import MAX_STEP_BYTES
 from leasekit.events.logger import get_logger
 
@@ -43,17 +43,18 @@ def identify(
             if encoding.encode(default) == encoded[name]:
                 unchanged.add(name)
     digests = {name: each.digest for name, each in encoded.items()}
-    details = {
-        detail_key(k, each.digest): each.detail for k, each in encoded.items() if each.detail
-    }
+    details = {}
+    for name, each in encoded.items():
+        if each.detail:
+            details[detail_key(name, each.digest)] = each.detail
+        if unset := omitted.find_unset(values[name]):
+            details[unset_key(name, each.digest)] = encoding.digest(repr(sorted(unset.items())))
     outlined = {k: outlines.outline(values[k], json.loads(encoded[k].text)) for k in once_per}
-    unset = {
-        detail_key(name, digests[name]): by_model
-        for name, value in values.items()
-        if (by_model := omitted.find_unset(value))
-    }
+    for name in once_per:
+        if outlines.has_factory(defaults.get(name)):  # the framework may have called that
+            outlined[name] = outlines.as_generated(outlined[name])
     stored = None if outlined == outlines.parse(step) else outlined
-    return step, Arguments(digests, details, frozenset(unchanged), stored, unset)
+    return step, Arguments(digests, details, frozenset(unchanged), stored)
 
 
 def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:

@@ -14,6 +14,7 @@ MAX_REFUSALS: Final = 100  # of one step; a replay of an earlier one is a confli
 RESULT_TYPE: Final = "return"  # which no parameter can be named
 INTERRUPT_TYPE: Final = "langgraph.errors.GraphInterrupt"
 UNKNOWN_POSITION: Final = "unknown"  # of an interrupt that 0.21.0 has stored only as a refusal
+TASK: Final = "task"  # the key of a detail: the LangGraph task of the latest intent
 
 Digests = Mapping[str, str]  # maps each compared parameter to a digest of its value
 
@@ -25,26 +26,17 @@ class Arguments(NamedTuple):
     details: Digests  # of what some have besides, such as a class; see `detail_key`
     defaults: frozenset[str]  # the parameters whose values equal their defaults
     once_per: Outlines | None  # unless the name of the step shows them
-    unset: dict[str, Omitted]  # by `detail_key`, for the arguments that have a model
-    changed: frozenset[str] = frozenset()  # the keys whose unset fields make them differ
-
-    def after(self, first_unset: Mapping[str, Omitted], *, is_in_graph: bool) -> Arguments:
-        """Compare the unset fields with those of the step's first call in this attempt.
-
-        Storing a model sets all its fields, and both an earlier attempt and LangGraph can do that.
-        """
-        changed = (
-            key
-            for key, by_model in self.unset.items()
-            if first_unset.get(key, by_model) != by_model
-            and (any(by_model.values()) or not is_in_graph)
-        )
-        return self._replace(changed=frozenset(changed))
+    may_be_restored: bool = False  # from a checkpoint, which sets all the fields of a model
 
 
 def detail_key(name: str, digest: str) -> str:
     """Tie a detail to its value, because a worker of 0.21.0 replaces only the digests."""
     return f"{name} {digest}"
+
+
+def unset_key(name: str, digest: str) -> str:
+    """Return the key of the detail that says which fields of an argument's models are unset."""
+    return f"{detail_key(name, digest)} unset"
 
 
 class Refusal(NamedTuple):
@@ -77,11 +69,19 @@ class Binding(NamedTuple):
         stored = self.digests if stored is None else stored
         names = {name for name, _ in stored.items() ^ arguments.digests.items()}
         names -= arguments.defaults - stored.keys()
+        is_restored = arguments.may_be_restored and arguments.details[TASK] == self.details.get(
+            TASK
+        )
         for name, digest in stored.items():
-            key = detail_key(name, digest)
-            details = {self.details.get(key), arguments.details.get(key)} - {None}
-            if len(details) > 1 or key in arguments.changed:
-                names.add(name)
+            for key in (
+                detail_key(name, digest),
+                *([] if is_restored else [unset_key(name, digest)]),
+            ):
+                if key in self.details and arguments.details.get(key) not in (
+                    None,
+                    self.details[key],
+                ):
+                    names.add(name)
         return sorted(names)
 
     def find_refusal(self, arguments: Arguments) -> Refusal | None:
@@ -91,11 +91,15 @@ class Binding(NamedTuple):
 
     def with_intent(self, arguments: Arguments) -> Binding:
         """Return the binding for another call. Its outcome replaces any refusal that it repeats."""
-        without_details = arguments._replace(details={})
+        without_details = arguments._replace(details={}, may_be_restored=False)
         refusals = [r for r in self.refusals if self.list_differences(without_details, r.arguments)]
         keys = {detail_key(*item) for each in refusals for item in each.arguments.items()}
         details = {key: each for key, each in self.details.items() if key in keys}
         details.update(arguments.details)
+        if len(refusals) < len(self.refusals):  # whose replay must then get this call's outcome
+            for key in (unset_key(*item) for item in arguments.digests.items()):
+                if self.details.get(key) != details.get(key):
+                    details.pop(key, None)
         new = Binding(arguments.digests, tuple(refusals), details=details)
         return new._replace(positions=self.positions, once_per=arguments.once_per)
 

@@ -87,6 +87,7 @@ class FunctionCall(ActiveCall):
         self._gate, self._use, self._step = gate, use, use.step
         self._steps = steps_of(gate)
         self._has_started = False  # its function
+        self._similar_step: str | None = None
         self.coroutine = self._perform_while_running()
         self.calls.active[self] = None
 
@@ -117,7 +118,8 @@ class FunctionCall(ActiveCall):
         await self._admit()
         if self._use.arguments is not None:
             await self._steps.load(self)
-            self._step, arguments = self._steps.choose(self._step, self._use.arguments)
+            match = self._steps.earlier.find(self._step, self._use.arguments)
+            self._step, arguments, self._similar_step = match
             self._use = self._use._replace(step=self._step, arguments=arguments)
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
             if not is_tool or user is None or user in self.list_ancestors():
@@ -145,16 +147,14 @@ class FunctionCall(ActiveCall):
         caller = Caller(
             self.name, client.lease.owner, client.initial_epoch, self._gate.kind == "job"
         )
-        call = protocol.new_call(caller, steps.scope, use.step, repeat=use.repeat)
-        task = graph_tasks.find_task(use.function)
-        if arguments := use.arguments:
-            first_unset = steps.unset.get(use.step, {})
-            call = call._replace(arguments=arguments.after(first_unset, is_in_graph=bool(task)))
+        repeat = use.repeat and not self._similar_step
+        call = protocol.new_call(caller, steps.scope, use.step, repeat=repeat)
+        call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
-        if task:
+        if task := graph_tasks.find_task(use.function):
             await steps.load(self)
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
-            graph_tasks.enter_task(self, step, task[1], steps.positions)
+            call = graph_tasks.enter_task(self, step, task[1], steps.positions)
         try:
             effect = await protocol.perform(self, call, partial(self._call, call), confirm)
         except protocol.Withdrawn as withdrawn:
@@ -162,8 +162,6 @@ class FunctionCall(ActiveCall):
         else:
             if self.task_step and not self._has_started:
                 self.task_step.note_replay()
-            if arguments and arguments.unset:
-                steps.unset.setdefault(use.step, arguments.unset)
             return effect
         raise errors.pop()  # here it keeps its context, and this frame does not refer to it
 
@@ -173,25 +171,27 @@ class FunctionCall(ActiveCall):
             self._gate.check_may_call(self)  # again, because committing the intent takes time
         except Exception as error:
             raise protocol.Withdrawn(error) from None
+        if self._similar_step:  # its open intent lets an operator decide either way
+            doubt = protocol.similar_step_error(self._step, self._similar_step)
+            await protocol.note_failure(self, call, str(doubt))
+            raise doubt
         self._has_started = True
-        if self.task_step:  # a step keeps its first key, even if the installation's ID has changed
-            self.task_step.call = call._replace(key=key)
+        if self.task_step:
+            self.task_step.start(key)
         try:
             value = await self._value_of("function", use.function, key)
         except Exception as error:
             is_own = self.claim(error) and not isinstance(error, LeaseLost)
             is_refusal = is_own and isinstance(error, use.refusals)
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
-            if self.task_step:
-                await self.task_step.save(self, error)
+            await self._save_positions(error)
             if is_refusal:
                 refusal = use.arguments and refusals.describe(error, use.arguments.digests)
                 raise protocol.Withdrawn(error, refusal) from None
             if not self._gate.is_outage(error):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
-        if self.task_step:
-            await self.task_step.save(self, None)
+        await self._save_positions(None)
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())
         if failure := self.failure or next(filter(None, failures), None):
@@ -200,19 +200,25 @@ class FunctionCall(ActiveCall):
             raise failure
         return use.result_type.store(value)
 
-    async def _confirm(self, check: UserFunction, key: str) -> JobResult | None:
+    async def _confirm(self, check: UserFunction, intent: Effect) -> JobResult | None:
+        if self.task_step:
+            self.task_step.start(intent.key, checked_attempt=intent.attempt)
         try:
-            value = await self._value_of("check", check, key)
-            if value is None or value is False:
-                return None
-            result = self._use.result_type.store(value)
+            value = await self._value_of("check", check, intent.key)
+            result = None if value is None or value is False else self._use.result_type.store(value)
             # Unlike the function, `check` can be corrected and called again.
-            if result.error is not None:
+            if result and result.error is not None:
                 values.encode("the return value of check", value)
-            return result
         except Exception as error:
             self._weigh(error, is_outcome_safe=self._use.repeat)
+            await self._save_positions(error)
             raise
+        await self._save_positions(None)
+        return result
+
+    async def _save_positions(self, error: Exception | None) -> None:
+        if self.task_step:
+            await self.task_step.save(self, error)
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
         """Learn of an exception of the user's code, before anything is stored."""

@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.effects import protocol, store
-from leasekit.effects.binding import UNKNOWN_POSITION, Binding
+from leasekit.effects.binding import TASK, UNKNOWN_POSITION, Binding
 from leasekit.effects.encoding import digest
 from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
@@ -39,6 +39,8 @@ SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
 INTERRUPTS: Final = "interrupt_counter"
 COUNTERS: Final = INTERRUPTS, "subgraph_counter", "call_counter"
 WAITING: Final = "waiting"  # stored like a counter; not empty while the step has an open question
+CHECK: Final = "check"  # with the number of an intent, it replaces a digest in a `Taker`
+DOUBTFUL: Final = "doubtful"  # likewise, for what was taken between a failed call and its success
 
 Taker = tuple[str, str]  # a step, and a digest of its call's arguments; empty for WAITING
 
@@ -73,6 +75,7 @@ class TaskStep:
         self.counters: list[_Counter] = []  # in the order of COUNTERS
         self.was_called = False  # whether its function has run
         self.may_get_answer = True
+        self.check: str | None = None  # while its `check` runs, which has positions of its own
         self._positions, self._session = positions, session
         self._unsaved: dict[str, list[int]] = {}
 
@@ -80,9 +83,16 @@ class TaskStep:
         """Return the positions of all steps in one counter of the task."""
         return self._positions.taken[f"{self.task} {counter}"]
 
-    def take(self, counter: str, positions: list[int]) -> None:
+    def start(self, key: str, checked_attempt: int | None = None) -> None:
+        """Note that the step's function is called, or its `check` for one of its intents."""
+        self.call = self.call._replace(key=key)  # it can be from another installation
+        self.check = None if checked_attempt is None else f"{CHECK} {checked_attempt}"
+
+    def take(self, counter: str, positions: list[int], label: str | None = None) -> None:
         """Add to this call's positions. `save` stores them."""
-        self._set(counter, self.taker[1], [*self.taken(counter).get(self.taker, ()), *positions])
+        label = label or self.check or self.taker[1]
+        earlier = self.taken(counter).get((self.call.step, label), ())
+        self._set(counter, label, [*earlier, *positions])
 
     def set_waiting(self, *, is_waiting: bool) -> None:
         """Note whether the step has an open question."""
@@ -104,15 +114,15 @@ class TaskStep:
             self._session.submit(add)
 
     async def save(self, driver: protocol.Driver, error: Exception | None) -> None:
-        """Store the positions, after the function has ended and before its outcome."""
+        """Store the positions, after the function or `check` has ended and before its outcome."""
         with _lock:
-            self.was_called = True
+            self.was_called = not self.check
             is_waiting = self.is_waiting(self.call.step)
             if isinstance(error, sys.modules["langgraph.errors"].GraphInterrupt):
                 self.set_waiting(is_waiting=is_waiting)
             elif is_waiting:
                 self.set_waiting(is_waiting=False)
-            for counter in self.counters if error is None else ():
+            for counter in self.counters if error is None and not self.check else ():
                 counter.adopt_strays(self)
         if self._unsaved:
             add = partial(store.add_positions, call=self.call, positions=self._unsaved)
@@ -142,12 +152,13 @@ class _Counter:
     """Replaces the function inside one of a task's counters. `latest` is any step of the task."""
 
     latest: TaskStep
+    give_up: Callable[[Exception], None]  # decides the work
 
     def __init__(self, name: str, next_position: int) -> None:
         self.name, self.next_position = name, next_position
-        self.takers: dict[int, ActiveCall] = {}  # the steps of this run, by their positions
+        self.takers: dict[int, tuple[ActiveCall, Taker]] = {}  # of this run, by their positions
         self._read_count = next_position  # of the answers, from the first
-        self._calls: dict[str, list[TaskStep]] = defaultdict(list)  # of this run, by step
+        self.calls: dict[str, list[TaskStep]] = defaultdict(list)  # of this run, by step
         self._strays: list[tuple[int, bool]] = []  # what no step took, and if it had a context
         self._first_strays: dict[Taker, int] = {}  # how many there were at each one's first call
 
@@ -155,7 +166,7 @@ class _Counter:
         """Note a call of a step."""
         self.latest = step
         step.counters.append(self)
-        self._calls[step.call.step].append(step)
+        self.calls[step.call.step].append(step)
         self._first_strays.setdefault(step.taker, len(self._strays))
 
     def __call__(self) -> int:
@@ -164,10 +175,12 @@ class _Counter:
         with _lock:
             active, step = _find_caller(self.latest.task)
             if active is None or step is None or self not in step.counters:
-                self._strays.append((position := self._take_free(), has_work_context.get()))
+                self._check_is_not_doubtful()
+                self._strays.append((position := self._take_free(), _has_context()))
             else:
                 earlier = self._list_unused(step)
-                self.takers[position := min(earlier) if earlier else self._take_free()] = active
+                position = min(earlier) if earlier else self._take_free()
+                self.takers[position] = active, step.taker
                 if not earlier:
                     step.take(self.name, [position])
         if self.name == INTERRUPTS:
@@ -192,14 +205,25 @@ class _Counter:
         The others count for any arguments, which can differ in each run.
         """
         name = step.call.step
-        replayed = {each.taker for each in self._calls[name] if not each.was_called} - {step.taker}
+        replayed = {each.taker for each in self.calls[name] if not each.was_called} - {step.taker}
         return [
             position
             for taker, own in step.taken(self.name).items()
-            if taker[0] == name and taker not in replayed
+            if taker[0] == name and taker not in replayed and taker[1] != DOUBTFUL
+            if (taker[1] if taker[1].startswith(CHECK) else None) == step.check
             for position in own
             if position not in self.takers
         ]
+
+    def _check_is_not_doubtful(self) -> None:
+        """Nothing shows whether a replay skips the code that ran after a failed call."""
+        skipped = range(self.next_position, self.find_free())
+        for (step, label), own in self.latest.taken(self.name).items():
+            if label == DOUBTFUL and any(each in skipped for each in own):
+                self.give_up(
+                    error := _shifted_error(f"step {step!r} has succeeded after a failure")
+                )
+                raise error
 
     def _take_free(self) -> int:
         position = self.find_free()
@@ -216,15 +240,17 @@ class _Counter:
         return next(each for each in itertools.count(self.next_position) if each not in taken)
 
     def adopt_strays(self, step: TaskStep) -> None:
-        """Give a step that has succeeded the other positions that its replay will skip.
+        """Give a step that has succeeded the other positions that its replay can skip.
 
         Those are what its function may have taken on a plain thread and, if an equal call has
         failed before, what was taken since: a replay succeeds at that first call.
         """
-        is_repeated = [each.taker for each in self._calls[step.call.step]].count(step.taker) > 1
+        is_repeated = [each.taker for each in self.calls[step.call.step]].count(step.taker) > 1
         since = self._strays[self._first_strays[step.taker] :]
-        if strays := [each for each, has_context in since if is_repeated or not has_context]:
-            step.take(self.name, strays)
+        if own := [each for each, has_context in since if not has_context]:
+            step.take(self.name, own)
+        if doubtful := [each for each, has_context in since if has_context and is_repeated]:
+            step.take(self.name, doubtful, DOUBTFUL)
 
 
 class _AnswerSource:
@@ -245,9 +271,11 @@ class _AnswerSource:
                     raise _give_up(active, f"the steps {other!r} and {step.call.step!r}")
                 step.set_waiting(is_waiting=True)
             unanswered = range(len(self._answers), self.interrupts.next_position)
-            asker = next(filter(None, map(self.interrupts.takers.get, unanswered)), None)
-            if asker and not self.interrupts.list_taken().issuperset(unanswered):
-                raise _give_up(asker, f"{asker.source!r} and code outside any step")
+            askers = [*filter(None, map(self.interrupts.takers.get, unanswered))]
+            if len({taker for _, taker in askers}) > 1:
+                raise _give_up(askers[0][0], f"two calls of {askers[0][0].source!r}")
+            if askers and not self.interrupts.list_taken().issuperset(unanswered):
+                raise _give_up(askers[0][0], f"{askers[0][0].source!r} and code outside any step")
         return self._get_answer(consume) if step is None or step.may_get_answer else None
 
 
@@ -257,6 +285,19 @@ def _find_caller(task: str) -> tuple[ActiveCall, TaskStep] | tuple[None, None]:
         if (step := active.task_step) and step.task == task:
             return active, step
     return None, None
+
+
+def _has_context() -> bool:
+    """Return False on a plain thread. A graph that runs on one gives its nodes only its own."""
+    return has_work_context.get() or any(_list_configs(None))
+
+
+def _shifted_error(cause: str) -> GiveUp:
+    return GiveUp(
+        "LangGraph matches a task's answers and subgraphs by position, and these can have shifted "
+        f"since its last run, because {cause}; give each interrupt, subgraph and @task its own "
+        "node or wrapped tool, and continue this job with a new thread_id"
+    )
 
 
 def _give_up(active: ActiveCall, askers: str) -> Exception:
@@ -287,8 +328,8 @@ def find_task(function: object) -> tuple[str, Any] | None:
     return None
 
 
-def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> None:
-    """Wrap the parts of a scratchpad if necessary, and tell them about a call."""
+def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> Call:
+    """Wrap the parts of a scratchpad if necessary, tell them about a call, and return that."""
     with _lock:
         active.task_step = step
         for name in COUNTERS:
@@ -297,8 +338,14 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
             counter = owner._counter
             if not isinstance(counter, _Counter):
                 counter = _Counter(name, owner())
+                for (other, label), own in step.taken(name).items():
+                    if label != DOUBTFUL and own and min(own) < counter.next_position:
+                        active.decide(
+                            error := _shifted_error(f"other code has overtaken {other!r}")
+                        )
+                        raise error
             counter.add(step)
-            owner._counter = counter
+            counter.give_up, owner._counter = active.decide, counter
         interrupts = scratchpad.interrupt_counter._counter
         if not isinstance(source := scratchpad.get_null_resume, _AnswerSource):
             source = _AnswerSource(scratchpad)
@@ -312,6 +359,14 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
         if has_asked_before_upgrade and step.taker not in step.taken(INTERRUPTS):
             is_answered = (position := interrupts.find_free()) < len(scratchpad.resume)
             step.take(INTERRUPTS, [position] if is_answered else [])
+
+        if not ((arguments := step.call.arguments) and arguments.details):
+            return step.call
+        is_first = len(interrupts.calls[step.call.step]) == 1
+        details = {**arguments.details, TASK: step.task}
+        return step.call._replace(
+            arguments=arguments._replace(details=details, may_be_restored=is_first)
+        )
 
 
 def _list_configs(function: object) -> Iterator[Mapping[str, Any]]:

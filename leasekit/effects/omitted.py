@@ -5,16 +5,14 @@ A PATCH sends only the fields that are set, and adding a day to a time depends o
 
 from __future__ import annotations
 
-import datetime
 from collections import deque
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from datetime import datetime
+from typing import Any
 
 from leasekit.effects.encoding import hides, is_model, read_attributes
 
-TIMES: Final = datetime.datetime, datetime.time
-
-# By the path of a part: the names of a model's unset fields, or a time's zone and fold.
+# By the path of a part: the names of a model's unset fields, or of a datetime's zone.
 Omitted = Mapping[str, list[Any]]
 
 
@@ -23,9 +21,10 @@ def list_parts(
 ) -> Iterator[tuple[str, Any]]:
     """Yield the paths and the values of all that is part of a value's JSON, starting with it."""
     yield path, value
+    owners = (*owners, id(value))
     for key, part in _list_children(value):
         if id(part) not in owners:  # a model's own serializer can cut a cycle
-            yield from list_parts(part, f"{path}/{key!r}", (*owners, id(value)))
+            yield from list_parts(part, f"{path}/{key!r}", owners)
 
 
 def _list_children(value: Any) -> list[tuple[Any, Any]]:
@@ -47,22 +46,20 @@ def find_unset(value: object) -> Omitted:
 def find(value: object) -> Omitted:
     """Return the argument with which `restore` completes a copy of the value."""
     unset = {path: names for path, names in find_unset(value).items() if names}
-    zones = {path: [zone, part.fold] for path, part in list_parts(value) if (zone := zone_of(part))}
+    zones = {
+        path: [zone]
+        for path, part in list_parts(value)
+        if isinstance(part, datetime) and (zone := getattr(part.tzinfo, "key", None))
+    }
     return unset | zones
-
-
-def zone_of(value: Any) -> str | None:
-    """Return the name of a time's `ZoneInfo`, and None for any other value."""
-    return getattr(value.tzinfo, "key", None) if isinstance(value, TIMES) else None
 
 
 def restore(value: Any, omitted: Omitted, path: str = "") -> Any:
     """Complete a value that was built from JSON, in place where its parts can be changed."""
-    if path in omitted and isinstance(value, TIMES):
+    if path in omitted and isinstance(value, datetime) and value.tzinfo:
         from zoneinfo import ZoneInfo  # slow to import
 
-        zone, fold = omitted[path]
-        return value.replace(tzinfo=ZoneInfo(zone), fold=fold)
+        return value.astimezone(ZoneInfo(*omitted[path]))
     if path in omitted and is_model(value):
         value.model_fields_set.difference_update(omitted[path])
     for key, part in _list_children(value) if omitted else ():

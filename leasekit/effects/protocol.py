@@ -17,7 +17,7 @@ from leasekit.backends.retry import DATABASE_ERRORS, MAX_OUTAGE_SECONDS, POLL_SE
 from leasekit.effects import store
 from leasekit.effects.binding import Refusal
 from leasekit.effects.transitions import Call, Caller, Effect
-from leasekit.errors import EffectResultUnavailable, EffectUnknown, ToolConflict
+from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, ToolConflict
 from leasekit.events.recorder import report_rejection
 from leasekit.jobs import schema
 from leasekit.jobs.operations import OperationScope
@@ -27,7 +27,7 @@ from leases import LeaseLost
 
 _Result = TypeVar("_Result")
 Function = Callable[[str], Awaitable[JobResult]]  # takes the key
-Check = Callable[[str], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
+Check = Callable[[Effect], Awaitable[JobResult | None]]  # returns None if it finds no earlier call
 
 
 class Withdrawn(Exception):
@@ -75,6 +75,15 @@ def reused_step_error(step: str) -> ValueError:
     )
 
 
+def similar_step_error(step: str, earlier_step: str) -> GiveUp:
+    """Return the error for a tool's call that an earlier attempt may have made."""
+    return GiveUp(
+        "the tool was not called, because an earlier attempt may have made this call as step "
+        f"{earlier_step!r}; keep the types in once_per, and generate none of its values; resolve "
+        f"step {step!r} with --done if it is the same call, and otherwise with --again"
+    )
+
+
 async def perform(driver: Driver, call: Call, function: Function, check: Check | None) -> Effect:
     """Return the step's row once it is done.
 
@@ -84,7 +93,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
     # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
     if check or call.caller.epoch > 1:
         effect = await _run_fenced(driver, call, partial(store.find, call=call))
-    if effect and effect.state == "open" and check and (confirmed := await check(effect.key)):
+    if effect and effect.state == "open" and check and (confirmed := await check(effect)):
         effect = await _record(driver, call, effect, confirmed)
     if effect and effect.state == "done" and not effect.has_conflict(call):  # `begin` notes one
         return _check_arguments(call, effect)

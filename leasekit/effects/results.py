@@ -13,7 +13,7 @@ import inspect
 import json
 import typing
 import uuid
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property
@@ -77,7 +77,7 @@ class AnnotatedResultType(ResultType):
                     typed = TypedResult(*super().store(data))
                     typed.type_name, typed.omitted = type(value).__name__, rest
                     return typed
-        what = f"{RETURN_VALUE}, which a replay cannot rebuild as {self._name_kind()},"
+        what = f"{RETURN_VALUE}, which the annotation {self._name_kind()} cannot rebuild,"
         return values.to_step_result(value, what)
 
     def rebuild(self, step: str, effect: Effect) -> Any:
@@ -197,12 +197,8 @@ def _is_same(one: Any, other: Any) -> bool:
     if isinstance(one, (list, tuple)):
         return len(one) == len(other) and all(map(_is_same, one, other))
     if isinstance(one, (set, frozenset)):
-        return set(map(_identify, one)) == set(map(_identify, other))
-    return bool(one == other) and omitted.zone_of(one) == omitted.zone_of(other)
-
-
-def _identify(member: Hashable) -> Hashable:
-    return type(member), member, omitted.zone_of(member)
+        return {(type(each), each) for each in one} == {(type(each), each) for each in other}
+    return bool(one == other)
 
 
 def _contains(new: Any, stored: Any) -> bool:

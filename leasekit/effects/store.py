@@ -80,11 +80,10 @@ def add_positions(session: Session, call: Call, positions: Mapping[str, list[int
 
 def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
     """Return each step of a name that has a binding."""
+    rows = session.read((sql.LIST_CALL_IDS, {"name": name})).results[0]
     return {
         step: BoundStep(state, epoch, bound)
-        for step, state, epoch, column in session.read((sql.LIST_CALL_IDS, {"name": name})).results[
-            0
-        ]
+        for step, state, epoch, column in rows
         if (bound := binding.decode(column)[1])
     }
 

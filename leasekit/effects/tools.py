@@ -82,7 +82,7 @@ def _default_of(parameter: inspect.Parameter) -> object:
     if parameter.kind is parameter.VAR_KEYWORD:
         return {}
     if type(parameter.default).__module__ == "pydantic.fields":  # a framework passes its default
-        return parameter.default.default
+        return parameter.default if parameter.default.default_factory else parameter.default.default
     return parameter.default
 
 
@@ -132,13 +132,27 @@ class _Tool:
         """Wait for the first call, because the annotation can name a later class."""
         return AnnotatedResultType(self._name, self._function, self._signature.return_annotation)
 
+    def _bind(
+        self, args: tuple[object, ...], kwargs: Mapping[str, object]
+    ) -> inspect.BoundArguments:
+        """A model can correct a missing argument, but the work must not succeed until it has."""
+        invalid_calls = steps_of(self._gate).invalid_calls
+        try:
+            if self._options.key in kwargs:
+                raise TypeError(f"got an unexpected keyword argument {self._options.key!r}")
+            bound = self.visible_signature.bind(*args, **kwargs)
+        except TypeError as error:
+            invalid_calls[self._name] = invalid = TypeError(f"{self._name} was not called: {error}")
+            self._gate.end_checks.append(partial(invalid_calls.get, self._name))
+            raise invalid from None
+        invalid_calls.pop(self._name, None)
+        bound.apply_defaults()
+        return bound
+
     def new_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> ToolCall:
         options = self._options
         self._gate.check_process()
-        if options.key in kwargs:
-            raise TypeError(f"{self._name} got an unexpected keyword argument {options.key!r}")
-        bound = self.visible_signature.bind(*args, **kwargs)
-        bound.apply_defaults()
+        bound = self._bind(args, kwargs)
         compared = {k: v for k, v in bound.arguments.items() if k not in options.ignore}
         work_seconds = time.monotonic() - self._gate.calls.started_at
         try:

@@ -3,6 +3,7 @@
 `tests.integration.agents.test_models` has the cases that need pydantic.
 """
 
+import asyncio
 import datetime
 import enum
 import gc
@@ -23,7 +24,15 @@ from typing import Any, Literal, Protocol, TypedDict
 from unittest import mock
 from zoneinfo import ZoneInfo, available_timezones
 
-from leasekit import EffectResultUnavailable, NotPerformed, ToolConflict, resolve
+from leasekit import (
+    EffectResultUnavailable,
+    EffectUnknown,
+    GiveUp,
+    NotPerformed,
+    ToolConflict,
+    resolve,
+)
+from leasekit.effects import store
 from tests.effects.support import EffectTestCase, ValueTestCase
 
 DAY = datetime.date(2027, 1, 4)
@@ -152,6 +161,16 @@ class ArgumentTest(ValueTestCase):
             self.assert_refused(lambda held, what=what: self.book(held, what), "'what'")
         self.assertEqual(list(lines), ["one"])
 
+    def test_call_with_a_missing_argument_fails_the_work_unless_it_is_corrected(self):
+        def book(what):
+            self.calls.append(what)
+
+        self.assert_refused(lambda held: held.tool(once_per=[])(book)(), "book .* 'what'")
+        with self.hold("corrected") as held:
+            self.assertRaises(TypeError, held.tool(once_per=[])(book))
+            held.tool(once_per=[])(book)("tea")
+        self.assertEqual(self.calls, ["tea"])
+
     def test_dataclass_in_once_per_warns_once(self):
         def post_letter(letter):
             pass
@@ -246,26 +265,34 @@ class ReleaseTest(EffectTestCase):
 class RenamedStepTest(EffectTestCase):
     """A later attempt gives a call another step's name."""
 
-    def attempt(self, *values, name="job", once_per=("what",), note=""):
+    def attempt(self, *values, name="job", once_per=("what",), note="", refuses=False, **options):
         def book(what, note):
-            self.calls.append(what)
-            if note == "refuse":
+            if refuses:
                 raise NotPerformed
+            self.calls.append(what)
             return len(self.calls)
 
         replies = []
         with self.failing_hold(name) as held:
-            tool = held.tool(once_per=once_per)(book)
+            tool = held.tool(once_per=once_per, **options)(book)
             replies += (tool(each, note) for each in values)
         return replies
 
-    def test_value_that_a_release_converts_is_a_conflict(self):
+    def assert_stops(self, *values, **options):
+        calls = self.calls.copy()
+        self.assertRaisesRegex(GiveUp, "may have made", self.attempt, *values, **options)
+        self.assertEqual(self.calls, calls)
+
+    def test_value_that_a_release_converts_stops_the_call(self):
         longer = make_dataclass("Charge", ["amount", ("currency", str, "EUR")])
         for number, (old, new) in enumerate(
             [
                 ("42", 42),
                 (10.5, Decimal("10.50")),
-                ("true", True),
+                ("yes", True),
+                (0, False),
+                ("PT1H", datetime.timedelta(hours=1)),
+                (1799020800, DAY),
                 ("2027-01-04T09:00", datetime.datetime(2027, 1, 4, 9)),
                 (
                     "2027-01-04T10:00+01:00",
@@ -282,12 +309,13 @@ class RenamedStepTest(EffectTestCase):
             for name, first, second in (f"up{number}", old, new), (f"down{number}", new, old):
                 with self.subTest(first=first, second=second):
                     self.attempt(first, name=name)
-                    self.assertRaises(ToolConflict, self.attempt, second, name=name)
+                    self.assert_stops(second, name=name)
 
     def test_other_calls_continue_although_an_attempt_skips_the_earlier_ones(self):
         pairs = [
-            ("007", "7"),
+            (["007", 1], ["7", "1"]),
             ("41", 42),
+            ("C++", enum.Enum("Language", {"SHARP": "C#"}).SHARP),
             (None, "none"),
             (["1", "2"], [2, 1]),
             (["a"], {"a", "b"}),
@@ -302,34 +330,74 @@ class RenamedStepTest(EffectTestCase):
                 self.attempt(each, name=str(number))
         self.assertEqual(self.calls, [each for pair in pairs for each in pair])
 
-    def test_generated_id_is_a_conflict_until_that_is_accepted(self):
-        self.attempt(Ticket("tea"))
-        with self.assertRaises(ToolConflict) as caught:
-            self.attempt(Ticket("tea"))
-        resolve("job", caught.exception.step, attempt=1, accept=True)
-        self.assertEqual(self.attempt(Ticket("tea"), Ticket("tea")), [1, 2])
+    def test_operator_decides_whether_a_similar_call_was_made(self):
+        self.attempt("1", "2", repeat=True)
+        self.assert_stops(1, repeat=True)
+        self.assertRaises(EffectUnknown, self.attempt, 1, repeat=True)
+        resolve("job", "book(what=1)", attempt=1, done="first")
+        self.assert_stops(1, 2)
+        resolve("job", "book(what=2)", attempt=1, again=True)
+        self.assertEqual(self.attempt(1, 2, 3), ["first", 3, 4])
+
+    def test_id_that_a_dataclass_can_generate_stops_an_otherwise_equal_call(self):
+        @dataclass
+        class Order:
+            id: uuid.UUID = field(init=False)
+
+            def __post_init__(self):
+                self.id = uuid.uuid4()
+
+        for name, new in ("factory", lambda: {1: Ticket("tea")}), ("post_init", Order):
+            self.attempt(new(), name=name)
+            self.attempt(new(), name=name, note="another call")
+            self.assert_stops(new(), name=name)
+            self.assert_stops(new(), name=name, once_per=[])
 
     def test_similar_call_is_new_if_the_earlier_one_was_replayed_or_refused(self):
         first = Ticket("tea")
-        self.assertRaises(NotPerformed, self.attempt, Ticket("tea"), note="refuse")
+        self.assertRaises(NotPerformed, self.attempt, Ticket("tea"), refuses=True)
         self.attempt(first)
-        self.assertEqual(self.attempt(first, Ticket("tea")), [2, 3])
+        self.assertEqual(self.attempt(first, second := Ticket("tea")), [1, 2])
+        self.assertEqual(self.attempt(second), [2])
 
-    def test_refused_step_yields_only_to_a_similar_one_from_a_later_attempt(self):
-        self.assertRaises(NotPerformed, self.attempt, "42", note="refuse")
+    def test_refused_call_stops_if_a_later_attempt_has_made_a_similar_one(self):
+        self.assertRaises(NotPerformed, self.attempt, "42", refuses=True)
         self.attempt(42)
-        self.assertRaises(ToolConflict, self.attempt, "42")
+        self.assert_stops("42")
 
-        self.attempt("42", name="known")
-        with self.assertRaises(NotPerformed), self.hold("known") as held:
+    def test_interrupted_call_is_repeated_if_its_attempt_has_made_the_similar_one(self):
+        def book(what, note):
+            if what == 42:
+                raise TimeoutError
 
-            @held.tool(once_per=["what"])
-            def book(what, note):
-                raise NotPerformed
+        with self.assertRaises(TimeoutError), self.hold() as held:
+            for each in "42", 42:
+                held.tool(once_per=["what"], repeat=True)(book)(each, "")
+        self.assertEqual(self.attempt(42, repeat=True), [1])
 
-            book("42", "")
-            book(42, "")
-        self.assertEqual(self.attempt(42, name="known"), [4])
+    def test_renamed_parameter_stops_only_the_call_with_the_same_value(self):
+        def book(item, note):
+            pass
+
+        with self.failing_hold() as held:
+            held.tool(once_per=["item"])(book)("tea", "")
+        self.assertEqual(self.attempt("coffee"), [1])
+        self.assert_stops("tea")
+
+    def test_parallel_calls_read_the_earlier_steps_once(self):
+        async def book(what):
+            pass
+
+        async def book_all(tool):
+            await asyncio.gather(*map(tool, range(5)))
+
+        self.attempt()
+        with (
+            mock.patch.object(store, "read_bound_steps", return_value={}) as read,
+            self.hold() as held,
+        ):
+            asyncio.run(book_all(held.tool(once_per=["what"])(book)))
+        read.assert_called_once()
 
     def test_call_is_replayed_after_a_change_of_once_per(self):
         self.attempt("x" * 200, once_per=[])
@@ -376,8 +444,7 @@ class ResultTest(ValueTestCase):
         meeting = Meeting(start, {"tea": (start,)})
         for _ in range(2):
             self.assertEqual(repr(self.pay(Meeting, meeting)), repr(meeting))
-        with self.assertRaises(EffectResultUnavailable):
-            self.pay(set[datetime.datetime], {start.replace(day=1)}, "set")
+        self.assert_replays(set[datetime.datetime], {start.replace(day=1)})
 
     def test_json_result_stays_as_it_is_whatever_the_annotation(self):
         class Reply(TypedDict):

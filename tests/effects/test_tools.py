@@ -370,11 +370,11 @@ class DefinitionTest(ToolTestCase):
 
         with self.hold() as held:
             tool = held.tool(once_per=[], ignore=["context"], key="key")(post)
+            self.assertRaises(TypeError, asyncio.run, tool(None, Letter([]), key="forged"))
             for _ in range(2):
                 self.assertEqual(
                     asyncio.run(tool(object(), Letter([]), a=2)), [32, [], 1, {"a": 2}]
                 )
-            self.assertRaises(TypeError, asyncio.run, tool(None, Letter([]), key="forged"))
         self.assertEqual((tool.__name__, tool.__doc__), ("post", "Post a letter."))
         self.assertTrue(inspect.iscoroutinefunction(tool))
         self.assertEqual(

@@ -219,7 +219,7 @@ class InterruptTest(EffectTestCase):
 
         self.assertEqual((self.converse(new_node), self.asked), (["paid"], ["A"]))
 
-    def test_question_between_a_refusal_and_an_equal_call_keeps_its_answer(self):
+    def test_question_between_a_refusal_and_an_equal_call_gives_up_at_a_replay(self):
         def new_node(held):
             @held.tool(once_per=[])
             def send():
@@ -237,7 +237,34 @@ class InterruptTest(EffectTestCase):
             refusals = [NotPerformed()]
             return node
 
-        self.assertEqual((self.converse(new_node), self.asked), (["declined"], ["A", "B"]))
+        self.assertRaisesRegex(GiveUp, "after a failure", self.converse, new_node)
+        self.assertEqual(self.calls, [])
+
+    def test_two_calls_of_one_step_with_open_questions_give_up(self):
+        def new_node(held):
+            refund = held.tool(once_per=[], refusals=[GraphInterrupt])(self.refund)
+
+            def node(state):
+                with suppress(GraphInterrupt):
+                    refund("A")
+                refund("B")
+
+            return node
+
+        self.assert_gives_up(new_node)
+
+    def test_answer_to_a_check_does_not_reach_the_next_question(self):
+        def new_node(held):
+            def send(key):
+                raise ConnectionError
+
+            def node(state):
+                held.effect("send", send, check=lambda key: interrupt("A"))
+                return {"messages": [self.refund("B")]}
+
+            return node
+
+        self.assertEqual((self.converse(new_node)[-1], self.asked), ("declined", ["A", "B"]))
 
     def test_replayed_refusal_keeps_its_answer(self):
         def new_node(held):

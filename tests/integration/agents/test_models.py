@@ -4,6 +4,7 @@ import datetime
 import time
 import uuid
 from collections.abc import Iterable
+from contextlib import suppress
 from decimal import Decimal
 from types import SimpleNamespace
 from typing import Annotated
@@ -22,8 +23,9 @@ from pydantic import (
     SecretStr,
     model_serializer,
 )
+from pydantic.dataclasses import dataclass as pydantic_dataclass
 
-from leasekit import EffectResultUnavailable, ToolConflict
+from leasekit import EffectResultUnavailable, GiveUp, NotPerformed, ToolConflict
 from tests.effects import test_tool_values
 from tests.effects.support import ValueTestCase
 
@@ -53,20 +55,71 @@ class ModelArgumentTest(ValueTestCase):
                 self.book(held, order)
         self.assertEqual(len(self.calls), 1)
 
-    def test_unset_field_differs_from_its_default_within_an_attempt(self):
+    def test_unset_field_differs_from_its_default(self):
         self.assert_conflict([Item()], [Item(name="tea")])
-        self.calls.clear()
-        for order in Order(), Order(account="", notes=[]):  # as if it were saved and loaded
+
+    def test_unset_field_differs_from_its_default_in_the_same_or_another_task(self):
+        def book(state):
+            return {"replies": [self.book(held, each) for each in state["items"]]}
+
+        graph = StateGraph(dict).add_node(book).add_edge(START, "book").compile()
+        items = [Item(), Item(name="tea")]
+        for name, runs in ("same", [items]), ("another", [items[:1], items[1:]]):
+            with self.assertRaises(ToolConflict), self.hold(name) as held:
+                for each in runs:
+                    graph.invoke({"items": each})
+
+    def test_call_that_was_refused_for_an_unset_field_is_no_conflict_in_a_replay(self):
+        def update(item):
+            if not item.model_fields_set:
+                raise NotPerformed
+            self.calls.append(item)
+
+        for _ in range(2):
             with self.failing_hold() as held:
-                self.book(held, order)
+                for item in Item(), Item(name="tea"):
+                    with suppress(NotPerformed):
+                        held.tool(once_per=[])(update)(item)
         self.assertEqual(len(self.calls), 1)
+
+    def test_id_that_a_framework_may_have_generated_stops_the_call(self):
+        new_id = Field(default_factory=uuid.uuid4)
+
+        def open_ticket(ticket: uuid.UUID = new_id):
+            self.calls.append(ticket)
+
+        @pydantic_dataclass
+        class Ticket:
+            id: uuid.UUID = new_id
+
+        for name, new_value, call in (
+            (
+                "parameter",
+                uuid.uuid4,
+                lambda held, value: held.tool(once_per=["ticket"])(open_ticket)(value),
+            ),
+            ("field", Ticket, self.book),
+        ):
+            with self.failing_hold(name) as held:
+                call(held, new_value())
+            with self.assertRaisesRegex(GiveUp, "may have made"), self.hold(name) as held:
+                call(held, new_value())
+
+    def test_model_can_refer_to_its_owner_if_its_serializer_omits_that(self):
+        class Folder(BaseModel):
+            parts: Annotated[list[object], PlainSerializer(len)]
+
+        folder = Folder(parts=[])
+        folder.parts.append(folder)
+        with self.hold() as held:
+            self.assertEqual(self.book(held, folder), 1)
 
     def test_model_from_a_checkpoint_equals_its_original(self):
         class State(BaseModel):
             item: Item
 
         def ask(state):
-            self.book(held, state.item)
+            self.book(held, Order(item=state.item))
             interrupt("continue?")
 
         builder = StateGraph(State).add_node(ask).add_edge(START, "ask")

@@ -2,19 +2,23 @@
 
 import asyncio
 import os
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import Context
 from inspect import iscoroutinefunction
 from typing import TypedDict
 
+from langchain_core.runnables.config import ContextThreadPoolExecutor
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.func import task
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
-from leasekit import NotPerformed, Retry
+from leasekit import GiveUp, NotPerformed, Retry
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
+from tests.support.holds import TIMEOUT_SECONDS
 
 CONFIG = {"configurable": {"thread_id": "thread"}}
 
@@ -150,6 +154,54 @@ class SubgraphTest(EffectTestCase):
             return node
 
         self.assert_both_are_paid(new_node)
+
+    def test_graph_on_a_plain_thread_keeps_the_subgraph_of_a_parallel_tool(self):
+        def handler(held):
+            has_started, has_run = threading.Event(), threading.Event()
+
+            def send(key):
+                has_started.set()
+                has_run.wait(TIMEOUT_SECONDS)
+
+            def node(state):
+                with ContextThreadPoolExecutor(1) as pool:
+                    sent = pool.submit(held.effect, "send", send)
+                    has_started.wait(TIMEOUT_SECONDS) if held.epoch == 1 else sent.result()
+                    first = self.new_subgraph().invoke({"text": "A"})["text"]
+                    has_run.set()
+                return {"text": [first, self.new_subgraph().invoke({"text": "B"})["text"]]}
+
+            start = {"text": ""} if held.epoch == 1 else None
+            return Context().run(graph_of(node, checkpointer=saver).invoke, start, CONFIG)["text"]
+
+        saver, db = InMemorySaver(), os.environ["LEASES_DB"]
+        self.assertRaises(ConnectionError, run_job, handler, db=db)
+        self.assertEqual((run_job(handler, db=db), self.calls), (["paid A", "paid B"], ["A", "B"]))
+
+    def test_subgraph_that_overtakes_a_step_gives_up(self):
+        def new_node(held):
+            def delegate(order):
+                return self.new_subgraph().invoke({"text": order})["text"]
+
+            calls = [lambda: held.effect("A", lambda _: delegate("A")), lambda: delegate("B")]
+            return lambda state: {
+                "text": [each() for each in calls[:: 1 if held.epoch == 1 else -1]]
+            }
+
+        self.assertRaisesRegex(GiveUp, "overtaken 'A'", self.run_twice, new_node)
+
+    def test_check_does_not_get_the_subgraph_of_its_function(self):
+        def new_node(held):
+            def send(key):
+                graph_of(lambda state: {"text": "draft"}).invoke({"text": ""})
+                return self.refund("B")
+
+            def check(key):
+                return graph_of(lambda state: {"text": None}).invoke({"text": key})["text"]
+
+            return lambda state: {"text": held.effect("B", send, check=check, repeat=True)}
+
+        self.assertEqual(self.run_twice(new_node), "paid B")
 
     def test_step_that_was_cut_off_after_its_subgraph_and_is_confirmed_by_check(self):
         def new_node(held):

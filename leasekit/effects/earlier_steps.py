@@ -1,0 +1,107 @@
+"""Find the step in which an earlier attempt may have made a call that now names another one.
+
+A release can change `once_per` or a parameter's type, and a factory can generate another value.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Mapping
+from typing import NamedTuple
+
+from leasekit.effects import outlines
+from leasekit.effects.binding import Arguments, Binding
+from leasekit.effects.outlines import Outline, Outlines
+from leasekit.effects.store import BoundStep
+
+
+class Match(NamedTuple):
+    """What `EarlierSteps.find` has found for a call."""
+
+    step: str  # that the call must use
+    arguments: Arguments
+    similar_step: str | None = None  # which may or may not have been the same call
+
+
+class _Step(NamedTuple):
+    """A tool's step that has, or may have, taken effect."""
+
+    name: str
+    epoch: int
+    binding: Binding
+    once_per: Outlines
+
+    def resembles(self, arguments: Arguments, once_per: Outlines) -> bool:
+        old, new = self.binding.digests, arguments.digests
+        for name in old.keys() & new.keys():
+            if old[name] != new[name] and not self._is_alike(name, once_per.get(name)):
+                return False
+        # A renamed parameter keeps its value.
+        removed = {old[name] for name in old.keys() - new.keys()}
+        added = {new[name] for name in new.keys() - old.keys() - arguments.defaults}
+        return not (removed and added) or added <= removed or removed <= added
+
+    def _is_alike(self, name: str, new: Outline | None) -> bool:
+        if (old := self.once_per.get(name)) is None:
+            return False
+        return outlines.is_generated(old) if new is None else outlines.is_alike(new, old)
+
+
+class EarlierSteps:
+    """Any thread can use it."""
+
+    def __init__(self, stored: Mapping[str, BoundStep]) -> None:
+        self._stored = stored
+        # By tool, by the summary of `once_per`, and by its whole outline.
+        self._index: dict[str, dict[Hashable, dict[str, list[_Step]]]] = defaultdict(dict)
+        self._renamed: dict[str, _Step] = {}  # by the name that a call has now
+        self._used: set[str] = set()  # by this attempt
+        for name, (state, epoch, binding) in stored.items():
+            if state != "cleared" and binding.digests:
+                once_per = binding.once_per or outlines.parse(name) or {}
+                summary, whole = _keys_of(once_per)
+                group = self._index[_tool_of(name)].setdefault(summary, {})
+                group.setdefault(whole, []).append(_Step(name, epoch, binding, once_per))
+
+    def find(self, name: str, arguments: Arguments) -> Match:
+        """Return the step of a call: an earlier one if it has equal arguments, or else `name`."""
+        if _tool_of(name) not in self._index:
+            return Match(name, arguments)
+        similar = [] if name in self._renamed else list(self._list_similar(name, arguments))
+        for step in similar:
+            if not step.binding.list_differences(arguments):
+                self._renamed[name] = step
+        if equal := self._renamed.get(name):
+            self._used.add(equal.name)
+            return Match(equal.name, arguments._replace(once_per=equal.binding.once_per))
+        self._used.add(name)
+        unused = (step.name for step in similar if step.name not in self._used)
+        return Match(name, arguments, next(unused, None))
+
+    def _list_similar(self, name: str, arguments: Arguments) -> Iterator[_Step]:
+        own = self._stored.get(name)
+        if own and own.state == "done":
+            return
+        once_per = arguments.once_per or outlines.parse(name) or {}
+        summary, whole = _keys_of(once_per)
+        for key, group in self._index[_tool_of(name)].items():
+            for steps in [group.get(whole, [])] if key == summary else group.values():
+                for step in steps:
+                    if not _are_distinct(own, step) and step.resembles(arguments, once_per):
+                        yield step
+
+
+def _are_distinct(own: BoundStep | None, step: _Step) -> bool:
+    """Return whether one attempt has made both calls, or has since been allowed to make `own`."""
+    if own is None:
+        return False
+    return own.epoch >= step.epoch if own.state == "cleared" else own.epoch == step.epoch
+
+
+def _tool_of(step: str) -> str:
+    return step.partition("(")[0]
+
+
+def _keys_of(once_per: Outlines) -> tuple[Hashable, str]:
+    return outlines.summarize(["dict", once_per]), json.dumps(once_per, sort_keys=True)
