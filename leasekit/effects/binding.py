@@ -69,18 +69,13 @@ class Binding(NamedTuple):
         stored = self.digests if stored is None else stored
         names = {name for name, _ in stored.items() ^ arguments.digests.items()}
         names -= arguments.defaults - stored.keys()
-        is_restored = arguments.may_be_restored and arguments.details[TASK] == self.details.get(
-            TASK
-        )
+        is_same_task = arguments.details.get(TASK) == self.details.get(TASK)
+        is_restored = arguments.may_be_restored and is_same_task
         for name, digest in stored.items():
-            for key in (
-                detail_key(name, digest),
-                *([] if is_restored else [unset_key(name, digest)]),
-            ):
-                if key in self.details and arguments.details.get(key) not in (
-                    None,
-                    self.details[key],
-                ):
+            for make_key in [detail_key] if is_restored else [detail_key, unset_key]:
+                key = make_key(name, digest)
+                old, new = self.details.get(key), arguments.details.get(key)
+                if old and new and old != new:
                     names.add(name)
         return sorted(names)
 
@@ -91,7 +86,7 @@ class Binding(NamedTuple):
 
     def with_intent(self, arguments: Arguments) -> Binding:
         """Return the binding for another call. Its outcome replaces any refusal that it repeats."""
-        without_details = arguments._replace(details={}, may_be_restored=False)
+        without_details = arguments._replace(details={})
         refusals = [r for r in self.refusals if self.list_differences(without_details, r.arguments)]
         keys = {detail_key(*item) for each in refusals for item in each.arguments.items()}
         details = {key: each for key, each in self.details.items() if key in keys}

@@ -83,6 +83,16 @@ class TaskStep:
         """Return the positions of all steps in one counter of the task."""
         return self._positions.taken[f"{self.task} {counter}"]
 
+    def bind_to_task(self) -> Call:
+        """Return the call, with the task in which its models can come from a checkpoint."""
+        arguments = self.call.arguments
+        if arguments is None or not arguments.details:
+            return self.call
+        is_first = self.counters[0].calls[self.call.step][0] is self
+        details = {**arguments.details, TASK: self.task}
+        arguments = arguments._replace(details=details, may_be_restored=is_first)
+        return self.call._replace(arguments=arguments)
+
     def start(self, key: str, checked_attempt: int | None = None) -> None:
         """Note that the step's function is called, or its `check` for one of its intents."""
         self.call = self.call._replace(key=key)  # it can be from another installation
@@ -152,7 +162,7 @@ class _Counter:
     """Replaces the function inside one of a task's counters. `latest` is any step of the task."""
 
     latest: TaskStep
-    give_up: Callable[[Exception], None]  # decides the work
+    caller: ActiveCall  # of that step
 
     def __init__(self, name: str, next_position: int) -> None:
         self.name, self.next_position = name, next_position
@@ -162,9 +172,9 @@ class _Counter:
         self._strays: list[tuple[int, bool]] = []  # what no step took, and if it had a context
         self._first_strays: dict[Taker, int] = {}  # how many there were at each one's first call
 
-    def add(self, step: TaskStep) -> None:
+    def add(self, caller: ActiveCall, step: TaskStep) -> None:
         """Note a call of a step."""
-        self.latest = step
+        self.caller, self.latest = caller, step
         step.counters.append(self)
         self.calls[step.call.step].append(step)
         self._first_strays.setdefault(step.taker, len(self._strays))
@@ -220,10 +230,7 @@ class _Counter:
         skipped = range(self.next_position, self.find_free())
         for (step, label), own in self.latest.taken(self.name).items():
             if label == DOUBTFUL and any(each in skipped for each in own):
-                self.give_up(
-                    error := _shifted_error(f"step {step!r} has succeeded after a failure")
-                )
-                raise error
+                raise _give_up_shifted(self.caller, f"step {step!r} has succeeded after a failure")
 
     def _take_free(self) -> int:
         position = self.find_free()
@@ -292,12 +299,15 @@ def _has_context() -> bool:
     return has_work_context.get() or any(_list_configs(None))
 
 
-def _shifted_error(cause: str) -> GiveUp:
-    return GiveUp(
+def _give_up_shifted(active: ActiveCall, cause: str) -> GiveUp:
+    """Decide the work, and return the decision."""
+    error = GiveUp(
         "LangGraph matches a task's answers and subgraphs by position, and these can have shifted "
         f"since its last run, because {cause}; give each interrupt, subgraph and @task its own "
         "node or wrapped tool, and continue this job with a new thread_id"
     )
+    active.decide(error)
+    return error
 
 
 def _give_up(active: ActiveCall, askers: str) -> Exception:
@@ -328,8 +338,8 @@ def find_task(function: object) -> tuple[str, Any] | None:
     return None
 
 
-def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> Call:
-    """Wrap the parts of a scratchpad if necessary, tell them about a call, and return that."""
+def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> None:
+    """Wrap the parts of a scratchpad if necessary, and tell them about a call."""
     with _lock:
         active.task_step = step
         for name in COUNTERS:
@@ -338,14 +348,9 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
             counter = owner._counter
             if not isinstance(counter, _Counter):
                 counter = _Counter(name, owner())
-                for (other, label), own in step.taken(name).items():
-                    if label != DOUBTFUL and own and min(own) < counter.next_position:
-                        active.decide(
-                            error := _shifted_error(f"other code has overtaken {other!r}")
-                        )
-                        raise error
-            counter.add(step)
-            counter.give_up, owner._counter = active.decide, counter
+                _check_is_not_overtaken(active, step.taken(name), counter.next_position)
+            counter.add(active, step)
+            owner._counter = counter
         interrupts = scratchpad.interrupt_counter._counter
         if not isinstance(source := scratchpad.get_null_resume, _AnswerSource):
             source = _AnswerSource(scratchpad)
@@ -360,13 +365,14 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
             is_answered = (position := interrupts.find_free()) < len(scratchpad.resume)
             step.take(INTERRUPTS, [position] if is_answered else [])
 
-        if not ((arguments := step.call.arguments) and arguments.details):
-            return step.call
-        is_first = len(interrupts.calls[step.call.step]) == 1
-        details = {**arguments.details, TASK: step.task}
-        return step.call._replace(
-            arguments=arguments._replace(details=details, may_be_restored=is_first)
-        )
+
+def _check_is_not_overtaken(
+    active: ActiveCall, taken: Mapping[Taker, list[int]], next_position: int
+) -> None:
+    """Until the first step of a run wraps a counter, other code does not skip any position."""
+    for (step, label), own in taken.items():
+        if label != DOUBTFUL and any(each < next_position for each in own):
+            raise _give_up_shifted(active, f"other code has overtaken step {step!r}")
 
 
 def _list_configs(function: object) -> Iterator[Mapping[str, Any]]:

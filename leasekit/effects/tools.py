@@ -82,7 +82,10 @@ def _default_of(parameter: inspect.Parameter) -> object:
     if parameter.kind is parameter.VAR_KEYWORD:
         return {}
     if type(parameter.default).__module__ == "pydantic.fields":  # a framework passes its default
-        return parameter.default if parameter.default.default_factory else parameter.default.default
+        field = parameter.default
+        if field.default_factory in (list, dict, set):
+            return field.default_factory()
+        return field if field.default_factory else field.default
     return parameter.default
 
 

@@ -192,15 +192,16 @@ class ModelArgumentTest(ValueTestCase):
         def send():
             return "old"
 
+        no_files = Field(default_factory=list)
         with self.failing_hold() as held:
             held.tool(once_per=[])(send)()
         with self.hold() as held:
 
             @held.tool(once_per=[])
-            def send(cc: str = Field("", description="A copy")):
+            def send(cc: str = Field("", description="A copy"), files: list = no_files):
                 return "new"
 
-            self.assertEqual(send(cc=""), "old")
+            self.assertEqual(send(cc="", files=[]), "old")
 
 
 class ModelResultTest(test_tool_values.ResultTest):

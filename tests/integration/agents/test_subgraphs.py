@@ -188,7 +188,7 @@ class SubgraphTest(EffectTestCase):
                 "text": [each() for each in calls[:: 1 if held.epoch == 1 else -1]]
             }
 
-        self.assertRaisesRegex(GiveUp, "overtaken 'A'", self.run_twice, new_node)
+        self.assertRaisesRegex(GiveUp, "overtaken step 'A'", self.run_twice, new_node)
 
     def test_check_does_not_get_the_subgraph_of_its_function(self):
         def new_node(held):
