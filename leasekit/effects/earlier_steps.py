@@ -16,14 +16,6 @@ from leasekit.effects.outlines import Outline, Outlines
 from leasekit.effects.store import BoundStep
 
 
-class Match(NamedTuple):
-    """What `EarlierSteps.find` has found for a call."""
-
-    step: str  # that the call must use
-    arguments: Arguments
-    similar_step: str | None = None  # which may or may not have been the same call
-
-
 class _Step(NamedTuple):
     """A tool's step that has, or may have, taken effect."""
 
@@ -55,29 +47,30 @@ class EarlierSteps:
         self._stored = stored
         # By tool, by the summary of `once_per`, and by its whole outline.
         self._index: dict[str, dict[Hashable, dict[str, list[_Step]]]] = defaultdict(dict)
-        self._renamed: dict[str, _Step] = {}  # by the name that a call has now
+        self._renamed: dict[str, str] = {}  # by the name that a call has now
         self._used: set[str] = set()  # by this attempt
         for name, (state, epoch, binding) in stored.items():
-            if state != "cleared" and binding.digests:
+            if state != "cleared" and "(" in name:  # an effect can have a binding too
                 once_per = binding.once_per or outlines.parse(name) or {}
                 summary, whole = _keys_of(once_per)
                 group = self._index[_tool_of(name)].setdefault(summary, {})
                 group.setdefault(whole, []).append(_Step(name, epoch, binding, once_per))
 
-    def find(self, name: str, arguments: Arguments) -> Match:
-        """Return the step of a call: an earlier one if it has equal arguments, or else `name`."""
+    def find(self, name: str, arguments: Arguments) -> tuple[str, str | None]:
+        """Return the step of a call, and any other one that may have been the same call.
+
+        The step is an earlier one if that has equal arguments, and otherwise `name`.
+        """
         if _tool_of(name) not in self._index:
-            return Match(name, arguments)
-        similar = [] if name in self._renamed else list(self._list_similar(name, arguments))
+            return name, None
+        similar = list(self._list_similar(name, arguments))
         for step in similar:
             if not step.binding.list_differences(arguments):
-                self._renamed[name] = step
-        if equal := self._renamed.get(name):
-            self._used.add(equal.name)
-            return Match(equal.name, arguments._replace(once_per=equal.binding.once_per))
-        self._used.add(name)
-        unused = (step.name for step in similar if step.name not in self._used)
-        return Match(name, arguments, next(unused, None))
+                self._renamed[name] = step.name
+        self._used.add(self._renamed.get(name, name))
+        if name in self._renamed:
+            return self._renamed[name], None
+        return name, next((step.name for step in similar if step.name not in self._used), None)
 
     def _list_similar(self, name: str, arguments: Arguments) -> Iterator[_Step]:
         own = self._stored.get(name)

@@ -114,20 +114,18 @@ class FunctionCall(ActiveCall):
 
     async def _perform_in_turn(self) -> Any:
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
-        used, is_tool = self._steps.used, self._use.arguments is not None
+        used, arguments = self._steps.used, self._use.arguments
         await self._admit()
-        if self._use.arguments is not None:
+        if arguments:
             await self._steps.load(self)
-            match = self._steps.earlier.find(self._step, self._use.arguments)
-            self._step, arguments, self._similar_step = match
-            self._use = self._use._replace(step=self._step, arguments=arguments)
+            self._step, self._similar_step = self._steps.earlier.find(self._step, arguments)
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
-            if not is_tool or user is None or user in self.list_ancestors():
+            if not arguments or user is None or user in self.list_ancestors():
                 raise protocol.reused_step_error(self._step)
             await self.sleep(POLL_SECONDS)
             await self._admit()
         effect = await self._perform()
-        if not is_tool:
+        if not arguments:
             used[self._step] = None
         protocol.check_has_result(self.name, self._step, effect)
         return self._use.result_type.rebuild(self._step, effect)
@@ -148,7 +146,7 @@ class FunctionCall(ActiveCall):
             self.name, client.lease.owner, client.initial_epoch, self._gate.kind == "job"
         )
         repeat = use.repeat and not self._similar_step
-        call = protocol.new_call(caller, steps.scope, use.step, repeat=repeat)
+        call = protocol.new_call(caller, steps.scope, self._step, repeat=repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
         if task := graph_tasks.find_task(use.function):

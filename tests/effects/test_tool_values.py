@@ -405,6 +405,10 @@ class RenamedStepTest(EffectTestCase):
             self.assertEqual(self.attempt("x" * 200, "x" * 200, once_per=once_per), [1, 1])
         self.assertEqual(self.attempt("other"), [2])
 
+    def test_similar_call_is_new_if_the_earlier_one_was_replayed_under_another_name(self):
+        self.attempt("1")
+        self.assertEqual(self.attempt("1", 1, once_per=["what", "note"]), [1, 2])
+
     def test_renamed_call_repeats_an_open_step_with_its_key(self):
         def book(what, key):
             self.calls.append(key)

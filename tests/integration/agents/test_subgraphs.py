@@ -48,8 +48,8 @@ class SubgraphTest(EffectTestCase):
     def new_subgraph(self):
         return graph_of(lambda state: {"text": self.refund(state["text"])})
 
-    def run_twice(self, new_node, answer=None, retry_policy=None):
-        """Return the graph's text after its second attempt."""
+    def run_attempts(self, new_node, answer=None, retry_policy=None, failures=1):
+        """Return the graph's text after the attempts that fail, and one more."""
         saver = InMemorySaver()
 
         def handler(held):
@@ -64,12 +64,13 @@ class SubgraphTest(EffectTestCase):
                 raise Retry(after=0)
             return state["text"]
 
-        with suppress(ConnectionError, Retry):
-            run_job(handler, db=os.environ["LEASES_DB"])
+        for _ in range(failures):
+            with suppress(ConnectionError, Retry):
+                run_job(handler, db=os.environ["LEASES_DB"])
         return run_job(handler, db=os.environ["LEASES_DB"])
 
     def assert_both_are_paid(self, new_node):
-        self.assertEqual(self.run_twice(new_node), ["paid A", "paid B"])
+        self.assertEqual(self.run_attempts(new_node), ["paid A", "paid B"])
         self.assertCountEqual(self.calls, "AB")
 
     def test_subgraph_after_a_replayed_step(self):
@@ -188,20 +189,22 @@ class SubgraphTest(EffectTestCase):
                 "text": [each() for each in calls[:: 1 if held.epoch == 1 else -1]]
             }
 
-        self.assertRaisesRegex(GiveUp, "overtaken step 'A'", self.run_twice, new_node)
+        self.assertRaisesRegex(GiveUp, "overtaken step 'A'", self.run_attempts, new_node)
 
-    def test_check_does_not_get_the_subgraph_of_its_function(self):
+    def test_check_gets_neither_the_subgraph_of_its_function_nor_that_of_an_earlier_check(self):
         def new_node(held):
             def send(key):
                 graph_of(lambda state: {"text": "draft"}).invoke({"text": ""})
-                return self.refund("B")
+                self.refund("B")
+                raise ConnectionError
 
             def check(key):
-                return graph_of(lambda state: {"text": None}).invoke({"text": key})["text"]
+                search = graph_of(lambda state: {"text": "paid B" if self.calls else None})
+                return search.invoke({"text": key})["text"]
 
             return lambda state: {"text": held.effect("B", send, check=check, repeat=True)}
 
-        self.assertEqual(self.run_twice(new_node), "paid B")
+        self.assertEqual((self.run_attempts(new_node, failures=2), self.calls), ("paid B", ["B"]))
 
     def test_step_that_was_cut_off_after_its_subgraph_and_is_confirmed_by_check(self):
         def new_node(held):
@@ -236,7 +239,7 @@ class SubgraphTest(EffectTestCase):
 
         failures, self.failures = [ConnectionError()], {}
         policy = RetryPolicy(initial_interval=0, jitter=False)
-        text = self.run_twice(new_node, Command(resume="yes"), retry_policy=policy)
+        text = self.run_attempts(new_node, Command(resume="yes"), retry_policy=policy)
         self.assertEqual((text, self.calls), (["paid A", "paid B"], ["A", "B"]))
 
     def test_subgraph_has_the_same_namespace_inside_a_step_and_resumes_there(self):
@@ -248,5 +251,5 @@ class SubgraphTest(EffectTestCase):
             subgraph = graph_of(pay, lambda state: {"text": interrupt("more?")})
             return lambda state: held.effect("agent", lambda _: subgraph.invoke(state), repeat=True)
 
-        text = self.run_twice(new_node, Command(resume="no"))
+        text = self.run_attempts(new_node, Command(resume="no"))
         self.assertEqual((text, self.calls), ("no", ["A"]))
