@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final
 
-from leasekit.effects import encoding, omitted, outlines
+from leasekit.effects import encoding, graph_tasks, omitted, outlines
 from leasekit.effects.binding import Arguments, detail_key, unset_key
 from leasekit.effects.store import MAX_STEP_BYTES
 from leasekit.events.logger import get_logger
@@ -43,18 +43,20 @@ def identify(
             if encoding.encode(default) == encoded[name]:
                 unchanged.add(name)
     digests = {name: each.digest for name, each in encoded.items()}
-    details = {}
+    details, has_complete_model = {}, False
     for name, each in encoded.items():
         if each.detail:
             details[detail_key(name, each.digest)] = each.detail
         if unset := omitted.find_unset(values[name]):
             details[unset_key(name, each.digest)] = encoding.digest(repr(sorted(unset.items())))
+            has_complete_model |= not all(unset.values())
     outlined = {k: outlines.outline(values[k], json.loads(encoded[k].text)) for k in once_per}
     for name in once_per:
         if outlines.has_factory(defaults.get(name)):  # the framework may have called that
             outlined[name] = outlines.as_generated(outlined[name])
     stored = None if outlined == outlines.parse(step) else outlined
-    return step, Arguments(digests, details, frozenset(unchanged), stored)
+    may_be_restored = has_complete_model and graph_tasks.is_resuming()
+    return step, Arguments(digests, details, frozenset(unchanged), stored, may_be_restored)
 
 
 def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:

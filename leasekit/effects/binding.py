@@ -14,7 +14,6 @@ MAX_REFUSALS: Final = 100  # of one step; a replay of an earlier one is a confli
 RESULT_TYPE: Final = "return"  # which no parameter can be named
 INTERRUPT_TYPE: Final = "langgraph.errors.GraphInterrupt"
 UNKNOWN_POSITION: Final = "unknown"  # of an interrupt that 0.21.0 has stored only as a refusal
-TASK: Final = "task"  # the key of a detail: the LangGraph task of the latest intent
 
 Digests = Mapping[str, str]  # maps each compared parameter to a digest of its value
 
@@ -69,8 +68,7 @@ class Binding(NamedTuple):
         stored = self.digests if stored is None else stored
         names = {name for name, _ in stored.items() ^ arguments.digests.items()}
         names -= arguments.defaults - stored.keys()
-        is_same_task = arguments.details.get(TASK) == self.details.get(TASK)
-        is_restored = arguments.may_be_restored and is_same_task
+        is_restored = arguments.may_be_restored and not self.conflict_epoch
         for name, digest in stored.items():
             for make_key in [detail_key] if is_restored else [detail_key, unset_key]:
                 key = make_key(name, digest)

@@ -24,9 +24,18 @@ class _Step(NamedTuple):
     binding: Binding
     once_per: Outlines
 
+    def can_replay(self, arguments: Arguments) -> bool:
+        is_equal = not self.binding.list_differences(arguments)
+        return is_equal or self.binding.find_refusal(arguments) is not None
+
     def resembles(self, arguments: Arguments, once_per: Outlines) -> bool:
         old, new = self.binding.digests, arguments.digests
-        for name in old.keys() & new.keys():
+        compared = old.keys() & new.keys()
+        if self.once_per.keys() != once_per.keys():
+            if self.can_replay(arguments):
+                return True
+            compared &= {*self.once_per, *(() if self.binding.accepts_any else once_per)}
+        for name in compared:
             if old[name] != new[name] and not self._is_alike(name, once_per.get(name)):
                 return False
         # A renamed parameter keeps its value.
@@ -49,7 +58,7 @@ class EarlierSteps:
         self._index: dict[str, dict[Hashable, dict[str, list[_Step]]]] = defaultdict(dict)
         self._renamed: dict[str, str] = {}  # by the name that a call has now
         self._used: set[str] = set()  # by this attempt
-        for name, (state, epoch, binding) in stored.items():
+        for name, (state, epoch, *_, binding) in stored.items():
             if state != "cleared" and "(" in name:  # an effect can have a binding too
                 once_per = binding.once_per or outlines.parse(name) or {}
                 summary, whole = _keys_of(once_per)
@@ -59,13 +68,13 @@ class EarlierSteps:
     def find(self, name: str, arguments: Arguments) -> tuple[str, str | None]:
         """Return the step of a call, and any other one that may have been the same call.
 
-        The step is an earlier one if that has equal arguments, and otherwise `name`.
+        The step is an earlier one if that has had equal arguments, and otherwise `name`.
         """
         if _tool_of(name) not in self._index:
             return name, None
         similar = list(self._list_similar(name, arguments))
         for step in similar:
-            if not step.binding.list_differences(arguments):
+            if step.can_replay(arguments):
                 self._renamed[name] = step.name
         self._used.add(self._renamed.get(name, name))
         if name in self._renamed:
@@ -81,15 +90,23 @@ class EarlierSteps:
         for key, group in self._index[_tool_of(name)].items():
             for steps in [group.get(whole, [])] if key == summary else group.values():
                 for step in steps:
-                    if not _are_distinct(own, step) and step.resembles(arguments, once_per):
+                    is_candidate = step.name != name and not _are_distinct(own, step)
+                    if is_candidate and step.resembles(arguments, once_per):
                         yield step
 
 
 def _are_distinct(own: BoundStep | None, step: _Step) -> bool:
-    """Return whether one attempt has made both calls, or has since been allowed to make `own`."""
+    """Return whether an attempt or an operator has allowed the call while `step` existed.
+
+    A call that was stopped for its similarity leaves an intent that cannot be repeated. That can
+    also be cleared without a call, for example after another tool's decision.
+    """
     if own is None:
         return False
-    return own.epoch >= step.epoch if own.state == "cleared" else own.epoch == step.epoch
+    if own.state == "open":
+        return bool(own.may_repeat)
+    was_refused = any(each.arguments == own.binding.digests for each in own.binding.refusals)
+    return own.epoch == step.epoch or (own.epoch > step.epoch and (was_refused or own.was_resolved))
 
 
 def _tool_of(step: str) -> str:

@@ -153,7 +153,6 @@ class FunctionCall(ActiveCall):
             await steps.load(self)
             step = graph_tasks.TaskStep(call, task[0], steps.positions, self._gate.session)
             graph_tasks.enter_task(self, step, task[1], steps.positions)
-            call = step.bind_to_task()
         try:
             effect = await protocol.perform(self, call, partial(self._call, call), confirm)
         except protocol.Withdrawn as withdrawn:

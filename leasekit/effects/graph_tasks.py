@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.effects import protocol, store
-from leasekit.effects.binding import TASK, UNKNOWN_POSITION, Binding
+from leasekit.effects.binding import UNKNOWN_POSITION, Binding
 from leasekit.effects.encoding import digest
 from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
@@ -36,6 +36,7 @@ from leasekit.lease.calls import ActiveCall, enclosing_calls, has_work_context
 from leasekit.lease.shared_session import SharedSession
 
 SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
+RESUMING_KEY: Final = "__pregel_resuming"
 INTERRUPTS: Final = "interrupt_counter"
 COUNTERS: Final = INTERRUPTS, "subgraph_counter", "call_counter"
 WAITING: Final = "waiting"  # stored like a counter; not empty while the step has an open question
@@ -82,16 +83,6 @@ class TaskStep:
     def taken(self, counter: str) -> dict[Taker, list[int]]:
         """Return the positions of all steps in one counter of the task."""
         return self._positions.taken[f"{self.task} {counter}"]
-
-    def bind_to_task(self) -> Call:
-        """Return the call, with the task in which its models can come from a checkpoint."""
-        arguments = self.call.arguments
-        if arguments is None or not arguments.details:
-            return self.call
-        is_first = self.counters[0].calls[self.call.step][0] is self
-        details = {**arguments.details, TASK: self.task}
-        arguments = arguments._replace(details=details, may_be_restored=is_first)
-        return self.call._replace(arguments=arguments)
 
     def start(self, key: str, checked_attempt: int | None = None) -> None:
         """Note that the step's function is called, or its `check` for one of its intents."""
@@ -168,7 +159,7 @@ class _Counter:
         self.name, self.next_position = name, next_position
         self.takers: dict[int, tuple[ActiveCall, Taker]] = {}  # of this run, by their positions
         self._read_count = next_position  # of the answers, from the first
-        self.calls: dict[str, list[TaskStep]] = defaultdict(list)  # of this run, by step
+        self._calls: dict[str, list[TaskStep]] = defaultdict(list)  # of this run, by step
         self._strays: list[tuple[int, bool]] = []  # what no step took, and if it had a context
         self._first_strays: dict[Taker, int] = {}  # how many there were at each one's first call
 
@@ -176,7 +167,7 @@ class _Counter:
         """Note a call of a step."""
         self.caller, self.latest = caller, step
         step.counters.append(self)
-        self.calls[step.call.step].append(step)
+        self._calls[step.call.step].append(step)
         self._first_strays.setdefault(step.taker, len(self._strays))
 
     def __call__(self) -> int:
@@ -215,7 +206,7 @@ class _Counter:
         The others count for any arguments, which can differ in each run.
         """
         name = step.call.step
-        replayed = {each.taker for each in self.calls[name] if not each.was_called} - {step.taker}
+        replayed = {each.taker for each in self._calls[name] if not each.was_called} - {step.taker}
         return [
             position
             for taker, own in step.taken(self.name).items()
@@ -252,12 +243,16 @@ class _Counter:
         Those are what its function may have taken on a plain thread and, if an equal call has
         failed before, what was taken since: a replay succeeds at that first call.
         """
-        is_repeated = [each.taker for each in self.calls[step.call.step]].count(step.taker) > 1
         since = self._strays[self._first_strays[step.taker] :]
-        if own := [each for each, has_context in since if not has_context]:
-            step.take(self.name, own)
-        if doubtful := [each for each, has_context in since if has_context and is_repeated]:
-            step.take(self.name, doubtful, DOUBTFUL)
+        # A retry of the node, which a replay certainly skips, has a new counter of interrupts.
+        is_doubtful = step.counters[0].has_repeated(step)
+        for position, has_context in since:
+            if not has_context or self.has_repeated(step):
+                step.take(self.name, [position], DOUBTFUL if has_context and is_doubtful else None)
+
+    def has_repeated(self, step: TaskStep) -> bool:
+        """Return whether an equal call has preceded this one."""
+        return [each.taker for each in self._calls[step.call.step]].count(step.taker) > 1
 
 
 class _AnswerSource:
@@ -336,6 +331,11 @@ def find_task(function: object) -> tuple[str, Any] | None:
                 return digest(namespace), scratchpad
             _warn_once()
     return None
+
+
+def is_resuming() -> bool:
+    """Return whether the running code is in a graph that has continued from a checkpoint."""
+    return any(config.get(RESUMING_KEY) for config in _list_configs(None))
 
 
 def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
@@ -59,7 +60,8 @@ def restore(value: Any, omitted: Omitted, path: str = "") -> Any:
     if path in omitted and isinstance(value, datetime) and value.tzinfo:
         from zoneinfo import ZoneInfo  # slow to import
 
-        return value.astimezone(ZoneInfo(*omitted[path]))
+        with suppress(OverflowError):  # as for `datetime.max`
+            return value.astimezone(ZoneInfo(*omitted[path]))
     if path in omitted and is_model(value):
         value.model_fields_set.difference_update(omitted[path])
     for key, part in _list_children(value) if omitted else ():

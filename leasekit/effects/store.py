@@ -34,6 +34,8 @@ class BoundStep(NamedTuple):
 
     state: str
     epoch: int
+    may_repeat: bool
+    was_resolved: bool
     binding: Binding
 
 
@@ -82,8 +84,8 @@ def read_bound_steps(session: Session, name: str) -> dict[str, BoundStep]:
     """Return each step of a name that has a binding."""
     rows = session.read((sql.LIST_CALL_IDS, {"name": name})).results[0]
     return {
-        step: BoundStep(state, epoch, bound)
-        for step, state, epoch, column in rows
+        step: BoundStep._make((*fields, bound))
+        for step, *fields, column in rows
         if (bound := binding.decode(column)[1])
     }
 

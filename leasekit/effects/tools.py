@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
-from leasekit.effects import arguments
+from leasekit.effects import arguments, graph_tasks
 from leasekit.effects.functions import StepUse, UserFunction, check_options
 from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.steps import steps_of
@@ -147,6 +147,9 @@ class _Tool:
         except TypeError as error:
             invalid_calls[self._name] = invalid = TypeError(f"{self._name} was not called: {error}")
             self._gate.end_checks.append(partial(invalid_calls.get, self._name))
+            call = ActiveCall(self._gate.calls, self._name)
+            if call.parent or graph_tasks.find_task(None):  # the next attempt would skip this call
+                call.decide(invalid)
             raise invalid from None
         invalid_calls.pop(self._name, None)
         bound.apply_defaults()

@@ -507,7 +507,7 @@ FROM leases_effect AS effect
 WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
 """
 LIST_CALL_IDS: Final = """
-SELECT step, state, epoch, call_id FROM leases_effect
+SELECT step, state, epoch, may_repeat, was_resolved, call_id FROM leases_effect
 WHERE name = {name} AND state <> 'forgotten' ORDER BY epoch, step
 """
 # `retry` does not help these jobs. With CROSS JOIN, SQLite reads only their steps.

@@ -29,6 +29,7 @@ from leasekit import (
     EffectUnknown,
     GiveUp,
     NotPerformed,
+    Retry,
     ToolConflict,
     resolve,
 )
@@ -170,6 +171,17 @@ class ArgumentTest(ValueTestCase):
             self.assertRaises(TypeError, held.tool(once_per=[])(book))
             held.tool(once_per=[])(book)("tea")
         self.assertEqual(self.calls, ["tea"])
+
+    def test_call_with_a_missing_argument_keeps_an_enclosing_call_from_being_recorded(self):
+        def book(what):
+            pass
+
+        def apologize(key):
+            self.assertRaises(TypeError, held.tool(once_per=[])(book))
+
+        for _ in range(2):
+            with self.assertRaises(TypeError), self.hold() as held:
+                held.effect("agent", apologize, repeat=True)
 
     def test_dataclass_in_once_per_warns_once(self):
         def post_letter(letter):
@@ -374,6 +386,35 @@ class RenamedStepTest(EffectTestCase):
             for each in "42", 42:
                 held.tool(once_per=["what"], repeat=True)(book)(each, "")
         self.assertEqual(self.attempt(42, repeat=True), [1])
+
+    def test_similar_call_that_was_withdrawn_before_it_stopped_still_stops(self):
+        def begin_and_decide(session, call):
+            steps.append(begin(session, call))
+            held._gate.calls.decide(Retry())  # as a parallel tool would
+            return steps[0]
+
+        def book(what, note):
+            self.fail()
+
+        begin, steps = store.begin, []
+        self.attempt("1")
+        with self.assertRaises(Retry), self.hold() as held:
+            with mock.patch.object(store, "begin", begin_and_decide):
+                held.tool(once_per=["what"])(book)(1, "")
+        self.assert_stops(1)
+
+    def test_refused_call_continues_if_it_was_allowed_after_the_similar_one(self):
+        self.attempt("1")
+        self.assertRaises(NotPerformed, self.attempt, "1", 1, refuses=True)
+        self.assertEqual(self.attempt(1), [2])
+
+    def test_earlier_step_keeps_its_refusals_and_conflicts_after_a_change_of_once_per(self):
+        self.assertRaises(NotPerformed, self.attempt, 150, once_per=[], refuses=True)
+        self.attempt(100, once_per=[])
+        self.assertRaises(NotPerformed, self.attempt, 150)
+        self.assert_stops(100, note="reworded")
+        resolve("job", "book()", attempt=2, accept=True)
+        self.assert_stops(99)
 
     def test_renamed_parameter_stops_only_the_call_with_the_same_value(self):
         def book(item, note):

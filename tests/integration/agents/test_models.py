@@ -58,16 +58,26 @@ class ModelArgumentTest(ValueTestCase):
     def test_unset_field_differs_from_its_default(self):
         self.assert_conflict([Item()], [Item(name="tea")])
 
-    def test_unset_field_differs_from_its_default_in_the_same_or_another_task(self):
+    def test_conflict_over_an_unset_field_stands_when_its_graph_resumes(self):
         def book(state):
-            return {"replies": [self.book(held, each) for each in state["items"]]}
+            return {"replies": [self.book(held, each) for each in (Item(), Item(name="tea"))]}
 
-        graph = StateGraph(dict).add_node(book).add_edge(START, "book").compile()
-        items = [Item(), Item(name="tea")]
-        for name, runs in ("same", [items]), ("another", [items[:1], items[1:]]):
-            with self.assertRaises(ToolConflict), self.hold(name) as held:
-                for each in runs:
-                    graph.invoke({"items": each})
+        builder = StateGraph(dict).add_node(book).add_edge(START, "book")
+        graph, config = builder.compile(InMemorySaver()), {"configurable": {"thread_id": "1"}}
+        for start in {}, None:
+            with self.assertRaises(ToolConflict), self.hold() as held:
+                graph.invoke(start, config)
+
+    def test_missing_argument_in_a_graph_cannot_be_corrected(self):
+        def book(what):
+            self.calls.append(what)
+
+        def node(state):
+            self.assertRaises(TypeError, held.tool(once_per=[])(book))
+            held.tool(once_per=[])(book)("tea")
+
+        with self.assertRaises(TypeError), self.hold() as held:
+            StateGraph(dict).add_node(node).add_edge(START, "node").compile().invoke({})
 
     def test_call_that_was_refused_for_an_unset_field_is_no_conflict_in_a_replay(self):
         def update(item):
@@ -126,7 +136,8 @@ class ModelArgumentTest(ValueTestCase):
         graph, config = builder.compile(InMemorySaver()), {"configurable": {"thread_id": "1"}}
         with self.hold() as held:
             graph.invoke({"item": Item()}, config)
-            graph.invoke(Command(resume="yes"), config)
+            graph.update_state(config, {}, START)  # which gives the task another ID
+            graph.invoke(None, config)
         self.assertEqual(len(self.calls), 1)
 
     def test_model_whose_keys_vary_is_not_taken_for_an_earlier_one(self):

@@ -242,6 +242,22 @@ class SubgraphTest(EffectTestCase):
         text = self.run_attempts(new_node, Command(resume="yes"), retry_policy=policy)
         self.assertEqual((text, self.calls), (["paid A", "paid B"], ["A", "B"]))
 
+    def test_task_before_a_step_that_succeeds_in_a_retry_of_the_node(self):
+        def new_node(held):
+            echo = task(lambda text: text)
+
+            def node(state):
+                order = echo("B").result()
+                paid = held.effect("pay", lambda key: self.refund(order), repeat=True)
+                interrupt("go on?")
+                return {"text": [paid, echo("next").result()]}
+
+            return node
+
+        policy = RetryPolicy(initial_interval=0, jitter=False)
+        text = self.run_attempts(new_node, Command(resume="yes"), retry_policy=policy)
+        self.assertEqual(text, ["paid B", "next"])
+
     def test_subgraph_has_the_same_namespace_inside_a_step_and_resumes_there(self):
         def new_node(held):
             def pay(state, config):
