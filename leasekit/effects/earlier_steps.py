@@ -25,10 +25,12 @@ class _Step(NamedTuple):
     once_per: Outlines
 
     def can_replay(self, arguments: Arguments) -> bool:
+        """Return whether the step has an outcome or a refusal for exactly these arguments."""
         is_equal = not self.binding.list_differences(arguments)
         return is_equal or self.binding.find_refusal(arguments) is not None
 
     def resembles(self, arguments: Arguments, once_per: Outlines) -> bool:
+        """Return whether a call, which names another step, can be the same one."""
         old, new = self.binding.digests, arguments.digests
         compared = old.keys() & new.keys()
         if self.once_per.keys() != once_per.keys():
@@ -106,7 +108,7 @@ def _are_distinct(own: BoundStep | None, step: _Step) -> bool:
     if own.state == "open":
         return bool(own.may_repeat)
     was_refused = any(each.arguments == own.binding.digests for each in own.binding.refusals)
-    return own.epoch == step.epoch or (own.epoch > step.epoch and (was_refused or own.was_resolved))
+    return own.epoch >= step.epoch and (was_refused or bool(own.was_resolved))
 
 
 def _tool_of(step: str) -> str:

@@ -68,6 +68,16 @@ class ModelArgumentTest(ValueTestCase):
             with self.assertRaises(ToolConflict), self.hold() as held:
                 graph.invoke(start, config)
 
+    def test_unset_fields_differ_in_a_resumed_graph_if_no_model_can_be_from_its_checkpoint(self):
+        def book(state):
+            return {"replies": [self.book(held, each) for each in (Order(), Order(account=""))]}
+
+        builder = StateGraph(dict).add_node(book).add_edge(START, "book")
+        graph = builder.compile(InMemorySaver(), interrupt_before=["book"])
+        with self.assertRaises(ToolConflict), self.hold() as held:
+            for start in {}, None:
+                graph.invoke(start, {"configurable": {"thread_id": "1"}})
+
     def test_missing_argument_in_a_graph_cannot_be_corrected(self):
         def book(what):
             self.calls.append(what)
