@@ -348,7 +348,7 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
             counter = owner._counter
             if not isinstance(counter, _Counter):
                 counter = _Counter(name, owner())
-                _check_is_not_overtaken(active, step.taken(name), counter.next_position)
+                _check_positions_are_free(active, step.taken(name), counter.next_position)
             counter.add(active, step)
             owner._counter = counter
         interrupts = scratchpad.interrupt_counter._counter
@@ -366,13 +366,13 @@ def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: P
             step.take(INTERRUPTS, [position] if is_answered else [])
 
 
-def _check_is_not_overtaken(
+def _check_positions_are_free(
     active: ActiveCall, taken: Mapping[Taker, list[int]], next_position: int
 ) -> None:
     """Until the first step of a run wraps a counter, other code does not skip any position."""
     for (step, label), own in taken.items():
         if label != DOUBTFUL and any(each < next_position for each in own):
-            raise _give_up_shifted(active, f"other code has overtaken step {step!r}")
+            raise _give_up_shifted(active, f"other code has run before step {step!r}")
 
 
 def _list_configs(function: object) -> Iterator[Mapping[str, Any]]:

@@ -127,8 +127,8 @@ class _ModelDriver:
     async def function(self, key: str) -> JobResult:
         return await self._suspend("function", key)
 
-    async def check(self, key: str) -> JobResult | None:
-        return await self._suspend("check", key)
+    async def check(self, intent: Effect) -> JobResult | None:
+        return await self._suspend("check", intent.key)
 
     @types.coroutine
     def _suspend(self, kind: str, argument: Any) -> Generator[Suspension, Hashable, Any]:

@@ -179,7 +179,7 @@ class SubgraphTest(EffectTestCase):
         self.assertRaises(ConnectionError, run_job, handler, db=db)
         self.assertEqual((run_job(handler, db=db), self.calls), (["paid A", "paid B"], ["A", "B"]))
 
-    def test_subgraph_that_overtakes_a_step_gives_up(self):
+    def test_subgraph_that_takes_the_position_of_a_step_gives_up(self):
         def new_node(held):
             def delegate(order):
                 return self.new_subgraph().invoke({"text": order})["text"]
@@ -189,7 +189,7 @@ class SubgraphTest(EffectTestCase):
                 "text": [each() for each in calls[:: 1 if held.epoch == 1 else -1]]
             }
 
-        self.assertRaisesRegex(GiveUp, "overtaken step 'A'", self.run_attempts, new_node)
+        self.assertRaisesRegex(GiveUp, "before step 'A'", self.run_attempts, new_node)
 
     def test_check_gets_neither_the_subgraph_of_its_function_nor_that_of_an_earlier_check(self):
         def new_node(held):
