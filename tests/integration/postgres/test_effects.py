@@ -82,6 +82,10 @@ class ToolReleaseTest(PostgresQueueTestCase, test_tool_values.ReleaseTest):
     pass
 
 
+class ToolRenamedStepTest(PostgresQueueTestCase, test_tool_values.RenamedStepTest):
+    pass
+
+
 class ToolResultTest(PostgresQueueTestCase, test_tool_values.ResultTest):
     pass
 
