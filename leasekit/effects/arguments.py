@@ -43,20 +43,23 @@ def identify(
             if encoding.encode(default) == encoded[name]:
                 unchanged.add(name)
     digests = {name: each.digest for name, each in encoded.items()}
-    details, has_complete_model = {}, False
+    details = {
+        detail_key(k, each.digest): each.detail for k, each in encoded.items() if each.detail
+    }
+    may_be_restored = False
     for name, each in encoded.items():
-        if each.detail:
-            details[detail_key(name, each.digest)] = each.detail
-        if unset := omitted.find_unset(values[name]):
+        if not each.is_plain and (unset := omitted.find_unset(values[name])):
             details[unset_key(name, each.digest)] = encoding.digest(repr(sorted(unset.items())))
-            has_complete_model |= not all(unset.values())
-    outlined = {k: outlines.outline(values[k], json.loads(encoded[k].text)) for k in once_per}
-    for name in once_per:
-        if outlines.has_factory(defaults.get(name)):  # the framework may have called that
-            outlined[name] = outlines.as_generated(outlined[name])
+            may_be_restored |= not all(unset.values()) and graph_tasks.is_resuming()
+    outlined = {k: _outline(values[k], encoded[k], defaults.get(k)) for k in once_per}
     stored = None if outlined == outlines.parse(step) else outlined
-    may_be_restored = has_complete_model and graph_tasks.is_resuming()
     return step, Arguments(digests, details, frozenset(unchanged), stored, may_be_restored)
+
+
+def _outline(value: object, encoded: encoding.Encoded, default: object) -> outlines.Outline:
+    """A framework may have called the factory of a parameter's default."""
+    outline = outlines.outline(value, json.loads(encoded.text))
+    return outlines.as_generated(outline) if outlines.has_factory(default) else outline
 
 
 def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:

@@ -40,6 +40,7 @@ class Encoded(NamedTuple):
     text: str  # its JSON, which can be part of a step's name
     digest: str
     detail: str | None  # a digest that also covers what the JSON omits, if there is anything
+    is_plain: bool  # whether the value is only JSON
 
 
 def encode(value: object) -> Encoded:
@@ -49,8 +50,9 @@ def encode(value: object) -> Encoded:
         text = _dump(_to_json(value, lambda leaf: leaf, _field_to_json))
     except (TypeError, ValueError):  # 0.21.0 refused the value, so no stored digest constrains this
         text = _dump(_to_json(value, _to_plain, _to_plain))
-        return Encoded(text, digest(text + exact), None)
-    return Encoded(text, digest(text), None if exact == text else digest(exact))
+        return Encoded(text, digest(text + exact), None, is_plain=False)
+    is_plain = exact == text
+    return Encoded(text, digest(text), None if is_plain else digest(exact), is_plain)
 
 
 def digest(text: str) -> str:

@@ -245,9 +245,9 @@ class _Counter:
         """
         since = self._strays[self._first_strays[step.taker] :]
         # A retry of the node, which a replay certainly skips, has a new counter of interrupts.
-        is_doubtful = step.counters[0].has_repeated(step)
+        is_repeated, is_doubtful = self.has_repeated(step), step.counters[0].has_repeated(step)
         for position, has_context in since:
-            if not has_context or self.has_repeated(step):
+            if not has_context or is_repeated:
                 step.take(self.name, [position], DOUBTFUL if has_context and is_doubtful else None)
 
     def has_repeated(self, step: TaskStep) -> bool:
