@@ -11,6 +11,7 @@ arguments     derives a tool's step from its arguments
 encoding      the text and the digests of one argument
 earlier_steps finds an earlier attempt's call that now names another step
 outlines      recognizes an argument whose JSON has changed
+tool_schemas  the fields that LangChain declares outside a tool's signature
 omitted       the unset fields and time zones that JSON loses
 binding       what that step stores about its calls
 results       stores and rebuilds a result that is not JSON

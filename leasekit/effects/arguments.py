@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final
 
-from leasekit.effects import encoding, graph_tasks, omitted, outlines
+from leasekit.effects import encoding, graph_tasks, omitted, outlines, tool_schemas
 from leasekit.effects.binding import Arguments, detail_key, unset_key
 from leasekit.effects.store import MAX_STEP_BYTES
 from leasekit.events.logger import get_logger
@@ -51,15 +51,16 @@ def identify(
         if not each.is_plain and (unset := omitted.find_unset(values[name])):
             details[unset_key(name, each.digest)] = encoding.digest(repr(sorted(unset.items())))
             may_be_restored |= not all(unset.values()) and graph_tasks.is_resuming()
-    outlined = {k: _outline(values[k], encoded[k], defaults.get(k)) for k in once_per}
+    fields = {**defaults, **tool_schemas.find_fields()}
+    outlined = {k: _outline(values[k], encoded[k], fields.get(k)) for k in once_per}
     stored = None if outlined == outlines.parse(step) else outlined
     return step, Arguments(digests, details, frozenset(unchanged), stored, may_be_restored)
 
 
-def _outline(value: object, encoded: encoding.Encoded, default: object) -> outlines.Outline:
-    """A framework may have called the factory of a parameter's default."""
+def _outline(value: object, encoded: encoding.Encoded, field: object) -> outlines.Outline:
+    """A framework may have called the factory of a parameter's field."""
     outline = outlines.outline(value, json.loads(encoded.text))
-    return outlines.as_generated(outline) if outlines.has_factory(default) else outline
+    return outlines.as_generated(outline) if outlines.has_factory(field) else outline
 
 
 def _encode_argument(tool: str, name: str, value: object) -> encoding.Encoded:

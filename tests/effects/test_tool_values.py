@@ -416,6 +416,12 @@ class RenamedStepTest(EffectTestCase):
         resolve("job", "book()", attempt=2, accept=True)
         self.assert_stops(99)
 
+    def test_step_that_is_done_replays_its_own_result_although_another_is_equal(self):
+        self.attempt("tea", once_per=[])
+        with mock.patch.object(store, "read_bound_steps", return_value={}):  # as 0.21.0 does
+            self.attempt("tea")
+        self.assertEqual(self.attempt("tea"), [2])
+
     def test_renamed_parameter_stops_only_the_call_with_the_same_value(self):
         def book(item, note):
             pass
@@ -490,6 +496,7 @@ class ResultTest(ValueTestCase):
         for _ in range(2):
             self.assertEqual(repr(self.pay(Meeting, meeting)), repr(meeting))
         self.assert_replays(set[datetime.datetime], {start.replace(day=1)})
+        self.assert_replays(datetime.datetime, datetime.datetime.min.replace(tzinfo=start.tzinfo))
 
     def test_json_result_stays_as_it_is_whatever_the_annotation(self):
         class Reply(TypedDict):

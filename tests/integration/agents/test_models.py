@@ -1,5 +1,6 @@
 """Tools whose arguments and results are pydantic models."""
 
+import asyncio
 import datetime
 import time
 import uuid
@@ -10,6 +11,7 @@ from types import SimpleNamespace
 from typing import Annotated
 
 from langchain_core.messages import ToolMessage
+from langchain_core.tools import tool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
@@ -124,6 +126,32 @@ class ModelArgumentTest(ValueTestCase):
                 call(held, new_value())
             with self.assertRaisesRegex(GiveUp, "may have made"), self.hold(name) as held:
                 call(held, new_value())
+
+    def test_id_that_the_schema_of_a_langchain_tool_generates_stops_the_call(self):
+        class Schema(BaseModel):
+            ticket: uuid.UUID = Field(default_factory=uuid.uuid4)
+
+        def open_ticket(ticket):
+            """Open a ticket."""
+            self.calls.append(ticket)
+
+        async def open_async(ticket):
+            """Open a ticket."""
+            self.calls.append(ticket)
+
+        def call(held, function):
+            wrapped = held.tool(once_per=["ticket"])(function)
+            asyncio.run(tool(args_schema=Schema)(wrapped).ainvoke({}))
+
+        for function in open_ticket, open_async:
+            with self.failing_hold(function.__name__) as held:
+                call(held, function)
+            with (
+                self.assertRaisesRegex(GiveUp, "may have made"),
+                self.hold(function.__name__) as held,
+            ):
+                call(held, function)
+        self.assertEqual(len(self.calls), 2)
 
     def test_model_can_refer_to_its_owner_if_its_serializer_omits_that(self):
         class Folder(BaseModel):

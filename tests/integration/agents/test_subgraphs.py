@@ -179,6 +179,25 @@ class SubgraphTest(EffectTestCase):
         self.assertRaises(ConnectionError, run_job, handler, db=db)
         self.assertEqual((run_job(handler, db=db), self.calls), (["paid A", "paid B"], ["A", "B"]))
 
+    def test_effect_with_a_subgraph_is_not_taken_for_a_tool_of_the_same_name(self):
+        def new_node(held):
+            @held.tool(once_per=["order"], repeat=True)
+            def refund(order):
+                return self.refund(order)
+
+            def delegate(key):
+                return self.new_subgraph().invoke({"text": "A"})["text"]
+
+            def node(state):
+                first = held.effect("refund", delegate)
+                if error := self.failures.pop("B", None):
+                    raise error
+                return {"text": [first, refund("B")]}
+
+            return node
+
+        self.assert_both_are_paid(new_node)
+
     def test_subgraph_that_takes_the_position_of_a_step_gives_up(self):
         def new_node(held):
             def delegate(order):
