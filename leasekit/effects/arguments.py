@@ -8,13 +8,13 @@ import json
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final
 
-from leasekit.effects import encoding, graph_tasks, omitted, outlines, tool_schemas
+from leasekit.effects import encoding, graph_runs, omitted, outlines, tool_schemas
 from leasekit.effects.binding import Arguments, detail_key, unset_key
 from leasekit.effects.store import MAX_STEP_BYTES
-from leasekit.events.logger import get_logger
+from leasekit.events.logger import warn_once
 
 SECONDS_PER_DAY: Final = 86_400
 
@@ -50,7 +50,7 @@ def identify(
     for name, each in encoded.items():
         if not each.is_plain and (unset := omitted.find_unset(values[name])):
             details[unset_key(name, each.digest)] = encoding.digest(repr(sorted(unset.items())))
-            may_be_restored |= not all(unset.values()) and graph_tasks.is_resuming()
+            may_be_restored |= not all(unset.values()) and graph_runs.may_be_restored(tool, name)
     fields = {**defaults, **tool_schemas.find_fields()}
     outlined = {k: _outline(values[k], encoded[k], fields.get(k)) for k in once_per}
     stored = None if outlined == outlines.parse(step) else outlined
@@ -84,7 +84,13 @@ def _check_is_stable(tool: str, name: str, value: object, work_seconds: float) -
                 f"{field} would give {name!r} another value in the next attempt; put plain values "
                 "in once_per, such as an ID, and leave that field out of the tool's arguments"
             )
-        _warn_once(tool, name)
+        warn_once(
+            "the argument %r of the tool %s is in once_per, but has a model or a dataclass: a new "
+            "field or a generated value would stop unfinished jobs, or repeat calls; prefer plain "
+            "values, such as an ID",
+            name,
+            tool,
+        )
 
 
 def _list_unstable_fields(owner: Any, work_seconds: float) -> Iterator[str]:
@@ -125,14 +131,3 @@ def _is_now(value: object) -> bool:
         return abs(value - time.time()) < SECONDS_PER_DAY
     days = (time.strftime("%Y-%m-%d", now) for now in (time.localtime(), time.gmtime()))
     return any(day in str(value) for day in days)
-
-
-@cache
-def _warn_once(tool: str, name: str) -> None:
-    get_logger().warning(
-        "the argument %r of the tool %s is in once_per, but has a model or a dataclass: a new "
-        "field or a generated value would stop unfinished jobs, or repeat calls; prefer plain "
-        "values, such as an ID",
-        name,
-        tool,
-    )

@@ -11,12 +11,14 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from leasekit.backends.base import Session
-from leasekit.effects import graph_tasks, protocol, refusals
+from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
+from leasekit.effects.contexts import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller, Effect
+from leasekit.effects.unawaited import watch_start
 from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
@@ -43,6 +45,7 @@ class StepUse(NamedTuple):
     arguments: Arguments | None = None
     refusals: tuple[type[Exception], ...] = (NotPerformed,)
     result_type: ResultType = ResultType()
+    context: ContextWatch | None = None
 
 
 def perform_function(
@@ -89,16 +92,14 @@ class FunctionCall(ActiveCall):
         self._has_started = False  # its function
         self._similar_step: str | None = None
         self.coroutine = self._perform_while_running()
+        self._check_start = watch_start(self.coroutine, f"step {use.step!r}", self.calls)
         self.calls.active[self] = None
 
     def check_was_awaited(self) -> Exception | None:
         """Keep work that has skipped a step by mistake from being recorded as done."""
-        state = inspect.getcoroutinestate(self.coroutine)
-        if state == inspect.CORO_CREATED:
-            return TypeError(
-                f"step {self._step!r} was never awaited, so its function was not called"
-            )
-        return None if state == inspect.CORO_CLOSED else self._still_running_error()
+        if inspect.getcoroutinestate(self.coroutine) == inspect.CORO_CLOSED:
+            return None
+        return self._check_start() or self._still_running_error()
 
     def _still_running_error(self) -> RuntimeError:
         return RuntimeError(f"step {self._step!r} was still running; wait for its task or thread")
@@ -107,6 +108,12 @@ class FunctionCall(ActiveCall):
         try:
             with self.running(is_async=self._use.is_async):
                 return await self._perform_in_turn()
+        except Exception:
+            try:
+                self._gate.check_may_call(self)  # as a fenced saver would
+            except Exception as refusal:
+                graph_runs.discard_result(self._use.function, refusal)
+            raise
         finally:  # only after a decision, which the next call in line must see
             if self._steps.used.get(self._step) is self:
                 del self._steps.used[self._step]
@@ -174,6 +181,8 @@ class FunctionCall(ActiveCall):
             await protocol.note_failure(self, call, str(doubt))
             raise doubt
         self._has_started = True
+        if use.context:
+            use.context.start()
         if self.task_step:
             self.task_step.start(key)
         try:
@@ -196,6 +205,8 @@ class FunctionCall(ActiveCall):
             text = f"{describe_exception(failure)}; the function returned {values.describe(value)}"
             await protocol.note_failure(self, call, text)
             raise failure
+        if use.context:
+            use.context.warn_of_change()
         return use.result_type.store(value)
 
     async def _confirm(self, check: UserFunction, intent: Effect) -> JobResult | None:

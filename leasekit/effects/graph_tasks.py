@@ -17,26 +17,25 @@ import itertools
 import sys
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from functools import cache, partial
-from types import FunctionType
+from functools import partial
 from typing import Any, Final
 
 from leasekit.backends.retry import DATABASE_ERRORS
 from leasekit.effects import protocol, store
 from leasekit.effects.binding import UNKNOWN_POSITION, Binding
 from leasekit.effects.encoding import digest
+from leasekit.effects.graph_runs import list_configs
 from leasekit.effects.transitions import Call
 from leasekit.errors import GiveUp
-from leasekit.events.logger import get_logger
+from leasekit.events.logger import warn_once
 from leasekit.lease.calls import ActiveCall, enclosing_calls, has_work_context
 from leasekit.lease.shared_session import SharedSession
 
 SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
-RESUMING_KEY: Final = "__pregel_resuming"
 INTERRUPTS: Final = "interrupt_counter"
 COUNTERS: Final = INTERRUPTS, "subgraph_counter", "call_counter"
 WAITING: Final = "waiting"  # stored like a counter; not empty while the step has an open question
@@ -291,7 +290,7 @@ def _find_caller(task: str) -> tuple[ActiveCall, TaskStep] | tuple[None, None]:
 
 def _has_context() -> bool:
     """Return False on a plain thread. A graph that runs on one gives its nodes only its own."""
-    return has_work_context.get() or any(_list_configs(None))
+    return has_work_context.get() or any(list_configs(None))
 
 
 def _give_up_shifted(active: ActiveCall, cause: str) -> GiveUp:
@@ -321,21 +320,19 @@ def _give_up(active: ActiveCall, askers: str) -> Exception:
 
 def find_task(function: object) -> tuple[str, Any] | None:
     """Return the ID and the scratchpad of the LangGraph task that calls a step, if one does."""
-    configs = _list_configs(function) if "langgraph.config" in sys.modules else ()
-    for config in configs:
+    for config in list_configs(function):
         if namespace := config.get("checkpoint_ns"):
             scratchpad = config.get(SCRATCHPAD_KEY)
             counters = (getattr(scratchpad, name, None) for name in COUNTERS)
             has_parts = hasattr(scratchpad, "get_null_resume") and hasattr(scratchpad, "resume")
             if has_parts and all(hasattr(each, "_counter") for each in counters):
                 return digest(namespace), scratchpad
-            _warn_once()
+            warn_once(
+                "this release of LangGraph has unexpected internals, so do not call interrupt or a "
+                "subgraph inside a tool or an effect: a replay could pass on its answer or its "
+                "checkpoint"
+            )
     return None
-
-
-def is_resuming() -> bool:
-    """Return whether the running code is in a graph that has continued from a checkpoint."""
-    return any(config.get(RESUMING_KEY) for config in _list_configs(None))
 
 
 def enter_task(active: ActiveCall, step: TaskStep, scratchpad: Any, positions: Positions) -> None:
@@ -373,35 +370,3 @@ def _check_positions_are_free(
     for (step, label), own in taken.items():
         if label != DOUBTFUL and any(each < next_position for each in own):
             raise _give_up_shifted(active, f"other code has run before step {step!r}")
-
-
-def _list_configs(function: object) -> Iterator[Mapping[str, Any]]:
-    """Yield the `configurable` of the context, and then those that a function can pass on itself.
-
-    The context has none on a plain thread, or in an asynchronous node on Python 3.10.
-    """
-    with suppress(AttributeError, KeyError, RuntimeError):
-        yield sys.modules["langgraph.config"].get_config()["configurable"]
-    pending, seen = [function], set()
-    for each in pending:
-        if id(each) in seen:
-            continue
-        seen.add(id(each))
-        if isinstance(each, partial):
-            pending += each.func, *each.args, *each.keywords.values()
-        elif isinstance(each, FunctionType):
-            for cell in each.__closure__ or ():
-                with suppress(ValueError):  # it is empty
-                    pending.append(cell.cell_contents)
-        elif type(each).__name__ == "ToolRuntime":
-            pending.append(getattr(each, "config", None))
-        elif type(each) is dict and isinstance(config := each.get("configurable"), dict):
-            yield config
-
-
-@cache
-def _warn_once() -> None:
-    get_logger().warning(
-        "this release of LangGraph has unexpected internals, so do not call interrupt or a "
-        "subgraph inside a tool or an effect: a replay could pass on its answer or its checkpoint"
-    )

@@ -22,7 +22,6 @@ class Steps:
         scope: Gives each step its key. None until the first one needs it.
         used: The call that is using each step, or None if `Held.effect` has used the step up.
         tools: The code of each tool, by its name.
-        invalid_calls: The error of each tool whose latest call did not fit its parameters.
         positions: What the steps have taken in LangGraph's tasks.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
     """
@@ -31,7 +30,6 @@ class Steps:
         self.scope: OperationScope | None = None
         self.used: dict[str, ActiveCall | None] = {}
         self.tools: dict[str, object] = {}
-        self.invalid_calls: dict[str, TypeError] = {}
         self.positions = graph_tasks.Positions()
         self.earlier = EarlierSteps({})
         self._is_loaded = epoch == 1

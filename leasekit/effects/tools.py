@@ -9,11 +9,14 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
-from leasekit.effects import arguments, graph_tasks
+from leasekit.effects import arguments, graph_runs, graph_tasks
+from leasekit.effects.async_proxy import as_coroutine_function
+from leasekit.effects.contexts import ContextWatch
 from leasekit.effects.functions import StepUse, UserFunction, check_options
 from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.tool_call import ToolCall
+from leasekit.effects.unawaited import watch_start
 from leasekit.errors import NotPerformed
 from leasekit.lease.calls import ActiveCall
 from leasekit.lease.synchronous import run_synchronously
@@ -55,15 +58,14 @@ def make_tool(gate: WriteGate, options: ToolOptions, function: AnyFunction) -> A
     gate.calls.has_async_tools |= tool.is_async
 
     def call(*args: object, **kwargs: object) -> Any:
+        if tool.is_async:
+            return tool.new_coroutine(args, kwargs)
         return run_synchronously(tool.new_call(args, kwargs).coroutine)
 
-    async def call_async(*args: object, **kwargs: object) -> Any:
-        return await tool.new_call(args, kwargs).perform_in_task()
-
-    wrapper: AnyFunction = wraps(function)(call_async if tool.is_async else call)
+    wrapper: AnyFunction = wraps(function)(call)
     vars(wrapper)["__signature__"] = tool.visible_signature
     wrapper.__annotations__ = {k: v for k, v in tool.annotations.items() if k != options.key}
-    return wrapper
+    return as_coroutine_function(wrapper) if tool.is_async else wrapper
 
 
 def _inspect(function: AnyFunction) -> tuple[inspect.Signature, dict[str, Any]]:
@@ -139,21 +141,39 @@ class _Tool:
         self, args: tuple[object, ...], kwargs: Mapping[str, object]
     ) -> inspect.BoundArguments:
         """A model can correct a missing argument, but the work must not succeed until it has."""
-        invalid_calls = steps_of(self._gate).invalid_calls
+        end_checks, check_key = self._gate.end_checks, ("invalid call", self._name)
         try:
             if self._options.key in kwargs:
                 raise TypeError(f"got an unexpected keyword argument {self._options.key!r}")
             bound = self.visible_signature.bind(*args, **kwargs)
         except TypeError as error:
-            invalid_calls[self._name] = invalid = TypeError(f"{self._name} was not called: {error}")
-            self._gate.end_checks.append(partial(invalid_calls.get, self._name))
-            call = ActiveCall(self._gate.calls, self._name)
-            if call.parent or graph_tasks.find_task(None):  # the next attempt would skip this call
-                call.decide(invalid)
+            invalid = TypeError(f"{self._name} was not called: {error}")
+            end_checks[check_key] = lambda: invalid
+            # The next attempt would skip this call.
+            if ActiveCall(self._gate.calls).parent or graph_tasks.find_task(None):
+                self._decide(invalid)
             raise invalid from None
-        invalid_calls.pop(self._name, None)
+        end_checks.pop(check_key, None)
         bound.apply_defaults()
         return bound
+
+    def _decide(self, error: TypeError) -> None:
+        ActiveCall(self._gate.calls, self._name).decide(error)
+        graph_runs.discard_result(None, error)
+
+    def new_coroutine(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Any:
+        """Return a coroutine that makes a call, and fail the work unless it is started."""
+        check_key = object()
+
+        async def call() -> Any:
+            self._gate.end_checks.pop(check_key, None)
+            return await self.new_call(args, kwargs).perform_in_task()
+
+        call.__name__ = call.__qualname__ = self._name
+        coroutine = call()
+        check = watch_start(coroutine, f"the tool {self._name}", self._gate.calls)
+        self._gate.end_checks[check_key] = check
+        return coroutine
 
     def new_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> ToolCall:
         options = self._options
@@ -167,7 +187,7 @@ class _Tool:
             )
             result_type = self._result_type
         except TypeError as error:  # a framework would pass it to the model, which cannot help
-            ActiveCall(self._gate.calls, self._name).decide(error)
+            self._decide(error)
             raise
 
         function = partial(self._function, *args, **kwargs)  # `graph_tasks` can search this
@@ -179,6 +199,15 @@ class _Tool:
             with_key.arguments.update({**bound.arguments, options.key: key})
             return self._function(*with_key.args, **with_key.kwargs)
 
-        use = StepUse(step, call_function, options.check, options.repeat, self.is_async)
-        use = use._replace(arguments=digests, refusals=options.refusals, result_type=result_type)
+        use = StepUse(
+            step,
+            call_function,
+            options.check,
+            options.repeat,
+            self.is_async,
+            digests,
+            options.refusals,
+            result_type,
+            ContextWatch(self._name, {name: bound.arguments[name] for name in options.ignore}),
+        )
         return ToolCall(self._gate, self._name, use)

@@ -66,6 +66,12 @@ def warn_of_missing_history(address: str) -> None:
 
 
 @cache
+def warn_once(message: str, *args: str) -> None:
+    """Log a warning about the user's code, unless this process has logged the same one."""
+    get_logger().warning(message, *args)
+
+
+@cache
 def get_logger() -> Logger:
     """Return the `leasekit` logger."""
     import logging

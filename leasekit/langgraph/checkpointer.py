@@ -27,6 +27,8 @@ Method = Callable[..., Any]
 class _Checkpointer:
     """What does not depend on the saver's class. LangGraph copies it to replace `serde`."""
 
+    is_fenced = True  # for `leasekit.effects.graph_runs`
+
     def __init__(self, access: FencedAccess) -> None:
         self._access = access
         self._saver = access.saver.original

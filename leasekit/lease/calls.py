@@ -12,11 +12,17 @@ from contextvars import ContextVar
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
+from leasekit.events.logger import warn_once
+
 if TYPE_CHECKING:  # slow to import
     from asyncio import AbstractEventLoop
 
 POLL_SECONDS: Final = 0.01  # no standard primitive wakes both threads and tasks
 ORIGIN_ATTRIBUTE: Final = "_leases_origin"  # of an exception
+CONTEXT_WARNING: Final = (
+    "%s has decided its attempt on a thread without its caller's context; if an enclosing call "
+    "catches that, the next attempt can skip it, so submit contextvars.copy_context().run"
+)
 
 
 class Phase(IntEnum):
@@ -83,7 +89,7 @@ class ActiveCall:
         self.pool: str = self.parent.pool if self.parent else _name_unknown_pool()
         self.entered_tick: float = math.inf
         self.failure: Exception | None = None
-        self.commit_checks: dict[str, EndCheck] = {}
+        self.commit_checks: dict[object, EndCheck] = {}
         self.task_step: Any = None
         self.thread_id: int | None = None
         self.loop: AbstractEventLoop | None = None
@@ -145,6 +151,8 @@ class ActiveCall:
         ]
         for call in *self.list_ancestors(), *(each for each in may_enclose if each.may_repeat):
             call.failure = call.failure or error
+        if may_enclose:
+            warn_once(CONTEXT_WARNING, self.source)
         self.calls.decide(error, Phase.HALTED if may_enclose else Phase.STOPPING)
 
     def check_was_awaited(self) -> Exception | None:

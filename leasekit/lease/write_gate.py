@@ -35,6 +35,7 @@ class WriteGate:
         pid: The process that holds the lease.
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
+            A key lets its owner replace or remove the check.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the worker or the hold must store before it records how the work ended.
         list_child_waits: Returns the seconds that each database call of a child process has taken.
@@ -50,13 +51,12 @@ class WriteGate:
         self.kind = kind
         self.pid = os.getpid()
         self.calls = Calls(client.ttl_ms / 1000)
-        self.end_checks: list[EndCheck] = []
+        self.end_checks: dict[object, EndCheck] = {}
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = backlog
         self.list_child_waits: Callable[[], list[float]] = list
         self.database_waits = Waits()
         self.lock_waits = LockWaits()
-        self._commit_checks: dict[str, EndCheck] = {}  # by database
 
     async def finish(self, error: BaseException | None, *, is_async: bool) -> None:
         """Wait for the calls in flight, and then `end`. Suspend only if `is_async`.
@@ -86,15 +86,14 @@ class WriteGate:
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
         self.calls.close(Phase.ENDED)
-        checks = *self.end_checks, *self._commit_checks.values()
-        self.end_checks, self._commit_checks = [], {}
-        for check in checks:
+        checks, self.end_checks = self.end_checks.copy(), {}
+        for check in checks.values():
             error = check()
             self.calls.unfinished = self.calls.unfinished or error
 
     def add_commit_check(self, calls: Sequence[ActiveCall], database: str, check: EndCheck) -> None:
         """Verify that commits are durable before the work, or any of `calls`, counts as done."""
-        for checks in self._commit_checks, *(call.commit_checks for call in calls):
+        for checks in self.end_checks, *(call.commit_checks for call in calls):
             checks[database] = check
 
     def raise_decision(self, error: BaseException | None) -> None:

@@ -40,7 +40,7 @@ class OpenTransactions:
         self._by_connection[identity] = _Watched(adapter, watch, threading.get_ident(), file)
         if not self._is_checked:
             self._is_checked = True
-            gate.end_checks.append(partial(self._check, gate))
+            gate.end_checks[self] = partial(self._check, gate)
             fenced_files.add(self._list_files)
 
     def list_connections(self) -> list[int]:

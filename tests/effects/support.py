@@ -1,10 +1,12 @@
 """Fixtures for tests of effects: a receiver that counts calls, and stalled or killed workers."""
 
 import os
+import re
 from contextlib import contextmanager, suppress
 from unittest import mock
 
 from leasekit import NotPerformed, ToolConflict, hold, status
+from leasekit.events.logger import warn_once
 from leasekit.jobs import transitions
 from leasekit.jobs.claims import ClaimRequest
 from leasekit.jobs.store import JobStore
@@ -77,6 +79,14 @@ class EffectTestCase(QueueTestCase):
 
         (_,) = JobStore(self.session()).complete_and_claim([], ClaimRequest(claim)).claims
         self.expire_leases()
+
+    @contextmanager
+    def assert_warns_once(self, pattern):
+        warn_once.cache_clear()
+        with self.assertLogs("leasekit", "WARNING") as logs:
+            yield
+        found = [line for line in logs.output if re.search(pattern, line)]
+        self.assertEqual(len(found), 1, logs.output)
 
     def job(self, name="job"):
         (job,) = status(name).jobs

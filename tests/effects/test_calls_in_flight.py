@@ -155,6 +155,33 @@ class CallsInFlightTest(EffectTestCase):
         self.work_async(handler)
         self.assert_ended("given up", "done")
 
+    def test_tool_that_is_never_awaited_fails_the_work_unless_it_is_closed(self):
+        with (
+            self.assertWarns(RuntimeWarning),
+            self.assertRaisesRegex(TypeError, "sleep was never awaited"),
+            self.hold() as held,
+        ):
+            held.tool(once_per=[])(asyncio.sleep)(0)
+        with self.hold() as held:
+            held.tool(once_per=[])(asyncio.sleep)(0).close()
+
+    def test_call_that_is_never_awaited_inside_a_recorded_one_gives_the_job_up(self):
+        def handler(held):
+            start = starts[held.name]
+            held.effect("outer", lambda key: coroutines_left.append(start(held)))
+
+        coroutines_left = []
+        starts = {
+            "job": lambda held: held.tool(once_per=[])(asyncio.sleep)(0),
+            "effect": lambda held: held.effect("inner", asyncio.sleep),
+        }
+        add("effect")
+        self.work(handler)
+        for coroutine in coroutines_left:
+            coroutine.close()
+        for name in starts:
+            self.assert_job("given up", 1, name)
+
     def test_tool_that_is_left_to_a_new_task_fails_a_success_but_replaces_no_error(self):
         @asynccontextmanager
         async def around(held):

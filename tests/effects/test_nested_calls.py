@@ -168,7 +168,7 @@ class NestedCallTest(EffectTestCase):
             on_thread(new_inner(held, Retry()), "ada")
             return held.effect("model", self.send, repeat=True)
 
-        with self.assertRaises(Retry), self.hold() as held:
+        with self.assert_warns_once("copy_context"), self.assertRaises(Retry), self.hold() as held:
             call_outer(held, apologize)
         self.assertEqual(self.calls, [])
 

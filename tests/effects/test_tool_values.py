@@ -20,6 +20,7 @@ from contextvars import copy_context
 from dataclasses import InitVar, dataclass, field, make_dataclass
 from decimal import Decimal
 from pathlib import PurePosixPath
+from types import SimpleNamespace
 from typing import Any, Literal, Protocol, TypedDict
 from unittest import mock
 from zoneinfo import ZoneInfo, available_timezones
@@ -34,6 +35,7 @@ from leasekit import (
     resolve,
 )
 from leasekit.effects import store
+from leasekit.events.logger import warn_once
 from tests.effects.support import EffectTestCase, ValueTestCase
 
 DAY = datetime.date(2027, 1, 4)
@@ -184,15 +186,22 @@ class ArgumentTest(ValueTestCase):
                 held.effect("agent", apologize, repeat=True)
 
     def test_dataclass_in_once_per_warns_once(self):
-        def post_letter(letter):
-            pass
-
-        post_letter.__name__ = f"post_{uuid.uuid4().hex}"  # the process remembers the name
-        with self.assertLogs("leasekit", "WARNING") as logs:
+        with self.assert_warns_once("in once_per"):
             for name in "ab":
                 with self.hold(name) as held:
-                    held.tool(once_per=["letter"])(post_letter)([Charge(1)])
-        self.assertEqual(len(logs.output), 1)
+                    self.book(held, [Charge(1)])
+
+    def test_change_of_a_context_warns_because_a_replay_will_not_make_it(self):
+        def read(ctx):
+            return len(ctx.deps["orders"])
+
+        def order(ctx):
+            ctx.deps["orders"].append("tea")
+
+        context = SimpleNamespace(deps={"orders": []})
+        with self.assert_warns_once("ctx.deps .* tool order"), self.hold() as held:
+            for function in read, order:
+                held.tool(once_per=[], ignore=["ctx"])(function)(context)
 
     def test_field_that_is_always_generated_is_refused_in_once_per(self):
         @dataclass
@@ -514,6 +523,15 @@ class ResultTest(ValueTestCase):
             dict[str, Connection | None],
         ):
             self.assert_replays(annotation, {"amount": 1})
+
+    def test_json_result_that_loses_a_type_warns(self):
+        state = enum.Enum("State", {"PAID": "paid"}, type=str)
+        for lossy in [{7: "paid"}], {"7": state.PAID}, time.gmtime(0):
+            with self.assert_warns_once("JSON changes"):
+                self.pay(Any, lossy, repr(lossy))
+        with self.assertNoLogs("leasekit", "WARNING"):
+            warn_once.cache_clear()
+            self.pay(Any, {"7": ("paid", 1)})
 
     def test_class_that_the_handler_defines_is_found_in_a_string_annotation(self):
         @dataclass

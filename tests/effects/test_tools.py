@@ -2,6 +2,8 @@
 
 import asyncio
 import builtins
+import copy
+import functools
 import inspect
 import os
 import time
@@ -383,6 +385,26 @@ class DefinitionTest(ToolTestCase):
         self.assertEqual(
             typing.get_type_hints(tool), {"letter": Letter, "copies": int, "return": list}
         )
+
+    def test_asynchronous_tool_behaves_as_a_function(self):
+        with self.hold() as held:
+
+            class Mailer:
+                @held.tool(once_per=[], ignore=["self"])
+                async def post(self):
+                    return type(self).__name__
+
+            @functools.wraps(Mailer.post)
+            def post_and_wait(mailer):
+                return asyncio.run(Mailer.post(self=mailer))
+
+            self.assertEqual([asyncio.run(Mailer().post()), post_and_wait(None)], ["Mailer"] * 2)
+        self.assertTrue(inspect.isfunction(Mailer.post))
+        self.assertTrue(inspect.iscoroutinefunction(Mailer().post))
+        self.assertFalse(inspect.iscoroutinefunction(post_and_wait))
+        self.assertIs(copy.deepcopy(Mailer.post), Mailer.post)
+        Mailer.post.__doc__ = "Post it."
+        self.assertEqual(inspect.getdoc(Mailer.post), "Post it.")
 
     def test_invalid_definitions(self):
         def send_email(to, *rest):

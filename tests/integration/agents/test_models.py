@@ -10,10 +10,11 @@ from decimal import Decimal
 from types import SimpleNamespace
 from typing import Annotated
 
-from langchain_core.messages import ToolMessage
+from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.tools import tool
 from langgraph.checkpoint.memory import InMemorySaver
-from langgraph.graph import START, StateGraph
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, interrupt
 from pydantic import (
     BaseModel,
@@ -79,6 +80,20 @@ class ModelArgumentTest(ValueTestCase):
         with self.assertRaises(ToolConflict), self.hold() as held:
             for start in {}, None:
                 graph.invoke(start, {"configurable": {"thread_id": "1"}})
+
+    def test_unset_fields_of_a_models_tool_calls_differ_in_a_resumed_graph(self):
+        def book(item: Item):
+            """Book an item."""
+
+        calls = [
+            {"name": "book", "args": {"item": item}, "id": repr(item)}
+            for item in ({}, {"name": "tea"})
+        ]
+        with self.assertRaises(ToolConflict), self.hold() as held:
+            builder = StateGraph(MessagesState).add_node(ToolNode([held.tool(once_per=[])(book)]))
+            graph = builder.add_edge(START, "tools").compile(InMemorySaver(), interrupt_before="*")
+            for start in {"messages": [AIMessage("", tool_calls=calls)]}, None:
+                graph.invoke(start, {"configurable": {"thread_id": "1"}, "max_concurrency": 1})
 
     def test_missing_argument_in_a_graph_cannot_be_corrected(self):
         def book(what):

@@ -2,12 +2,14 @@
 
 import asyncio
 import os
+import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
 from inspect import iscoroutinefunction
 from typing import TypedDict
+from unittest import mock
 
 from langchain_core.runnables.config import ContextThreadPoolExecutor
 from langgraph.checkpoint.memory import InMemorySaver
@@ -16,6 +18,7 @@ from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import GiveUp, NotPerformed, Retry
+from leasekit.effects import store
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
@@ -224,6 +227,42 @@ class SubgraphTest(EffectTestCase):
             return lambda state: {"text": held.effect("B", send, check=check, repeat=True)}
 
         self.assertEqual((self.run_attempts(new_node, failures=2), self.calls), ("paid B", ["B"]))
+
+    def test_check_keeps_its_subgraph_although_an_outage_has_delayed_storing_the_position(self):
+        def new_node(held):
+            def check(key):
+                outage = sqlite3.OperationalError("database is locked")
+                with mock.patch.object(store, "add_positions", side_effect=outage):
+                    return self.new_subgraph().invoke({"text": "A"})["text"]
+
+            def node(state):
+                first = held.effect("A", lambda key: self.refund("first"), check=check)
+                return {"text": [first, self.new_subgraph().invoke({"text": "B"})["text"]]}
+
+            return node
+
+        self.failures["first"] = ConnectionError()
+        self.assertEqual(self.run_attempts(new_node, failures=2), ["paid A", "paid B"])
+
+    def test_repeated_step_does_not_get_the_subgraph_that_followed_its_refusal(self):
+        def new_node(held):
+            @held.tool(once_per=[], repeat=True)
+            def refund():
+                if refusals:
+                    raise refusals.pop()
+                return held.epoch > 1 and self.new_subgraph().invoke({"text": "C"})["text"]
+
+            def node(state):
+                with suppress(NotPerformed):
+                    return {"text": refund()}
+                self.new_subgraph().invoke({"text": "A"})
+                with mock.patch.object(store, "record", side_effect=ConnectionError):
+                    return {"text": refund()}
+
+            return node
+
+        refusals = [NotPerformed()]
+        self.assertEqual(self.run_attempts(new_node), "paid C")
 
     def test_step_that_was_cut_off_after_its_subgraph_and_is_confirmed_by_check(self):
         def new_node(held):

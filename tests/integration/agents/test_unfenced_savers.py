@@ -1,0 +1,93 @@
+"""A job that resumes an unfenced saver's checkpoint is not done without a call that it stopped."""
+
+import asyncio
+import os
+from contextlib import suppress
+
+from langchain_core.messages import AIMessage
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode
+from langgraph.types import Send
+
+from leasekit import Retry
+from leasekit.testing import run_job
+from tests.effects.support import EffectTestCase
+from tests.integration.agents.test_subgraphs import CONFIG, graph_of
+
+
+class UnfencedSaverTest(EffectTestCase):
+    """A refund waits for its approval in the first attempt."""
+
+    def setUp(self):
+        super().setUp()
+        self.saver = InMemorySaver()
+
+    def new_refund(self, held):
+        @held.tool(once_per=["order"], refusals=[Retry])
+        def refund(order: str):
+            """Refund an order."""
+            if held.epoch == 1:
+                raise Retry(after=0)
+            self.calls.append(order)
+
+        return refund
+
+    def run_attempt(self, new_graph, question):
+        def handler(held):
+            new_graph(held).invoke(question if held.epoch == 1 else None, CONFIG)
+
+        run_job(handler, db=os.environ["LEASES_DB"])
+
+    def assert_pays(self, orders, *, catches_errors):
+        def new_graph(held):
+            tools = ToolNode([self.new_refund(held)], handle_tool_errors=catches_errors)
+            builder = StateGraph(MessagesState).add_node(tools)
+            builder.add_conditional_edges(START, lambda _: [Send("tools", each) for each in asked])
+            return builder.compile(self.saver)
+
+        calls = [{"name": "refund", "args": {"order": each}, "id": each} for each in orders]
+        asked = [{"messages": [AIMessage("", tool_calls=[each])]} for each in calls]
+        self.assertRaises(Retry, self.run_attempt, new_graph, {"messages": []})
+        self.run_attempt(new_graph, None)
+        self.assertCountEqual(self.calls, orders)
+
+    def test_node_that_catches_a_decision_runs_again(self):
+        self.assert_pays("A", catches_errors=True)
+
+    def test_parallel_nodes_that_catch_a_decision_run_again(self):
+        with self.assertLogs("concurrent.futures"):  # LangGraph commits them in a callback
+            self.assert_pays("AB", catches_errors=True)
+
+    def test_parallel_nodes_that_do_not_catch_a_decision_fail_as_usual(self):
+        with self.assertNoLogs("concurrent.futures"):
+            self.assert_pays("AB", catches_errors=False)
+
+    def test_node_that_catches_an_invalid_call_runs_again(self):
+        def new_graph(held):
+            def node(state):
+                with suppress(TypeError):
+                    self.new_refund(held)(object() if held.epoch == 1 else "A")
+
+            return graph_of(node, checkpointer=self.saver)
+
+        self.assertRaises(TypeError, self.run_attempt, new_graph, {"text": ""})
+        self.run_attempt(new_graph, None)
+        self.assertEqual(self.calls, ["A"])
+
+    def test_decision_in_a_subgraph_warns(self):
+        def new_graph(held):
+            inner = graph_of(lambda state: self.new_refund(held)("A"))
+            return graph_of(inner, checkpointer=self.saver)
+
+        with self.assert_warns_once("not fenced"), self.assertRaises(Retry):
+            self.run_attempt(new_graph, {"text": ""})
+
+    def test_tool_that_a_node_never_awaits_gives_the_job_up(self):
+        def new_graph(held):
+            sleep = held.tool(once_per=[])(asyncio.sleep)
+            return graph_of(lambda state: {"text": repr(sleep(0))}, checkpointer=self.saver)
+
+        with self.assertWarns(RuntimeWarning), self.assertRaisesRegex(Exception, "never awaited"):
+            self.run_attempt(new_graph, {"text": ""})
+        self.assert_job("given up", 1)
