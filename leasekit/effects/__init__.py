@@ -8,7 +8,6 @@ steps         what a holder remembers between its effects
 tools         `Held.tool`: the wrapper that a framework sees
 async_proxy   lets that wrapper see a call before it is awaited
 unawaited     fails work that has never awaited a call
-contexts      warns of a change to a framework's context
 tool_call     what a tool's call adds to an effect
 arguments     derives a tool's step from its arguments
 encoding      the text and the digests of one argument
@@ -20,6 +19,7 @@ binding       what that step stores about its calls
 results       stores and rebuilds a result that is not JSON
 graph_runs    what a LangGraph task's saver records or has restored
 graph_tasks   keeps LangGraph's answers and checkpoints with their own steps
+replay_warnings  warns of what a replay does not reproduce
 refusals      stores and rebuilds the exception of a refused call
 intents       keeps work that has an open intent from publishing and completing
 """

@@ -46,12 +46,13 @@ def identify(
     details = {
         detail_key(k, each.digest): each.detail for k, each in encoded.items() if each.detail
     }
-    may_be_restored = False
+    may_be_restored, schema = False, tool_schemas.find_fields(values)
     for name, each in encoded.items():
         if not each.is_plain and (unset := omitted.find_unset(values[name])):
             details[unset_key(name, each.digest)] = encoding.digest(repr(sorted(unset.items())))
-            may_be_restored |= not all(unset.values()) and graph_runs.may_be_restored(tool, name)
-    fields = {**defaults, **tool_schemas.find_fields()}
+            if not all(unset.values()) and graph_runs.is_resuming():
+                may_be_restored |= not (name in schema and graph_runs.has_tool_call(tool, name))
+    fields = {**defaults, **schema}
     outlined = {k: _outline(values[k], encoded[k], fields.get(k)) for k in once_per}
     stored = None if outlined == outlines.parse(step) else outlined
     return step, Arguments(digests, details, frozenset(unchanged), stored, may_be_restored)

@@ -13,12 +13,12 @@ from typing import Any, NamedTuple, TypeVar
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
-from leasekit.effects.contexts import ContextWatch
+from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller, Effect
-from leasekit.effects.unawaited import watch_start
+from leasekit.effects.unawaited import unawaited_error, watch_start
 from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
@@ -56,7 +56,10 @@ def perform_function(
     is_async = check_options(function, check, repeat=repeat)
     gate.check_can_have_steps("effect")
     call = FunctionCall(gate, step, StepUse(step, function, check, repeat, is_async))
-    return call.coroutine if is_async else run_synchronously(call.coroutine)
+    if not is_async:
+        return run_synchronously(call.coroutine)
+    call.on_start = watch_start(gate, call.coroutine, f"step {step!r}")
+    return call.coroutine
 
 
 def check_options(function: UserFunction, check: UserFunction | None, *, repeat: bool) -> bool:
@@ -92,19 +95,22 @@ class FunctionCall(ActiveCall):
         self._has_started = False  # its function
         self._similar_step: str | None = None
         self.coroutine = self._perform_while_running()
-        self._check_start = watch_start(self.coroutine, f"step {use.step!r}", self.calls)
+        self.on_start: Callable[[], None] | None = None
         self.calls.active[self] = None
 
     def check_was_awaited(self) -> Exception | None:
         """Keep work that has skipped a step by mistake from being recorded as done."""
-        if inspect.getcoroutinestate(self.coroutine) == inspect.CORO_CLOSED:
-            return None
-        return self._check_start() or self._still_running_error()
+        state = inspect.getcoroutinestate(self.coroutine)
+        if state == inspect.CORO_CREATED:
+            return unawaited_error(f"step {self._step!r}")
+        return None if state == inspect.CORO_CLOSED else self._still_running_error()
 
     def _still_running_error(self) -> RuntimeError:
         return RuntimeError(f"step {self._step!r} was still running; wait for its task or thread")
 
     async def _perform_while_running(self) -> Any:
+        if self.on_start:
+            self.on_start()
         try:
             with self.running(is_async=self._use.is_async):
                 return await self._perform_in_turn()
@@ -112,12 +118,12 @@ class FunctionCall(ActiveCall):
             try:
                 self._gate.check_may_call(self)  # as a fenced saver would
             except Exception as refusal:
-                graph_runs.discard_result(self._use.function, refusal)
+                graph_runs.discard_result(self._gate, self._use.function, refusal)
             raise
         finally:  # only after a decision, which the next call in line must see
             if self._steps.used.get(self._step) is self:
                 del self._steps.used[self._step]
-            del self._use  # and with it the arguments
+            del self._use, self.on_start  # and with them the arguments
 
     async def _perform_in_turn(self) -> Any:
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
@@ -199,6 +205,8 @@ class FunctionCall(ActiveCall):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
         await self._save_positions(None)
+        if self.commit_checks and use.is_async:
+            await self.sleep(0)  # a nested call that was left to a new task then starts
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())
         if failure := self.failure or next(filter(None, failures), None):
@@ -207,6 +215,7 @@ class FunctionCall(ActiveCall):
             raise failure
         if use.context:
             use.context.warn_of_change()
+        self.has_result = True
         return use.result_type.store(value)
 
     async def _confirm(self, check: UserFunction, intent: Effect) -> JobResult | None:
@@ -248,7 +257,8 @@ class FunctionCall(ActiveCall):
                 value.close()
             raise TypeError(
                 f"{argument} returned a {type(value).__name__} instead of finishing its call; "
-                "for asyncio, pass an `async def` function or a functools.partial of one"
+                "for asyncio, pass an `async def` function or a functools.partial of one, and "
+                "put only asynchronous decorators on it"
             )
         return value
 

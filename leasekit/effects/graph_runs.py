@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -10,11 +11,13 @@ from types import FunctionType
 from typing import Any, Final
 
 from leasekit.events.logger import warn_once
+from leasekit.lease.write_gate import WriteGate
 
 RESUMING_KEY: Final = "__pregel_resuming"
 SAVER_KEY: Final = "__pregel_checkpointer"
 READ_KEY: Final = "__pregel_read"
 ERROR_CHANNEL: Final = "__error__"
+UNFINISHED_CHANNELS: Final = ERROR_CHANNEL, "__interrupt__", "__resume__"
 NESTING_MARK: Final = "|"
 
 
@@ -44,37 +47,57 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
             yield config
 
 
-def has_saver() -> bool:
-    """Return whether a saver records the calling task, so that a later attempt can skip it."""
-    return any(config.get(SAVER_KEY) for config in list_configs(None))
+def _list_saved_tasks(gate: WriteGate, function: object) -> Iterator[tuple[Mapping[str, Any], Any]]:
+    """Yield the calling task's config and writes, unless the work itself runs inside that task."""
+    for config in list_configs(function):
+        if config.get(SAVER_KEY) and (writes := _writes_of(config)) is not None:
+            outer = gate.outer_context.copy().run(next, list_configs(None), {})
+            if writes is not _writes_of(outer):
+                yield config, writes
 
 
-def may_be_restored(tool: str, parameter: str) -> bool:
-    """Return whether a checkpoint, which sets all of a model's fields, may have built an argument.
+def find_saved_writes(gate: WriteGate, function: object = None) -> deque[Any] | None:
+    """Return the calling task's list of writes, if a saver records it."""
+    return next((writes for _, writes in _list_saved_tasks(gate, function)), None)
 
-    It has not if the argument is from the JSON of a model's tool call.
-    """
-    for config in list_configs(None):
-        if config.get(RESUMING_KEY):
-            with suppress(Exception):  # the state need not have such messages
-                asked = (m.tool_calls for m in config[READ_KEY]("messages")[::-1] if m.type == "ai")
-                return not any(c["name"] == tool and parameter in c["args"] for c in next(asked))
-            return True
+
+def _writes_of(config: Mapping[str, Any]) -> deque[Any] | None:
+    with suppress(AttributeError, LookupError):  # it is no task, or LangGraph has changed
+        writes: deque[Any] = config[READ_KEY].args[-1].writes
+        return writes
+    return None
+
+
+def has_finished(writes: deque[Any] | None) -> bool:
+    """Return whether a task has a result or a handled error, so that a later attempt skips it."""
+    channels = (each[0] for each in tuple(writes or ()) if not isinstance(each, _FailingWrite))
+    return any(channel not in UNFINISHED_CHANNELS for channel in channels)
+
+
+def is_resuming() -> bool:
+    """Return whether the running code is in a graph that has continued from a checkpoint."""
+    return any(config.get(RESUMING_KEY) for config in list_configs(None))
+
+
+def has_tool_call(tool: str, parameter: str) -> bool:
+    """Return whether the model's latest message in the graph's state has such an argument."""
+    with suppress(Exception):  # the state need not have such messages
+        messages = next(list_configs(None))[READ_KEY]("messages")
+        latest = next(each for each in reversed(messages) if each.type == "ai")
+        return any(each["name"] == tool and parameter in each["args"] for each in latest.tool_calls)
     return False
 
 
-def discard_result(function: object, error: Exception) -> None:
+def discard_result(gate: WriteGate, function: object, error: Exception) -> None:
     """Keep an unfenced saver from recording the calling task's result. A fenced one refuses it."""
-    for config in list_configs(function):
-        if (saver := config.get(SAVER_KEY)) and not getattr(saver, "is_fenced", False):
-            with suppress(AttributeError, LookupError):  # LangGraph's internals have changed
-                writes = config[READ_KEY].args[-1].writes
-                writes.appendleft(_FailingWrite(error, writes))
+    for config, writes in _list_saved_tasks(gate, function):
+        if not getattr(config[SAVER_KEY], "is_fenced", False):
+            writes.appendleft(_FailingWrite(error, writes))
             if NESTING_MARK in config.get("checkpoint_ns", ""):  # the outer task is out of reach
                 warn_once(
                     "a call has ended its attempt in a subgraph or a @task whose saver is not "
-                    "fenced; if the code around that catches the exception, the next attempt can "
-                    "skip the call, so use leasekit.langgraph.fenced"
+                    "fenced; unless the exception reaches the handler, the next attempt can skip "
+                    "the call, so use leasekit.langgraph.fenced"
                 )
 
 

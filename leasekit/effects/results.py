@@ -23,8 +23,8 @@ from typing import Annotated, Any, Final, Literal, cast, get_args, get_origin
 from leasekit.effects import omitted
 from leasekit.effects.binding import UNKNOWN_BINDING
 from leasekit.effects.encoding import read_attributes, read_fields
+from leasekit.effects.replay_warnings import warn_of_lost_types
 from leasekit.effects.transitions import Effect, TypedResult
-from leasekit.events.logger import warn_once
 from leasekit.jobs import values
 from leasekit.jobs.outcomes import JobResult
 
@@ -70,13 +70,7 @@ class AnnotatedResultType(ResultType):
         """Accept a value that is not JSON only if it comes back equal, and of the same type."""
         result = values.to_result(value)
         if result.error is None:
-            if _loses_types(value):
-                warn_once(
-                    "the tool %s returns a value that JSON changes, so its caller gets strings for "
-                    "a dictionary's keys, the value of an Enum, and a list for a named tuple; "
-                    "return a dataclass or a pydantic model to keep those types",
-                    self._name,
-                )
+            warn_of_lost_types(self._name, value)
             return result
         for by_alias in True, False:
             with suppress(Exception):  # validators and serializers can raise anything
@@ -192,16 +186,6 @@ def _can_work(kind: Any, seen: set[type]) -> bool:
     except Exception:
         return False
     return issubclass(origin, (*SCALAR_TYPES, set, frozenset))
-
-
-def _loses_types(value: object) -> bool:
-    """Return whether the JSON of a value gives back something that code would treat differently."""
-    for _, part in omitted.list_parts(value):
-        if isinstance(part, Enum) or (isinstance(part, tuple) and type(part) is not tuple):
-            return True
-        if isinstance(part, dict) and any(type(key) is not str for key in part):
-            return True
-    return False
 
 
 def _is_same(one: Any, other: Any) -> bool:

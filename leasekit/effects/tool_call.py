@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Any, Final
 
-from leasekit.effects import protocol, refusals
+from leasekit.effects import graph_runs, protocol, refusals
 from leasekit.effects.functions import FunctionCall
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, Retry
 from leasekit.events.exceptions import walk_exceptions
@@ -22,6 +23,7 @@ class ToolCall(FunctionCall):
 
     _harmless: Exception | None = None  # the exception that does not itself decide
     _is_awaited = True
+    _task_writes: deque[Any] | None = None
 
     async def perform_in_task(self) -> Any:
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
@@ -35,6 +37,8 @@ class ToolCall(FunctionCall):
             self._is_awaited = False
             if not self._has_started:
                 task.cancel()
+                if task.was_left_behind:
+                    self.calls.unfinished = self.calls.unfinished or self._still_running_error()
             if self.thread_id is None:
                 self.end()
 
@@ -42,7 +46,20 @@ class ToolCall(FunctionCall):
         """A caller that was cancelled has not forgotten the call, so the work can still succeed."""
         return self._still_running_error() if self._is_awaited else None
 
+    def decide(self, error: Exception) -> None:
+        """Give up instead of postponing if the next attempt would not make this call."""
+        is_left = self.parent and self.parent.has_result
+        if isinstance(error, Retry) and (is_left or graph_runs.has_finished(self._task_writes)):
+            self.calls.decide(
+                GiveUp(
+                    f"step {self._step!r} has raised Retry after the node or the call around it "
+                    "had finished, so a retry would skip it; give the tool the shorter timeout"
+                )
+            )
+        super().decide(error)
+
     async def _perform_in_turn(self) -> Any:
+        self._task_writes = graph_runs.find_saved_writes(self._gate, self._use.function)
         try:
             return await super()._perform_in_turn()
         except protocol.RefusedBefore as refused:
@@ -59,7 +76,7 @@ class ToolCall(FunctionCall):
                 self.decide(RuntimeError(f"step {self._step!r} was ended by {error!r}"))
             raise
         finally:
-            self._harmless = None
+            self._harmless = self._task_writes = None
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
         for each in walk_exceptions(error, includes_caught=False):

@@ -10,13 +10,27 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
-TOOL_MODULE: Final = "langchain_core.tools.structured"
+TOOL_METHODS: Final = "_run", "_arun"
 
 
-def find_fields() -> Mapping[str, object]:
-    """Return the fields of the innermost such tool. LangChain passes it only on the stack."""
-    frame = inspect.currentframe() if TOOL_MODULE in sys.modules else None
-    while frame and frame.f_globals.get("__name__") != TOOL_MODULE:
+def find_fields(values: Mapping[str, object]) -> dict[str, object]:
+    """Return the field of each value that the innermost such tool has received and passed on.
+
+    LangChain passes the tool only on the stack.
+    """
+    base = getattr(sys.modules.get("langchain_core.tools.base"), "BaseTool", None)
+    frame = base and inspect.currentframe()
+    while base and frame:
+        variables = frame.f_locals if frame.f_code.co_name in TOOL_METHODS else {}
+        if isinstance(variables.get("self"), base):
+            fields = getattr(variables["self"].args_schema, "model_fields", {})
+            keywords = variables.get("kwargs")
+            received = {**variables, **(keywords if isinstance(keywords, dict) else {})}
+            shared = fields.keys() & received.keys() & values.keys()
+            return {name: fields[name] for name in shared if _is_same(received[name], values[name])}
         frame = frame.f_back
-    schema = getattr(frame and frame.f_locals.get("self"), "args_schema", None)
-    return getattr(schema, "model_fields", {})
+    return {}
+
+
+def _is_same(received: object, value: object) -> bool:
+    return received is value or (isinstance(value, str) and str(received) == value)

@@ -6,19 +6,21 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
 from leasekit.effects import arguments, graph_runs, graph_tasks
 from leasekit.effects.async_proxy import as_coroutine_function
-from leasekit.effects.contexts import ContextWatch
 from leasekit.effects.functions import StepUse, UserFunction, check_options
+from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.tool_call import ToolCall
 from leasekit.effects.unawaited import watch_start
 from leasekit.errors import NotPerformed
-from leasekit.lease.calls import ActiveCall
+from leasekit.events.logger import warn_once
+from leasekit.lease.calls import ActiveCall, ticks
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 
@@ -91,6 +93,17 @@ def _default_of(parameter: inspect.Parameter) -> object:
     return parameter.default
 
 
+def _list_bound(function: Any) -> list[object]:
+    """Return what a method, a partial or a closure has besides its arguments."""
+    if isinstance(function, partial):
+        return [*function.args, *_list_bound(function.func)]
+    bound = [getattr(function, "__self__", None)]
+    for cell in getattr(inspect.unwrap(function), "__closure__", None) or ():
+        with suppress(ValueError):  # it is empty
+            bound.append(cell.cell_contents)
+    return bound
+
+
 class _Tool:
     """A function whose options are validated."""
 
@@ -103,6 +116,8 @@ class _Tool:
         self._signature, self.annotations = _inspect(function)
         self._check_parameters()
         self._reserve_name()
+        self._unstarted: dict[int, Callable[[], None]] = {}  # by tick, what ends the watch of each
+        self._bound_ids = tuple(map(id, _list_bound(function)))
         visible = [each for each in self._signature.parameters.values() if each.name != options.key]
         self.visible_signature = self._signature.replace(parameters=visible)
         self._defaults = {
@@ -157,23 +172,46 @@ class _Tool:
         bound.apply_defaults()
         return bound
 
+    def _warn_of_shared_step(self, step: str, values: Mapping[str, object]) -> None:
+        """A tool that is wrapped anew for each call needs its steps shared, so do not stop."""
+        owner = values.get("self") if "self" in self._options.ignore else None
+        caller = hash((self._bound_ids, id(owner)))
+        if steps_of(self._gate).callers.setdefault(step, caller) != caller:
+            warn_once(
+                "two objects, partials or closures have called one step of the tool %s, which acts "
+                "only once; if both must act, give each its own __name__, or add a parameter that "
+                "tells them apart to once_per",
+                self._name,
+            )
+
     def _decide(self, error: TypeError) -> None:
         ActiveCall(self._gate.calls, self._name).decide(error)
-        graph_runs.discard_result(None, error)
+        graph_runs.discard_result(self._gate, None, error)
 
     def new_coroutine(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Any:
-        """Return a coroutine that makes a call, and fail the work unless it is started."""
-        check_key = object()
+        """Return a coroutine that makes a call, and fail the work unless it is started.
+
+        That does not apply once an earlier call has raised an exception, as in a batch that ends.
+        """
+        tick = next(ticks)
 
         async def call() -> Any:
-            self._gate.end_checks.pop(check_key, None)
-            return await self.new_call(args, kwargs).perform_in_task()
+            self._stop_watching(tick)
+            try:
+                return await self.new_call(args, kwargs).perform_in_task()
+            except BaseException:
+                self._stop_watching(*(later for later in self._unstarted.copy() if later > tick))
+                raise
 
         call.__name__ = call.__qualname__ = self._name
         coroutine = call()
-        check = watch_start(coroutine, f"the tool {self._name}", self._gate.calls)
-        self._gate.end_checks[check_key] = check
+        self._unstarted[tick] = watch_start(self._gate, coroutine, f"the tool {self._name}")
         return coroutine
+
+    def _stop_watching(self, *call_ticks: int) -> None:
+        for tick in call_ticks:
+            if stop := self._unstarted.pop(tick, None):
+                stop()
 
     def new_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> ToolCall:
         options = self._options
@@ -190,6 +228,7 @@ class _Tool:
             self._decide(error)
             raise
 
+        self._warn_of_shared_step(step, bound.arguments)
         function = partial(self._function, *args, **kwargs)  # `graph_tasks` can search this
 
         def call_function(key: str) -> object:

@@ -3,25 +3,43 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from leasekit.effects import graph_runs
 from leasekit.errors import GiveUp
-from leasekit.lease.calls import Calls, EndCheck, enclosing_calls
+from leasekit.lease.calls import enclosing_calls
+from leasekit.lease.write_gate import WriteGate
 
 
-def watch_start(coroutine: Coroutine[Any, Any, Any], subject: str, calls: Calls) -> EndCheck:
-    """Return the check for the end of the work. Call this where the coroutine is created."""
-    is_nested = any(each.calls is calls for each in enclosing_calls.get())
-    may_be_skipped = is_nested or graph_runs.has_saver()
+def unawaited_error(subject: str) -> TypeError:
+    """Return the error for a tool or a step whose coroutine has not started."""
+    return TypeError(f"{subject} was never awaited, so its function was not called")
+
+
+def watch_start(
+    gate: WriteGate, coroutine: Coroutine[Any, Any, Any], subject: str
+) -> Callable[[], None]:
+    """Fail the work, an enclosing call or a graph's task that ends before the coroutine starts.
+
+    Call this where the coroutine is created. It returns a function that removes the checks.
+    """
+    key, writes = object(), graph_runs.find_saved_writes(gate)
+    outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
 
     def check() -> Exception | None:
-        if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
-            return None
-        reason = f"{subject} was never awaited, so its function was not called"
-        if may_be_skipped:
-            return GiveUp(f"{reason}; a retry can skip it, with the call or the node around it")
-        return TypeError(reason)
+        is_unstarted = inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
+        return unawaited_error(subject) if is_unstarted else None
 
-    return check
+    def check_task() -> Exception | None:
+        error = check() if graph_runs.has_finished(writes) else None
+        return error and GiveUp(f"{error}; its node has finished, so a retry can skip it")
+
+    def remove() -> None:
+        for checks in gate.end_checks, gate.task_checks, *(each.commit_checks for each in outer):
+            checks.pop(key, None)
+
+    gate.add_commit_check(outer, key, check)
+    if writes is not None:
+        gate.task_checks[key] = check_task
+    return remove

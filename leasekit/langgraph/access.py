@@ -52,6 +52,7 @@ class FencedAccess:
         return await (ProtectedTask(run(), calls).join() if is_async else run())
 
     async def _check_may_write(self, call: ActiveCall) -> None:
+        self._gate.check_tasks()
         try:
             self._gate.check_may_call(call)
         except LeaseLost as error:

@@ -73,7 +73,8 @@ class ActiveCall:
         pool: The name of its thread or thread pool if that has hidden its parent, and otherwise "".
         entered_tick: When its function or `check` was called. Infinity unless that is running.
         failure: The first decision of a call that is nested in it.
-        commit_checks: By database, what verifies that its fenced transactions are durable.
+        commit_checks: What verifies that its fenced transactions are durable, and its calls began.
+        has_result: Whether its function has returned a value that will be recorded.
         task_step: Its place in a LangGraph task; see `leasekit.effects.graph_tasks`.
         thread_id: Where it runs. None until it does.
         loop: The event loop on which it runs.
@@ -90,6 +91,7 @@ class ActiveCall:
         self.entered_tick: float = math.inf
         self.failure: Exception | None = None
         self.commit_checks: dict[object, EndCheck] = {}
+        self.has_result = False
         self.task_step: Any = None
         self.thread_id: int | None = None
         self.loop: AbstractEventLoop | None = None

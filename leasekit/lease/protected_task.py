@@ -19,6 +19,7 @@ class ProtectedTask(asyncio.Task[_Result]):
     def __init__(self, coroutine: Coroutine[Any, Any, _Result], calls: Calls) -> None:
         super().__init__(coroutine, loop=asyncio.get_running_loop())
         self._calls = calls
+        self.was_left_behind = False  # by the main coroutine of `asyncio.run`
         _running.add(self)
         self.add_done_callback(_forget)
 
@@ -36,6 +37,7 @@ class ProtectedTask(asyncio.Task[_Result]):
         """
         if self.done() or self.get_loop().is_running():
             return super().cancel(msg)
+        self.was_left_behind = True
         self._cancel_when_overdue(time.monotonic())
         return True
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable, Sequence
+from contextvars import copy_context
 from functools import partial
 from typing import Final, Literal, TypeVar
 
@@ -33,9 +34,11 @@ class WriteGate:
         session: Reaches the lease database.
         kind: What runs under the lease: a queue job, or a hold with or without `once`.
         pid: The process that holds the lease.
+        outer_context: That of the code around the work.
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
+        task_checks: Likewise, but they decide the work, and also run before each checkpoint.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the worker or the hold must store before it records how the work ended.
         list_child_waits: Returns the seconds that each database call of a child process has taken.
@@ -50,8 +53,10 @@ class WriteGate:
         self.session = session
         self.kind = kind
         self.pid = os.getpid()
+        self.outer_context = copy_context()
         self.calls = Calls(client.ttl_ms / 1000)
         self.end_checks: dict[object, EndCheck] = {}
+        self.task_checks: dict[object, EndCheck] = {}
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = backlog
         self.list_child_waits: Callable[[], list[float]] = list
@@ -65,6 +70,7 @@ class WriteGate:
         """
         calls = self.calls
         try:
+            self.check_tasks()
             calls.close(Phase.WAITING)
             if calls.phase < Phase.ENDED and not isinstance(error, NO_WAIT_ERRORS):
                 if is_async and error is None and calls.has_async_tools:
@@ -86,15 +92,21 @@ class WriteGate:
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
         self.calls.close(Phase.ENDED)
-        checks, self.end_checks = self.end_checks.copy(), {}
+        checks, self.end_checks, self.task_checks = self.end_checks.copy(), {}, {}
         for check in checks.values():
             error = check()
             self.calls.unfinished = self.calls.unfinished or error
 
-    def add_commit_check(self, calls: Sequence[ActiveCall], database: str, check: EndCheck) -> None:
-        """Verify that commits are durable before the work, or any of `calls`, counts as done."""
+    def check_tasks(self) -> None:
+        """Decide the work if a graph's task has finished without one of its calls."""
+        for check in self.task_checks.copy().values():
+            if error := check():
+                self.calls.decide(error)
+
+    def add_commit_check(self, calls: Sequence[ActiveCall], key: object, check: EndCheck) -> None:
+        """Run a check before the work, or any of `calls`, counts as done."""
         for checks in self.end_checks, *(call.commit_checks for call in calls):
-            checks[database] = check
+            checks[key] = check
 
     def raise_decision(self, error: BaseException | None) -> None:
         """Raise what a tool decided, if the user's code has returned or raised another error."""

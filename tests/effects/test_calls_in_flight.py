@@ -165,7 +165,7 @@ class CallsInFlightTest(EffectTestCase):
         with self.hold() as held:
             held.tool(once_per=[])(asyncio.sleep)(0).close()
 
-    def test_call_that_is_never_awaited_inside_a_recorded_one_gives_the_job_up(self):
+    def test_call_that_is_never_awaited_keeps_the_enclosing_one_from_being_recorded(self):
         def handler(held):
             start = starts[held.name]
             held.effect("outer", lambda key: coroutines_left.append(start(held)))
@@ -180,7 +180,7 @@ class CallsInFlightTest(EffectTestCase):
         for coroutine in coroutines_left:
             coroutine.close()
         for name in starts:
-            self.assert_job("given up", 1, name)
+            self.assert_job("unknown", 2, name)
 
     def test_tool_that_is_left_to_a_new_task_fails_a_success_but_replaces_no_error(self):
         @asynccontextmanager
