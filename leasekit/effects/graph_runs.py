@@ -11,6 +11,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from leasekit.events.logger import warn_once
+from leasekit.lease.callables import list_closure_values
 from leasekit.lease.write_gate import WriteGate
 
 RESUMING_KEY: Final = "__pregel_resuming"
@@ -38,9 +39,7 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
         if isinstance(each, partial):
             pending += each.func, *each.args, *each.keywords.values()
         elif isinstance(each, FunctionType):
-            for cell in each.__closure__ or ():
-                with suppress(ValueError):  # it is empty
-                    pending.append(cell.cell_contents)
+            pending += list_closure_values(each)
         elif type(each).__name__ == "ToolRuntime":
             pending.append(getattr(each, "config", None))
         elif type(each) is dict and isinstance(config := each.get("configurable"), dict):

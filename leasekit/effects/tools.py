@@ -6,7 +6,6 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
@@ -20,6 +19,7 @@ from leasekit.effects.tool_call import ToolCall
 from leasekit.effects.unawaited import watch_start
 from leasekit.errors import NotPerformed
 from leasekit.events.logger import warn_once
+from leasekit.lease.callables import list_closure_values
 from leasekit.lease.calls import ActiveCall, ticks
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
@@ -97,11 +97,7 @@ def _list_bound(function: Any) -> list[object]:
     """Return what a method, a partial or a closure has besides its arguments."""
     if isinstance(function, partial):
         return [*function.args, *_list_bound(function.func)]
-    bound = [getattr(function, "__self__", None)]
-    for cell in getattr(inspect.unwrap(function), "__closure__", None) or ():
-        with suppress(ValueError):  # it is empty
-            bound.append(cell.cell_contents)
-    return bound
+    return [getattr(function, "__self__", None), *list_closure_values(inspect.unwrap(function))]
 
 
 class _Tool:
@@ -173,7 +169,7 @@ class _Tool:
         return bound
 
     def _warn_of_shared_step(self, step: str, values: Mapping[str, object]) -> None:
-        """A tool that is wrapped anew for each call needs its steps shared, so do not stop."""
+        """A tool that is wrapped again for each call needs its steps shared, so do not stop."""
         owner = values.get("self") if "self" in self._options.ignore else None
         caller = hash((self._bound_ids, id(owner)))
         if steps_of(self._gate).callers.setdefault(step, caller) != caller:

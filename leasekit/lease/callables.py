@@ -1,8 +1,9 @@
-"""Validate the functions that users pass as handlers and effects."""
+"""Validate and inspect the functions that users pass as handlers and effects."""
 
 from __future__ import annotations
 
 import inspect
+from contextlib import suppress
 
 
 def check_function(argument: str, function: object) -> None:
@@ -11,3 +12,12 @@ def check_function(argument: str, function: object) -> None:
         raise TypeError(f"{argument} must be callable, not {type(function).__name__}")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(f"{argument} must not be a generator function: its body would never run")
+
+
+def list_closure_values(function: object) -> list[object]:
+    """Return the values of a function's free variables."""
+    values = []
+    for cell in getattr(function, "__closure__", None) or ():
+        with suppress(ValueError):  # it is empty
+            values.append(cell.cell_contents)
+    return values

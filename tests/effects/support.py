@@ -84,7 +84,7 @@ class EffectTestCase(QueueTestCase):
     def assert_warns_once(self, pattern):
         warn_once.cache_clear()
         with self.assertLogs("leasekit", "WARNING") as logs:
-            yield
+            yield logs
         found = [line for line in logs.output if re.search(pattern, line)]
         self.assertEqual(len(found), 1, logs.output)
 

@@ -186,10 +186,11 @@ class ArgumentTest(ValueTestCase):
                 held.effect("agent", apologize, repeat=True)
 
     def test_dataclass_in_once_per_warns_once(self):
-        with self.assert_warns_once("in once_per"):
+        with self.assert_warns_once("in once_per") as logs:
             for name in "ab":
                 with self.hold(name) as held:
                     self.book(held, [Charge(1)])
+        self.assertEqual(len(logs.output), 1)
 
     def test_change_of_a_context_warns_because_a_replay_will_not_make_it(self):
         def read(ctx):

@@ -8,31 +8,19 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
 from inspect import iscoroutinefunction
-from typing import TypedDict
 from unittest import mock
 
 from langchain_core.runnables.config import ContextThreadPoolExecutor
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.func import task
-from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 
 from leasekit import GiveUp, NotPerformed, Retry
 from leasekit.effects import store
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
+from tests.integration.agents.graphs import CONFIG, graph_of
 from tests.support.holds import TIMEOUT_SECONDS
-
-CONFIG = {"configurable": {"thread_id": "thread"}}
-
-
-class State(TypedDict):
-    text: str
-
-
-def graph_of(*nodes, **options):
-    builder = StateGraph(State).add_sequence([(f"n{i}", node) for i, node in enumerate(nodes)])
-    return builder.add_edge(START, "n0").compile(**options)
 
 
 class SubgraphTest(EffectTestCase):

@@ -13,7 +13,7 @@ from langgraph.types import Send
 from leasekit import Retry
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
-from tests.integration.agents.test_subgraphs import CONFIG, graph_of
+from tests.integration.agents.graphs import CONFIG, graph_of
 
 
 class UnfencedSaverTest(EffectTestCase):
