@@ -17,7 +17,7 @@ from tests.integration.agents.graphs import CONFIG, graph_of
 
 
 class UnfencedSaverTest(EffectTestCase):
-    """A refund waits for its approval in the first attempt."""
+    """A refund waits for its approval in the first attempt, unless its order is in lower case."""
 
     def setUp(self):
         super().setUp()
@@ -27,7 +27,7 @@ class UnfencedSaverTest(EffectTestCase):
         @held.tool(once_per=["order"], refusals=[Retry])
         def refund(order: str):
             """Refund an order."""
-            if held.epoch == 1:
+            if held.epoch == 1 and order.isupper():
                 raise Retry(after=0)
             self.calls.append(order)
 
@@ -39,12 +39,12 @@ class UnfencedSaverTest(EffectTestCase):
 
         run_job(handler, db=os.environ["LEASES_DB"])
 
-    def assert_pays(self, orders, *, catches_errors):
+    def assert_pays(self, orders, *, catches_errors, **config):
         def new_graph(held):
             tools = ToolNode([self.new_refund(held)], handle_tool_errors=catches_errors)
             builder = StateGraph(MessagesState).add_node(tools)
             builder.add_conditional_edges(START, lambda _: [Send("tools", each) for each in asked])
-            return builder.compile(self.saver)
+            return builder.compile(self.saver).with_config(config)
 
         calls = [{"name": "refund", "args": {"order": each}, "id": each} for each in orders]
         asked = [{"messages": [AIMessage("", tool_calls=[each])]} for each in calls]
@@ -60,8 +60,9 @@ class UnfencedSaverTest(EffectTestCase):
             self.assert_pays("AB", catches_errors=True)
 
     def test_parallel_nodes_that_do_not_catch_a_decision_fail_as_usual(self):
+        # LangGraph logs an error of its own if another node ends after the one that fails.
         with self.assertNoLogs("concurrent.futures"):
-            self.assert_pays("AB", catches_errors=False)
+            self.assert_pays("aB", catches_errors=False, max_concurrency=1)
 
     def test_node_that_catches_an_invalid_call_runs_again(self):
         def new_graph(held):
