@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from leasekit.events.model import ENDING_KINDS, STARTING_KINDS
+from leasekit.events.model import ENDING_KINDS, REOPENED_DETAIL, STARTING_KINDS
 from tests.integration.chaos.history_journal import OUTAGE
 from tests.integration.chaos.history_worker import LIMIT_SECONDS
 
@@ -43,6 +43,11 @@ class Evidence(NamedTuple):
 def key_of(record):
     """Return what identifies the attempt of an event or of a journal entry."""
     return record["name"], record["epoch"], record["worker"]
+
+
+def is_reopening(event):
+    """Return whether a worker has recorded `retried`, which is otherwise an operator's event."""
+    return (event["event"], event["detail"]) == ("retried", REOPENED_DETAIL)
 
 
 class Audit:
@@ -235,9 +240,16 @@ class Audit:
     def _check_job_states(self):
         """Replay the events of each job, and compare the result with its stored state."""
         for name, stored, _, _ in self._evidence.jobs:
-            state = "open"
+            state, given_up_epoch = "open", None
             for event in self._by_name[name]:
                 kind = event["event"]
+                if kind == "given_up":
+                    given_up_epoch = event["epoch"]
+                # The attempt whose worker was presumed dead reopens its job if it does not count.
+                is_requeued = (kind, event["epoch"]) == ("requeued", given_up_epoch)
+                if state == "given up" and (is_requeued or is_reopening(event)):
+                    state = "open"
+                    continue
                 if kind in (*STARTING_KINDS, "given_up", "unknown"):
                     self._require(state == "open", name, f"{kind} while it was {state}")
                 if kind == "retried":
@@ -279,7 +291,11 @@ class Audit:
 
     def _check_operator(self):
         acted = _group(self._entries["acted"], lambda each: (each["name"], each["event"]))
-        events = [event for event in self._evidence.events if event["event"] in OPERATOR_KINDS]
+        events = [
+            event
+            for event in self._evidence.events
+            if event["event"] in OPERATOR_KINDS and not is_reopening(event)
+        ]
         recorded = _group(events, lambda event: (event["name"], event["event"]))
         for subject in sorted({*acted, *recorded}):
             actions, count = acted[subject], len(recorded[subject])

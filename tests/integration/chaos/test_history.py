@@ -12,7 +12,7 @@ import os
 import sys
 
 from leasekit.events.model import ENDING_KINDS, STARTING_KINDS
-from tests.integration.chaos.history_audit import Audit, key_of
+from tests.integration.chaos.history_audit import Audit, is_reopening, key_of
 from tests.integration.chaos.history_run import HistoryRunTestCase
 from tests.integration.support.sql_process_databases import POSTGRESQL, SQLITE
 
@@ -71,7 +71,7 @@ def list_corruptions(evidence):
             return key in began
         if event["event"] in ENDING_KINDS:
             return key in began - unreleased and (key in left or event["worker"] not in killed)
-        return event["name"] not in doubtful
+        return event["name"] not in doubtful and not is_reopening(event)  # `requeued` implies it
 
     last_events = {event["name"]: event for event in events}
     latest = {
