@@ -33,10 +33,7 @@ def identify(
     encoded = {name: _encode_argument(tool, name, value) for name, value in values.items()}
     for name in once_per:
         _check_is_stable(tool, name, values[name], work_seconds)
-    shown = (f"{name}={encoding.shorten(encoded[name].text)}" for name in sorted(once_per))
-    step = f"{tool}({', '.join(shown)})"
-    if len(step.encode()) > MAX_STEP_BYTES:
-        step = encoding.shorten(step)
+    step = name_step(tool, {name: encoded[name] for name in once_per})
     unchanged = set()
     for name, default in defaults.items():
         with suppress(Exception):  # no argument that can be compared equals such a default
@@ -56,6 +53,13 @@ def identify(
     outlined = {k: _outline(values[k], encoded[k], fields.get(k)) for k in once_per}
     stored = None if outlined == outlines.parse(step) else outlined
     return step, Arguments(digests, details, frozenset(unchanged), stored, may_be_restored)
+
+
+def name_step(tool: str, once_per: Mapping[str, encoding.Encoded]) -> str:
+    """Return the step of a call, given its arguments in `once_per`."""
+    shown = (f"{name}={encoding.shorten(once_per[name].text)}" for name in sorted(once_per))
+    step = f"{tool}({', '.join(shown)})"
+    return encoding.shorten(step) if len(step.encode()) > MAX_STEP_BYTES else step
 
 
 def _outline(value: object, encoded: encoding.Encoded, field: object) -> outlines.Outline:

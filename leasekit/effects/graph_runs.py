@@ -49,10 +49,17 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
 def _list_saved_tasks(gate: WriteGate, function: object) -> Iterator[tuple[Mapping[str, Any], Any]]:
     """Yield the calling task's config and writes, unless the work itself runs inside that task."""
     for config in list_configs(function):
-        if config.get(SAVER_KEY) and (writes := _writes_of(config)) is not None:
-            outer = gate.outer_context.copy().run(next, list_configs(None), {})
-            if writes is not _writes_of(outer):
-                yield config, writes
+        if not config.get(SAVER_KEY) or not config.get("checkpoint_ns"):
+            continue
+        outer = gate.outer_context.copy().run(next, list_configs(None), {})
+        if (writes := _writes_of(config)) is None:
+            warn_once(
+                "this release of LangGraph has unexpected internals, so a saver can record a node "
+                "that has finished without one of its calls; use leasekit.langgraph.fenced, and "
+                "await each tool without a timeout"
+            )
+        elif writes is not _writes_of(outer):
+            yield config, writes
 
 
 def find_saved_writes(gate: WriteGate, function: object = None) -> deque[Any] | None:

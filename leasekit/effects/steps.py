@@ -23,6 +23,7 @@ class Steps:
         used: The call that is using each step, or None if `Held.effect` has used the step up.
         tools: The code of each tool, by its name.
         callers: By step, a hash of the objects to which its first tool was bound.
+        call_ticks: By step, when a tool last called it.
         positions: What the steps have taken in LangGraph's tasks.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
     """
@@ -32,6 +33,7 @@ class Steps:
         self.used: dict[str, ActiveCall | None] = {}
         self.tools: dict[str, object] = {}
         self.callers: dict[str, int] = {}
+        self.call_ticks: dict[str, int] = {}
         self.positions = graph_tasks.Positions()
         self.earlier = EarlierSteps({})
         self._is_loaded = epoch == 1

@@ -6,10 +6,11 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import cached_property, partial, wraps
 from typing import Any, NamedTuple
 
-from leasekit.effects import arguments, graph_runs, graph_tasks
+from leasekit.effects import arguments, encoding, graph_runs, graph_tasks
 from leasekit.effects.async_proxy import as_coroutine_function
 from leasekit.effects.functions import StepUse, UserFunction, check_options
 from leasekit.effects.replay_warnings import ContextWatch
@@ -187,7 +188,8 @@ class _Tool:
     def new_coroutine(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Any:
         """Return a coroutine that makes a call, and fail the work unless it is started.
 
-        That does not apply once an earlier call has raised an exception, as in a batch that ends.
+        That does not apply once an earlier call has raised an exception, as in a batch that ends,
+        or if its step is called later, as in a node that runs again.
         """
         tick = next(ticks)
 
@@ -201,8 +203,21 @@ class _Tool:
 
         call.__name__ = call.__qualname__ = self._name
         coroutine = call()
-        self._unstarted[tick] = watch_start(self._gate, coroutine, f"the tool {self._name}")
+        is_replaced = partial(self._is_replaced, coroutine, tick)
+        subject = f"the tool {self._name}"
+        self._unstarted[tick] = watch_start(self._gate, coroutine, subject, is_replaced)
         return coroutine
+
+    def _is_replaced(self, coroutine: Any, tick: int) -> bool:
+        """Return whether the step of an unstarted coroutine has been called since `tick`."""
+        with suppress(Exception):  # an invalid call has no step
+            call = inspect.getcoroutinelocals(coroutine)  # so that `close` frees the arguments
+            bound = self.visible_signature.bind(*call["args"], **call["kwargs"])
+            bound.apply_defaults()
+            encoded = {k: encoding.encode(bound.arguments[k]) for k in self._options.once_per}
+            step = arguments.name_step(self._name, encoded)
+            return steps_of(self._gate).call_ticks.get(step, 0) > tick
+        return False
 
     def _stop_watching(self, *call_ticks: int) -> None:
         for tick in call_ticks:
@@ -225,6 +240,7 @@ class _Tool:
             raise
 
         self._warn_of_shared_step(step, bound.arguments)
+        steps_of(self._gate).call_ticks[step] = next(ticks)
         function = partial(self._function, *args, **kwargs)  # `graph_tasks` can search this
 
         def call_function(key: str) -> object:

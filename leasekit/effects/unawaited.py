@@ -18,18 +18,22 @@ def unawaited_error(subject: str) -> TypeError:
 
 
 def watch_start(
-    gate: WriteGate, coroutine: Coroutine[Any, Any, Any], subject: str
+    gate: WriteGate,
+    coroutine: Coroutine[Any, Any, Any],
+    subject: str,
+    is_replaced: Callable[[], bool] = lambda: False,
 ) -> Callable[[], None]:
     """Fail the work, an enclosing call or a graph's task that ends before the coroutine starts.
 
     Call this where the coroutine is created. It returns a function that removes the checks.
+    `is_replaced` returns whether another call has taken the place of the coroutine.
     """
     key, writes = object(), graph_runs.find_saved_writes(gate)
     outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
 
     def check() -> Exception | None:
         is_unstarted = inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
-        return unawaited_error(subject) if is_unstarted else None
+        return unawaited_error(subject) if is_unstarted and not is_replaced() else None
 
     def check_task() -> Exception | None:
         error = check() if graph_runs.has_finished(writes) else None

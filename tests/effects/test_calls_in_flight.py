@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, closing, suppress
 from contextvars import Context
 from unittest import mock
 
-from leasekit import GiveUp, LeaseLost, Retry, ServerBusy, add, coroutines, sql
+from leasekit import GiveUp, LeaseLost, NotPerformed, Retry, ServerBusy, add, coroutines, sql
 from leasekit.effects import store
 from tests.effects.support import EffectTestCase
 from tests.project.documentation import requires_leasekit_sql
@@ -164,6 +164,87 @@ class CallsInFlightTest(EffectTestCase):
             held.tool(once_per=[])(asyncio.sleep)(0)
         with self.hold() as held:
             held.tool(once_per=[])(asyncio.sleep)(0).close()
+
+    def run_with_coroutines(self, name, use):
+        """Await `use(new_call)` in a job. The order "bad" is refused."""
+
+        async def handler(held):
+            @held.tool(once_per=["order"])
+            async def pay(order):
+                if order == "bad":
+                    raise NotPerformed
+
+            def new_call(order):
+                coroutine = pay(order)
+                self.addCleanup(coroutine.close)
+                return coroutine
+
+            with suppress(NotPerformed):
+                await use(new_call)
+
+        add(name)
+        self.work_async(handler)
+        return self.job(name).state
+
+    def test_batch_can_end_with_an_exception_but_excuses_no_earlier_coroutine(self):
+        async def await_all(new_call):
+            for call in [new_call("bad"), new_call("good")]:
+                await call
+
+        async def skip_first(new_call):
+            await [new_call("good"), new_call("bad")][1]
+
+        self.assertEqual(self.run_with_coroutines("job", await_all), "done")
+        self.assertEqual(self.run_with_coroutines("skips", skip_first), "given up")
+
+    def test_only_a_later_call_of_its_step_replaces_a_coroutine(self):
+        async def call_later(new_call):
+            new_call("good")
+            await new_call("good")
+
+        async def call_another(new_call):
+            new_call("good")
+            await new_call("other")
+
+        async def call_earlier(new_call):
+            with suppress(NotPerformed):
+                await new_call("bad")
+            new_call("bad")
+
+        self.assertEqual(self.run_with_coroutines("job", call_later), "done")
+        for use in call_another, call_earlier:
+            self.assertEqual(self.run_with_coroutines(use.__name__, use), "given up")
+
+    def test_tool_that_is_left_to_a_new_task_fails_a_synchronous_handler(self):
+        async def agent(held):
+            tasks.append(asyncio.create_task(held.tool(once_per=[])(asyncio.sleep)(0)))
+
+        tasks = []
+        self.work(lambda held: asyncio.run(agent(held)), attempts=1)
+        self.assert_job("given up", 1)
+
+    def test_nested_call_can_be_left_to_a_new_task_that_the_handler_awaits(self):
+        async def handler(held):
+            async def start(key):
+                tasks.append(asyncio.create_task(held.tool(once_per=[])(asyncio.sleep)(0)))
+
+            await held.effect("outer", start)
+            await tasks[0]
+
+        tasks = []
+        self.work_async(handler)
+        self.assert_ended("done", "done", "done")
+
+    def test_retry_after_the_enclosing_call_has_its_result_gives_the_job_up(self):
+        async def handler(held):
+            async def start_and_cancel(key):
+                task = await self.start_tool(held, error=Retry(after=600), refusals=[Retry])
+                task.cancel()
+
+            await held.effect("outer", start_and_cancel)
+
+        self.work_async(handler, attempts=5, limit=TIMEOUT_SECONDS)
+        self.assert_job("given up", 1)
 
     def test_call_that_is_never_awaited_keeps_the_enclosing_one_from_being_recorded(self):
         def handler(held):

@@ -204,6 +204,40 @@ class ArgumentTest(ValueTestCase):
             for function in read, order:
                 held.tool(once_per=[], ignore=["ctx"])(function)(context)
 
+    def test_context_is_examined_without_running_its_code(self):
+        class Relation(list):
+            def __iter__(relation):
+                self.calls.append("query")
+                return super().__iter__()
+
+        @dataclass
+        class Customer:
+            orders: list
+
+            def __getattribute__(customer, name):
+                if name == "orders":
+                    self.calls.append("query")
+                return super().__getattribute__(name)
+
+        def greet(ctx):
+            pass
+
+        with self.hold() as held:
+            context = SimpleNamespace(deps=Customer(Relation()))
+            held.tool(once_per=[], ignore=["ctx"])(greet)(context)
+        self.assertEqual(self.calls, [])
+
+    def test_closures_that_share_a_step_warn(self):
+        def new_sender(channel):
+            def send():
+                return channel
+
+            return send
+
+        with self.assert_warns_once("one step of the tool send"), self.hold() as held:
+            for channel in "mail", "chat":
+                held.tool(once_per=[])(new_sender(channel))()
+
     def test_field_that_is_always_generated_is_refused_in_once_per(self):
         @dataclass
         class Order:
@@ -236,6 +270,19 @@ class ArgumentTest(ValueTestCase):
             del charge
             gc.collect()
             self.assertIsNone(reference())
+
+    def test_coroutine_frees_its_arguments_when_it_is_closed_or_has_finished(self):
+        async def upload(charge):
+            pass
+
+        with self.hold() as held:
+            for end in asyncio.run, lambda coroutine: coroutine.close():
+                charge = Charge(1)
+                reference = weakref.ref(charge)
+                end(held.tool(once_per=[])(upload)(charge))
+                del charge
+                gc.collect()
+                self.assertIsNone(reference())
 
 
 class ReleaseTest(EffectTestCase):

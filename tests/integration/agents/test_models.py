@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from typing import Annotated
 
 from langchain_core.messages import AIMessage, ToolMessage
-from langchain_core.tools import tool
+from langchain_core.tools import BaseTool, tool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
@@ -95,6 +95,25 @@ class ModelArgumentTest(ValueTestCase):
             for start in {"messages": [AIMessage("", tool_calls=calls)]}, None:
                 graph.invoke(start, {"configurable": {"thread_id": "1"}, "max_concurrency": 1})
 
+    def test_restored_model_equals_its_original_although_a_tool_call_has_the_same_name(self):
+        class State(MessagesState):
+            item: Item
+
+        def book(item):
+            self.calls.append(item)
+
+        def ask(state):
+            held.tool(once_per=[])(book)(state["item"])
+            interrupt("continue?")
+
+        message = AIMessage("", tool_calls=[{"name": "book", "args": {"item": {}}, "id": "1"}])
+        builder = StateGraph(State).add_node(ask).add_edge(START, "ask")
+        graph, config = builder.compile(InMemorySaver()), {"configurable": {"thread_id": "1"}}
+        with self.hold() as held:
+            for start in {"item": Item(), "messages": [message]}, Command(resume=True):
+                graph.invoke(start, config)
+        self.assertEqual(len(self.calls), 1)
+
     def test_missing_argument_in_a_graph_cannot_be_corrected(self):
         def book(what):
             self.calls.append(what)
@@ -167,6 +186,23 @@ class ModelArgumentTest(ValueTestCase):
             ):
                 call(held, function)
         self.assertEqual(len(self.calls), 2)
+
+    def test_id_that_the_schema_of_a_tool_class_generates_stops_the_call(self):
+        class Schema(BaseModel):
+            ticket: uuid.UUID = Field(default_factory=uuid.uuid4)
+
+        def open_ticket(ticket):
+            self.calls.append(ticket)
+
+        class TicketTool(BaseTool):
+            def _run(self, ticket):
+                held.tool(once_per=["ticket"])(open_ticket)(ticket)
+
+        ticket_tool = TicketTool(name="ticket", description="", args_schema=Schema)
+        with self.failing_hold() as held:
+            ticket_tool.invoke({})
+        with self.assertRaisesRegex(GiveUp, "may have made"), self.hold() as held:
+            ticket_tool.invoke({})
 
     def test_model_can_refer_to_its_owner_if_its_serializer_omits_that(self):
         class Folder(BaseModel):

@@ -27,6 +27,7 @@ from langgraph.types import Command, interrupt
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
 from leasekit import (
+    GiveUp,
     LeaseLost,
     Retry,
     add,
@@ -39,6 +40,7 @@ from leasekit import (
     status,
     work,
 )
+from leasekit.events.logger import warn_once
 from leasekit.langgraph import fenced
 from tests.integration.support.backend import PostgresMixin
 from tests.support.holds import TIMEOUT_SECONDS, HoldTestCase
@@ -466,6 +468,40 @@ class ShutdownTest(HoldTestCase):
             work(handler, forever=True)
             work(handler, attempts=1)
         self.assertEqual(result("job"), {"steps": [1, 2]})
+
+
+class UnfinishedNodeTest(HoldTestCase):
+    def setUp(self):
+        super().setUp()
+        connection = sqlite3.connect(self.folder / "graph.db", check_same_thread=False)
+        self.addCleanup(connection.close)
+        self.saver = SqliteSaver(connection)
+
+    def test_node_that_never_awaits_its_tool_gets_no_checkpoint(self):
+        def first(state):
+            self.addCleanup(held.tool(once_per=[])(asyncio.sleep)(0).close)
+            return {"steps": [1]}
+
+        with self.assertRaises(GiveUp), hold("job", once=True) as held:
+            compile_graph(fenced(self.saver, held), first).invoke({"steps": []}, thread())
+        self.assertNotIn(1, compile_graph(self.saver).get_state(thread()).values.get("steps", []))
+
+    def test_decision_in_a_subgraph_does_not_warn_of_an_unfenced_saver(self):
+        def refund(state):
+            raise Retry
+
+        def first(state):
+            tool = held.tool(once_per=[], refusals=[Retry])(refund)
+            compile_graph(None, lambda state: tool(state)).invoke(state)
+
+        warn_once.cache_clear()
+        with (
+            self.assertLogs("leasekit") as logs,
+            self.assertRaises(Retry),
+            hold("job", once=True) as held,
+        ):
+            compile_graph(fenced(self.saver, held), first).invoke({"steps": []}, thread())
+        self.assertNotIn("not fenced", repr(logs.output))
 
 
 class OutageTest(HoldTestCase):

@@ -6,11 +6,12 @@ from contextlib import suppress
 
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.config import get_config
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
-from langgraph.types import Send
+from langgraph.types import Command, Send, interrupt
 
-from leasekit import Retry
+from leasekit import GiveUp, Retry
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.integration.agents.graphs import CONFIG, graph_of
@@ -83,6 +84,57 @@ class UnfencedSaverTest(EffectTestCase):
 
         with self.assert_warns_once("not fenced"), self.assertRaises(Retry):
             self.run_attempt(new_graph, {"text": ""})
+
+    def test_node_can_catch_the_decision_of_work_that_runs_inside_it(self):
+        def node(state):
+            with suppress(Retry), self.hold() as held:
+                self.new_refund(held)("A")
+            return {"text": "postponed"}
+
+        graph = graph_of(node, checkpointer=self.saver)
+        self.assertEqual(graph.invoke({"text": ""}, CONFIG), {"text": "postponed"})
+
+    def test_unknown_internals_of_langgraph_warn(self):
+        def node(state):
+            del get_config()["configurable"]["__pregel_read"]
+            self.new_refund(held)("a")
+
+        with self.assert_warns_once("unexpected internals"), self.hold() as held:
+            graph_of(node, checkpointer=self.saver).invoke({"text": ""}, CONFIG)
+
+    def test_retry_after_its_node_has_finished_gives_the_job_up(self):
+        async def agent(held):
+            has_started, has_finished = asyncio.Event(), asyncio.Event()
+
+            @held.tool(once_per=[], refusals=[Retry])
+            async def refund():
+                has_started.set()
+                await has_finished.wait()
+                raise Retry
+
+            async def node(state):
+                task = asyncio.create_task(refund())
+                await has_started.wait()
+                task.cancel()
+
+            await graph_of(node, checkpointer=self.saver).ainvoke({"text": ""}, CONFIG)
+            has_finished.set()
+
+        self.assertRaises(GiveUp, run_job, agent, db=os.environ["LEASES_DB"])
+
+    def test_node_that_is_interrupted_before_it_awaits_its_tool_can_resume(self):
+        async def agent(held):
+            async def node(state):
+                call = held.tool(once_per=[])(asyncio.sleep)(0, "sent")
+                self.addCleanup(call.close)
+                await asyncio.to_thread(interrupt, "send?")
+                return {"text": await call}
+
+            graph = graph_of(node, checkpointer=self.saver)
+            await graph.ainvoke({"text": ""}, CONFIG)
+            return await graph.ainvoke(Command(resume=True), CONFIG)
+
+        self.assertEqual(run_job(agent), {"text": "sent"})
 
     def test_tool_that_a_node_never_awaits_gives_the_job_up(self):
         def new_graph(held):
