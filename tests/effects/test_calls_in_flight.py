@@ -14,6 +14,7 @@ from unittest import mock
 
 from leasekit import GiveUp, LeaseLost, NotPerformed, Retry, ServerBusy, add, coroutines, sql
 from leasekit.effects import store
+from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
@@ -238,13 +239,12 @@ class CallsInFlightTest(EffectTestCase):
     def test_retry_after_the_enclosing_call_has_its_result_gives_the_job_up(self):
         async def handler(held):
             async def start_and_cancel(key):
-                task = await self.start_tool(held, error=Retry(after=600), refusals=[Retry])
+                task = await self.start_tool(held, error=Retry(), refusals=[Retry])
                 task.cancel()
 
             await held.effect("outer", start_and_cancel)
 
-        self.work_async(handler, attempts=5, limit=TIMEOUT_SECONDS)
-        self.assert_job("given up", 1)
+        self.assertRaises(GiveUp, run_job, handler)
 
     def test_call_that_is_never_awaited_keeps_the_enclosing_one_from_being_recorded(self):
         def handler(held):
