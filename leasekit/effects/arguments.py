@@ -34,8 +34,8 @@ def identify(
     for name in once_per:
         _check_is_stable(tool, name, values[name], work_seconds)
     step = name_step(tool, {name: encoded[name] for name in once_per})
-    unchanged = set()
-    for name, default in defaults.items():
+    unchanged, schema = set(), tool_schemas.find_fields(values)
+    for name, default in *defaults.items(), *((k, default_of_field(v)) for k, v in schema.items()):
         with suppress(Exception):  # no argument that can be compared equals such a default
             if encoding.encode(default) == encoded[name]:
                 unchanged.add(name)
@@ -43,7 +43,7 @@ def identify(
     details = {
         detail_key(k, each.digest): each.detail for k, each in encoded.items() if each.detail
     }
-    may_be_restored, schema = False, tool_schemas.find_fields(values)
+    may_be_restored = False
     for name, each in encoded.items():
         if not each.is_plain and (unset := omitted.find_unset(values[name])):
             details[unset_key(name, each.digest)] = encoding.digest(repr(sorted(unset.items())))
@@ -53,6 +53,13 @@ def identify(
     outlined = {k: _outline(values[k], encoded[k], fields.get(k)) for k in once_per}
     stored = None if outlined == outlines.parse(step) else outlined
     return step, Arguments(digests, details, frozenset(unchanged), stored, may_be_restored)
+
+
+def default_of_field(field: Any) -> object:
+    """Return the default of a pydantic field, or the field itself if its default can vary."""
+    if field.default_factory in (list, dict, set):
+        return field.default_factory()
+    return field if field.default_factory else field.default
 
 
 def name_step(tool: str, once_per: Mapping[str, encoding.Encoded]) -> str:

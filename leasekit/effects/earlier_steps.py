@@ -83,10 +83,14 @@ class EarlierSteps:
             return self._renamed[name], None
         return name, next((step.name for step in similar if step.name not in self._used), None)
 
+    def is_done(self, name: str) -> bool:
+        """Return whether an earlier attempt has recorded a step."""
+        return name in self._stored and self._stored[name].state == "done"
+
     def _list_similar(self, name: str, arguments: Arguments) -> Iterator[_Step]:
-        own = self._stored.get(name)
-        if own and own.state == "done":
+        if self.is_done(name):
             return
+        own = self._stored.get(name)
         once_per = arguments.once_per or outlines.parse(name) or {}
         summary, whole = _keys_of(once_per)
         for key, group in self._index[_tool_of(name)].items():

@@ -13,12 +13,12 @@ from typing import Any, NamedTuple, TypeVar
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
+from leasekit.effects.call_site import CallSite, unawaited_error
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.store import check_step_name
 from leasekit.effects.transitions import Call, Caller, Effect
-from leasekit.effects.unawaited import unawaited_error, watch_start
 from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
@@ -58,7 +58,7 @@ def perform_function(
     call = FunctionCall(gate, step, StepUse(step, function, check, repeat, is_async))
     if not is_async:
         return run_synchronously(call.coroutine)
-    call.on_start = watch_start(gate, call.coroutine, f"step {step!r}")
+    call.on_start = CallSite(gate).watch_start(call.coroutine, f"step {step!r}")
     return call.coroutine
 
 
@@ -95,7 +95,7 @@ class FunctionCall(ActiveCall):
         self._has_started = False  # its function
         self._similar_step: str | None = None
         self.coroutine = self._perform_while_running()
-        self.on_start: Callable[[], None] | None = None
+        self.on_start: Callable[[], object] | None = None
         self.calls.active[self] = None
 
     def check_was_awaited(self) -> Exception | None:
@@ -205,8 +205,6 @@ class FunctionCall(ActiveCall):
                 await protocol.note_failure(self, call, describe_exception(error))
             raise
         await self._save_positions(None)
-        if self.commit_checks and use.is_async:
-            await self.sleep(0)  # a nested call that was left to a new task then starts
         # A replay of the value would skip a nested call that has failed, or a commit that is lost.
         failures = (check() for check in self.commit_checks.copy().values())
         if failure := self.failure or next(filter(None, failures), None):

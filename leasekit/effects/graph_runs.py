@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import FunctionType
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from leasekit.events.logger import warn_once
 from leasekit.lease.callables import list_closure_values
@@ -20,6 +20,7 @@ READ_KEY: Final = "__pregel_read"
 ERROR_CHANNEL: Final = "__error__"
 UNFINISHED_CHANNELS: Final = ERROR_CHANNEL, "__interrupt__", "__resume__"
 NESTING_MARK: Final = "|"
+PROGRESS_ATTRIBUTE: Final = "_leases_progress"  # of a fenced saver
 
 
 def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
@@ -46,38 +47,43 @@ def list_configs(function: object) -> Iterator[Mapping[str, Any]]:
             yield config
 
 
-def _list_saved_tasks(gate: WriteGate, function: object) -> Iterator[tuple[Mapping[str, Any], Any]]:
-    """Yield the calling task's config and writes, unless the work itself runs inside that task."""
+def _list_saved_tasks(gate: WriteGate, function: object) -> Iterator[Mapping[str, Any]]:
+    """Yield the calling task's config, unless the work itself runs inside that task."""
     for config in list_configs(function):
-        if not config.get(SAVER_KEY) or not config.get("checkpoint_ns"):
-            continue
-        outer = gate.outer_context.copy().run(next, list_configs(None), {})
-        if (writes := _writes_of(config)) is None:
-            warn_once(
-                "this release of LangGraph has unexpected internals, so a saver can record a node "
-                "that has finished without one of its calls; use leasekit.langgraph.fenced, and "
-                "await each tool without a timeout"
-            )
-        elif writes is not _writes_of(outer):
-            yield config, writes
+        if config.get(SAVER_KEY) and (namespace := config.get("checkpoint_ns")):
+            outer = gate.outer_context.copy().run(next, list_configs(None), {})
+            if namespace != outer.get("checkpoint_ns"):
+                yield config
 
 
-def find_saved_writes(gate: WriteGate, function: object = None) -> deque[Any] | None:
-    """Return the calling task's list of writes, if a saver records it."""
-    return next((writes for _, writes in _list_saved_tasks(gate, function)), None)
-
-
-def _writes_of(config: Mapping[str, Any]) -> deque[Any] | None:
-    with suppress(AttributeError, LookupError):  # it is no task, or LangGraph has changed
-        writes: deque[Any] = config[READ_KEY].args[-1].writes
-        return writes
+def watch_task(gate: WriteGate, function: object) -> Callable[[], bool] | None:
+    """Return a function that tells whether a retry skips the calling task, if that has a saver."""
+    for config in _list_saved_tasks(gate, function):
+        if progress := getattr(config[SAVER_KEY], PROGRESS_ATTRIBUTE, None):
+            return cast("Callable[[], bool]", progress.watch_task(config))
+        return partial(has_finished, _writes_of(config))
     return None
 
 
-def has_finished(writes: deque[Any] | None) -> bool:
-    """Return whether a task has a result or a handled error, so that a later attempt skips it."""
-    channels = (each[0] for each in tuple(writes or ()) if not isinstance(each, _FailingWrite))
-    return any(channel not in UNFINISHED_CHANNELS for channel in channels)
+def _writes_of(config: Mapping[str, Any]) -> deque[Any]:
+    """Return what LangGraph will pass to the saver when the task ends."""
+    try:
+        writes: deque[Any] = config[READ_KEY].args[-1].writes
+    except (AttributeError, LookupError):
+        warn_once(
+            "this release of LangGraph has unexpected internals, so a saver can record a node "
+            "that has finished without one of its calls; use leasekit.langgraph.fenced"
+        )
+        return deque()
+    return writes
+
+
+def has_finished(writes: Iterable[Any]) -> bool:
+    """Return whether a task's writes have a result or a handled error, and can be saved."""
+    found = tuple(writes)  # another thread can add to them
+    if any(isinstance(each, _FailingWrite) for each in found):
+        return False
+    return any(each[0] not in UNFINISHED_CHANNELS for each in found)
 
 
 def is_resuming() -> bool:
@@ -96,10 +102,11 @@ def has_tool_call(tool: str, parameter: str) -> bool:
 
 def discard_result(gate: WriteGate, function: object, error: Exception) -> None:
     """Keep an unfenced saver from recording the calling task's result. A fenced one refuses it."""
-    for config, writes in _list_saved_tasks(gate, function):
-        if not getattr(config[SAVER_KEY], "is_fenced", False):
+    for config in _list_saved_tasks(gate, function):
+        if not hasattr(config[SAVER_KEY], PROGRESS_ATTRIBUTE):
+            writes = _writes_of(config)
             writes.appendleft(_FailingWrite(error, writes))
-            if NESTING_MARK in config.get("checkpoint_ns", ""):  # the outer task is out of reach
+            if NESTING_MARK in config["checkpoint_ns"]:  # the outer task is out of reach
                 warn_once(
                     "a call has ended its attempt in a subgraph or a @task whose saver is not "
                     "fenced; unless the exception reaches the handler, the next attempt can skip "

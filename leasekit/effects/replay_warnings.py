@@ -10,6 +10,7 @@ import itertools
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from enum import Enum
+from functools import cached_property
 from typing import Any, Final
 
 from leasekit.events.logger import warn_once
@@ -84,5 +85,11 @@ def _list_children(value: Any) -> Iterable[object]:
             return base.__iter__(value)
     if dataclasses.is_dataclass(kind) or hasattr(kind, "__pydantic_validator__"):
         slots = (getattr(value, name) for name in getattr(kind, "__slots__", ()))
-        return vars(value).values() if kind.__dictoffset__ else slots
+        if not kind.__dictoffset__:
+            return slots
+        return (part for name, part in vars(value).items() if not _is_cache(kind, name))
     return ()
+
+
+def _is_cache(kind: type, name: str) -> bool:
+    return any(isinstance(vars(base).get(name), cached_property) for base in kind.__mro__)

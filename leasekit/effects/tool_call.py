@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections import deque
 from typing import Any, Final
 
-from leasekit.effects import graph_runs, protocol, refusals
+from leasekit.effects import protocol, refusals
+from leasekit.effects.call_site import CallSite
 from leasekit.effects.functions import FunctionCall
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, Retry
 from leasekit.events.exceptions import walk_exceptions
@@ -23,7 +23,7 @@ class ToolCall(FunctionCall):
 
     _harmless: Exception | None = None  # the exception that does not itself decide
     _is_awaited = True
-    _task_writes: deque[Any] | None = None
+    _site: CallSite  # while it runs
 
     async def perform_in_task(self) -> Any:
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
@@ -37,7 +37,7 @@ class ToolCall(FunctionCall):
             self._is_awaited = False
             if not self._has_started:
                 task.cancel()
-                if task.was_left_behind:
+                if task.was_left_behind and not self._steps.earlier.is_done(self._step):
                     self.calls.unfinished = self.calls.unfinished or self._still_running_error()
             if self.thread_id is None:
                 self.end()
@@ -46,20 +46,8 @@ class ToolCall(FunctionCall):
         """A caller that was cancelled has not forgotten the call, so the work can still succeed."""
         return self._still_running_error() if self._is_awaited else None
 
-    def decide(self, error: Exception) -> None:
-        """Give up instead of postponing if the next attempt would not make this call."""
-        is_left = self.parent and self.parent.has_result
-        if isinstance(error, Retry) and (is_left or graph_runs.has_finished(self._task_writes)):
-            self.calls.decide(
-                GiveUp(
-                    f"step {self._step!r} has raised Retry after the node or the call around it "
-                    "had finished, so a retry would skip it; give the tool the shorter timeout"
-                )
-            )
-        super().decide(error)
-
     async def _perform_in_turn(self) -> Any:
-        self._task_writes = graph_runs.find_saved_writes(self._gate, self._use.function)
+        self._site = CallSite(self._gate, self._use.function)
         try:
             return await super()._perform_in_turn()
         except protocol.RefusedBefore as refused:
@@ -70,13 +58,16 @@ class ToolCall(FunctionCall):
                 self.calls.unfinished = self.calls.unfinished or self.check_was_awaited()
             elif error is not self._harmless:
                 self.decide(error)
+            if not self._has_started:
+                self._site.give_up_if_recorded(f"step {self._step!r} could not start")
             raise
         except BaseException as error:
             if self._has_started and not self._use.repeat:
                 self.decide(RuntimeError(f"step {self._step!r} was ended by {error!r}"))
             raise
         finally:
-            self._harmless = self._task_writes = None
+            self._harmless = None
+            del self._site
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
         for each in walk_exceptions(error, includes_caught=False):
@@ -84,6 +75,8 @@ class ToolCall(FunctionCall):
                 isinstance(each, DECISIONS) or self._gate.is_outage(each)
             ):
                 self.decide(each)
+            if isinstance(each, Retry):
+                self._site.give_up_if_recorded(f"step {self._step!r} has raised Retry")
         if is_outcome_safe:
             self._harmless = error
         else:

@@ -27,10 +27,13 @@ def find_fields(values: Mapping[str, object]) -> dict[str, object]:
             keywords = variables.get("kwargs")
             received = {**variables, **(keywords if isinstance(keywords, dict) else {})}
             shared = fields.keys() & received.keys() & values.keys()
-            return {name: fields[name] for name in shared if _is_same(received[name], values[name])}
+            return {
+                name: fields[name] for name in shared if _is_passed_on(received[name], values[name])
+            }
         frame = frame.f_back
     return {}
 
 
-def _is_same(received: object, value: object) -> bool:
-    return received is value or (isinstance(value, str) and str(received) == value)
+def _is_passed_on(received: object, value: object) -> bool:
+    """A value of another type can be a conversion, as from a UUID to its `hex`."""
+    return received is value or type(received) is not type(value)

@@ -12,12 +12,12 @@ from typing import Any, NamedTuple
 
 from leasekit.effects import arguments, encoding, graph_runs, graph_tasks
 from leasekit.effects.async_proxy import as_coroutine_function
+from leasekit.effects.call_site import CallSite
 from leasekit.effects.functions import StepUse, UserFunction, check_options
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import AnnotatedResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.tool_call import ToolCall
-from leasekit.effects.unawaited import watch_start
 from leasekit.errors import NotPerformed
 from leasekit.events.logger import warn_once
 from leasekit.lease.callables import list_closure_values
@@ -87,10 +87,7 @@ def _default_of(parameter: inspect.Parameter) -> object:
     if parameter.kind is parameter.VAR_KEYWORD:
         return {}
     if type(parameter.default).__module__ == "pydantic.fields":  # a framework passes its default
-        field = parameter.default
-        if field.default_factory in (list, dict, set):
-            return field.default_factory()
-        return field if field.default_factory else field.default
+        return arguments.default_of_field(parameter.default)
     return parameter.default
 
 
@@ -113,7 +110,7 @@ class _Tool:
         self._signature, self.annotations = _inspect(function)
         self._check_parameters()
         self._reserve_name()
-        self._unstarted: dict[int, Callable[[], None]] = {}  # by tick, what ends the watch of each
+        self._unstarted: dict[int, Callable[[], object]] = {}  # by tick, what ends each watch
         self._bound_ids = tuple(map(id, _list_bound(function)))
         visible = [each for each in self._signature.parameters.values() if each.name != options.key]
         self.visible_signature = self._signature.replace(parameters=visible)
@@ -205,7 +202,7 @@ class _Tool:
         coroutine = call()
         is_replaced = partial(self._is_replaced, coroutine, tick)
         subject = f"the tool {self._name}"
-        self._unstarted[tick] = watch_start(self._gate, coroutine, subject, is_replaced)
+        self._unstarted[tick] = CallSite(self._gate).watch_start(coroutine, subject, is_replaced)
         return coroutine
 
     def _is_replaced(self, coroutine: Any, tick: int) -> bool:

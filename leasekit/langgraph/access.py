@@ -33,10 +33,24 @@ class FencedAccess:
         if not self._is_sealed:
             await self._run_to_its_end(self._seal)
 
-    async def write(self, method: Callable[[Any], Any], *, needs_snapshot: bool) -> Any:
-        """Call `method` with a saver, inside a fenced transaction."""
+    async def write(
+        self,
+        method: Callable[[Any], Any],
+        *,
+        on_admission: Callable[[], None],
+        needs_snapshot: bool,
+    ) -> Any:
+        """Call `method` with a saver, inside a fenced transaction.
+
+        `on_admission` is called once no decision of a tool can prevent the write.
+        """
+
+        async def write() -> Any:
+            on_admission()
+            return await self._write(method, needs_snapshot)
+
         await self.seal()
-        return await self._run_to_its_end(partial(self._write, method, needs_snapshot))
+        return await self._run_to_its_end(write)
 
     async def _run_to_its_end(self, operation: Callable[[], Awaitable[_Result]]) -> _Result:
         """A cancellation could leave a transaction open on a connection that other jobs share."""
@@ -52,7 +66,6 @@ class FencedAccess:
         return await (ProtectedTask(run(), calls).join() if is_async else run())
 
     async def _check_may_write(self, call: ActiveCall) -> None:
-        self._gate.check_tasks()
         try:
             self._gate.check_may_call(call)
         except LeaseLost as error:

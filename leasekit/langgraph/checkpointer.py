@@ -14,6 +14,7 @@ from functools import cache, wraps
 from typing import Any, Final
 
 from leasekit.langgraph.access import FencedAccess
+from leasekit.langgraph.progress import Progress
 from leasekit.lease.synchronous import run_synchronously
 
 # The name of each asynchronous version starts with "a".
@@ -27,10 +28,9 @@ Method = Callable[..., Any]
 class _Checkpointer:
     """What does not depend on the saver's class. LangGraph copies it to replace `serde`."""
 
-    is_fenced = True  # for `leasekit.effects.graph_runs`
-
     def __init__(self, access: FencedAccess) -> None:
         self._access = access
+        self._leases_progress = Progress()  # `leasekit.effects.graph_runs` reads it
         self._saver = access.saver.original
         self.serde = self._saver.serde
         self.loop = getattr(self._saver, "loop", None)
@@ -49,6 +49,7 @@ class _Checkpointer:
     async def _write(self, name: str, /, *args: object, **kwargs: object) -> Any:
         return await self._access.write(
             lambda saver: self._bind(saver, name)(*args, **kwargs),
+            on_admission=lambda: self._leases_progress.note_write(name, *args, **kwargs),
             needs_snapshot=name in SNAPSHOT_WRITES,
         )
 

@@ -38,7 +38,6 @@ class WriteGate:
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
-        task_checks: Likewise, but they decide the work, and also run before each checkpoint.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the worker or the hold must store before it records how the work ended.
         list_child_waits: Returns the seconds that each database call of a child process has taken.
@@ -56,7 +55,6 @@ class WriteGate:
         self.outer_context = copy_context()
         self.calls = Calls(client.ttl_ms / 1000)
         self.end_checks: dict[object, EndCheck] = {}
-        self.task_checks: dict[object, EndCheck] = {}
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = backlog
         self.list_child_waits: Callable[[], list[float]] = list
@@ -70,7 +68,6 @@ class WriteGate:
         """
         calls = self.calls
         try:
-            self.check_tasks()
             calls.close(Phase.WAITING)
             if calls.phase < Phase.ENDED and not isinstance(error, NO_WAIT_ERRORS):
                 if is_async and error is None and calls.has_async_tools:
@@ -92,16 +89,10 @@ class WriteGate:
         Make the first call on the thread that ran the code, because the checks use its connections.
         """
         self.calls.close(Phase.ENDED)
-        checks, self.end_checks, self.task_checks = self.end_checks.copy(), {}, {}
+        checks, self.end_checks = self.end_checks.copy(), {}
         for check in checks.values():
             error = check()
             self.calls.unfinished = self.calls.unfinished or error
-
-    def check_tasks(self) -> None:
-        """Decide the work if a graph's task has finished without one of its calls."""
-        for check in self.task_checks.copy().values():
-            if error := check():
-                self.calls.decide(error)
 
     def add_commit_check(self, calls: Sequence[ActiveCall], key: object, check: EndCheck) -> None:
         """Run a check before the work, or any of `calls`, counts as done."""

@@ -14,7 +14,6 @@ from unittest import mock
 
 from leasekit import GiveUp, LeaseLost, NotPerformed, Retry, ServerBusy, add, coroutines, sql
 from leasekit.effects import store
-from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.project.documentation import requires_leasekit_sql
 from tests.support.holds import TIMEOUT_SECONDS
@@ -224,29 +223,97 @@ class CallsInFlightTest(EffectTestCase):
         self.work(lambda held: asyncio.run(agent(held)), attempts=1)
         self.assert_job("given up", 1)
 
-    def test_nested_call_can_be_left_to_a_new_task_that_the_handler_awaits(self):
+    def test_nested_call_can_start_after_the_enclosing_one_is_recorded(self):
         async def handler(held):
-            async def start(key):
-                tasks.append(asyncio.create_task(held.tool(once_per=[])(asyncio.sleep)(0)))
+            async def prepare(key):
+                calls.append(held.tool(once_per=[])(asyncio.sleep)(0))
 
-            await held.effect("outer", start)
-            await tasks[0]
+            await held.effect("outer", prepare)
+            await calls[0]
 
-        tasks = []
+        calls = []
         self.work_async(handler)
         self.assert_ended("done", "done", "done")
 
-    def test_retry_after_the_enclosing_call_has_its_result_gives_the_job_up(self):
+    def test_replay_that_a_synchronous_handler_leaves_behind_does_not_fail_it(self):
+        async def agent(held):
+            sleep = held.tool(once_per=["result"])(asyncio.sleep)
+            await sleep(0, "first")
+            tasks.append(asyncio.create_task(sleep(0, "second")))
+            await (tasks[0] if held.epoch == 1 else asyncio.sleep(0))
+
+        tasks = []
+        with self.failing_hold() as held:
+            asyncio.run(agent(held))
+        self.work(lambda held: asyncio.run(agent(held)), attempts=1)
+        self.assert_ended("done", "done", "done")
+
+    async def abandon_retry(self, held):
+        """Record an effect without the tool two calls below it, which will raise Retry."""
+        has_started = asyncio.Event()
+
+        @held.tool(once_per=[], refusals=[Retry])
+        async def refund():
+            has_started.set()
+            await asyncio.sleep(CALL_SECONDS)
+            raise Retry(after=0)
+
+        @held.tool(once_per=[], repeat=True)
+        async def billing():
+            with suppress(Retry):
+                await refund()
+
+        async def start_and_cancel(key):
+            task = asyncio.create_task(billing())
+            await has_started.wait()
+            task.cancel()
+
+        await held.effect("outer", start_and_cancel)
+
+    def test_retry_that_a_replay_would_skip_gives_the_job_up_although_it_has_failed(self):
         async def handler(held):
-            async def start_and_cancel(key):
-                task = await self.start_tool(held, error=Retry(), refusals=[Retry])
-                task.cancel()
+            await self.abandon_retry(held)
+            if held.epoch == 1:
+                raise Retry(after=0)
 
-            await held.effect("outer", start_and_cancel)
+        self.work_async(handler)
+        self.assert_job("given up", 1)
 
-        self.assertRaises(GiveUp, run_job, handler)
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_retry_that_a_replay_would_skip_gives_the_job_up_during_a_shutdown(self):
+        async def handler(held):
+            await self.abandon_retry(held)
+            signal.raise_signal(signal.SIGTERM)
+            await asyncio.sleep(HANG_SECONDS)
 
-    def test_call_that_is_never_awaited_keeps_the_enclosing_one_from_being_recorded(self):
+        self.work_async(handler, forever=True, ttl=600)
+        self.assert_job("given up", 1)
+
+    def test_call_that_cannot_start_and_that_a_replay_would_skip_gives_the_job_up(self):
+        async def handler(held):
+            @held.tool(once_per=[], refusals=[Retry])
+            def postpone():
+                if held.epoch == 1:
+                    raise Retry(after=0)
+
+            async def send_later(key):
+                async def send():
+                    await may_send.wait()
+                    await held.tool(once_per=[])(asyncio.sleep)(0)
+
+                tasks.append(asyncio.create_task(send()))
+
+            may_send, tasks = asyncio.Event(), []
+            await held.effect("outer", send_later)
+            with suppress(Retry):
+                postpone()
+            may_send.set()
+            await asyncio.gather(*tasks)
+
+        self.work_async(handler)
+        self.assert_job("given up", 1)
+
+    def test_call_that_is_never_awaited_in_a_recorded_one_gives_the_job_up(self):
         def handler(held):
             start = starts[held.name]
             held.effect("outer", lambda key: coroutines_left.append(start(held)))
@@ -261,7 +328,7 @@ class CallsInFlightTest(EffectTestCase):
         for coroutine in coroutines_left:
             coroutine.close()
         for name in starts:
-            self.assert_job("unknown", 2, name)
+            self.assert_job("given up", 1, name)
 
     def test_tool_that_is_left_to_a_new_task_fails_a_success_but_replaces_no_error(self):
         @asynccontextmanager

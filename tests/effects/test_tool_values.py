@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 from contextvars import copy_context
 from dataclasses import InitVar, dataclass, field, make_dataclass
 from decimal import Decimal
+from functools import cached_property
 from pathlib import PurePosixPath
 from types import SimpleNamespace
 from typing import Any, Literal, Protocol, TypedDict
@@ -193,14 +194,20 @@ class ArgumentTest(ValueTestCase):
         self.assertEqual(len(logs.output), 1)
 
     def test_change_of_a_context_warns_because_a_replay_will_not_make_it(self):
+        @dataclass
+        class Shop:
+            @cached_property
+            def client(self):
+                return "connected"
+
         def read(ctx):
-            return len(ctx.deps["orders"])
+            return len(ctx.deps["orders"]), ctx.deps["shop"].client
 
         def order(ctx):
             ctx.deps["orders"].append("tea")
 
-        context = SimpleNamespace(deps={"orders": []})
-        with self.assert_warns_once("ctx.deps .* tool order"), self.hold() as held:
+        context = SimpleNamespace(deps={"orders": [], "shop": Shop()})
+        with self.assert_warns_once("ctx.deps .* tool (read|order)"), self.hold() as held:
             for function in read, order:
                 held.tool(once_per=[], ignore=["ctx"])(function)(context)
 

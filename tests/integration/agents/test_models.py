@@ -27,6 +27,7 @@ from pydantic import (
     model_serializer,
 )
 from pydantic.dataclasses import dataclass as pydantic_dataclass
+from pydantic_ai import DeferredToolRequests
 
 from leasekit import EffectResultUnavailable, GiveUp, NotPerformed, ToolConflict
 from tests.effects import test_tool_values
@@ -196,7 +197,7 @@ class ModelArgumentTest(ValueTestCase):
 
         class TicketTool(BaseTool):
             def _run(self, ticket):
-                held.tool(once_per=["ticket"])(open_ticket)(ticket)
+                held.tool(once_per=["ticket"])(open_ticket)(ticket.hex)
 
         ticket_tool = TicketTool(name="ticket", description="", args_schema=Schema)
         with self.failing_hold() as held:
@@ -303,6 +304,26 @@ class ModelArgumentTest(ValueTestCase):
 
             self.assertEqual(send(cc="", files=[]), "old")
 
+    def test_new_parameter_can_have_its_default_in_the_schema_of_a_langchain_tool(self):
+        class Schema(BaseModel):
+            cc: str = ""
+
+        def send():
+            return "old"
+
+        with self.failing_hold() as held:
+            held.tool(once_per=[])(send)()
+        with self.assertRaises(ToolConflict), self.hold() as held:
+
+            @tool(args_schema=Schema)
+            @held.tool(once_per=[])
+            def send(cc):
+                """Send a message."""
+
+            self.calls.append(send.invoke({}))
+            send.invoke({"cc": "bob"})
+        self.assertEqual(self.calls, ["old"])
+
 
 class ModelResultTest(test_tool_values.ResultTest):
     """It repeats the tests of dataclasses with pydantic."""
@@ -335,7 +356,12 @@ class ModelResultTest(test_tool_values.ResultTest):
             self.assertNotIn("hunter2", str(caught.exception))
 
     def test_output_of_a_framework_is_refused(self):
-        for annotation in Command, Command[str] | str, list[ToolMessage]:
+        for annotation in (
+            Command,
+            Command[str] | str,
+            list[ToolMessage],
+            str | DeferredToolRequests,
+        ):
 
             def call(held, annotation=annotation):
                 def hand_over() -> annotation:

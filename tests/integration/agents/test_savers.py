@@ -8,7 +8,9 @@ import sqlite3
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, closing, suppress
+from contextvars import copy_context
 from functools import wraps
 from typing import Annotated, TypedDict
 from unittest import mock
@@ -477,14 +479,67 @@ class UnfinishedNodeTest(HoldTestCase):
         self.addCleanup(connection.close)
         self.saver = SqliteSaver(connection)
 
-    def test_node_that_never_awaits_its_tool_gets_no_checkpoint(self):
-        def first(state):
-            self.addCleanup(held.tool(once_per=[])(asyncio.sleep)(0).close)
+    def abandon_retry(self, finish_work):
+        """Run `finish_work(saver, node)`. The tool that `node` has left then raises Retry."""
+        has_started, may_raise = threading.Event(), threading.Event()
+
+        def refund():
+            has_started.set()
+            may_raise.wait(TIMEOUT_SECONDS)
+            raise Retry
+
+        def node(state):
+            pool.submit(copy_context().run, held.tool(once_per=[], refusals=[Retry])(refund))
+            has_started.wait(TIMEOUT_SECONDS)
             return {"steps": [1]}
 
-        with self.assertRaises(GiveUp), hold("job", once=True) as held:
-            compile_graph(fenced(self.saver, held), first).invoke({"steps": []}, thread())
-        self.assertNotIn(1, compile_graph(self.saver).get_state(thread()).values.get("steps", []))
+        with ThreadPoolExecutor(1) as pool, hold("job", once=True) as held:
+            try:
+                finish_work(fenced(self.saver, held), node)
+            finally:
+                may_raise.set()
+
+    def test_retry_after_the_final_checkpoint_gives_up(self):
+        def run(saver, node):
+            compile_graph(saver, node).invoke({"steps": []}, thread(), durability="exit")
+
+        self.assertRaises(GiveUp, self.abandon_retry, run)
+
+    def test_retry_after_the_node_around_its_subgraph_is_saved_gives_up(self):
+        def run(saver, node):
+            def leave_and_fail(state):
+                node(state)
+                raise OSError
+
+            def outer(state):
+                with suppress(OSError):
+                    compile_graph(None, leave_and_fail).invoke(state)
+
+            builder = StateGraph(State).add_node(outer).add_node("ask", lambda _: interrupt("?"))
+            builder.set_entry_point("outer").set_entry_point("ask")  # so no checkpoint follows
+            builder.compile(saver).invoke({"steps": []}, thread())
+
+        self.assertRaises(GiveUp, self.abandon_retry, run)
+
+    def test_retry_of_a_node_that_has_failed_stands(self):
+        def run(saver, node):
+            def leave_and_fail(state):
+                node(state)
+                raise Retry
+
+            compile_graph(saver, leave_and_fail).invoke({"steps": []}, thread())
+
+        self.assertRaises(Retry, self.abandon_retry, run)
+
+    def test_retry_in_a_conditional_edge_stands(self):
+        def route():
+            raise Retry
+
+        with self.assertRaises(Retry), hold("job", once=True) as held:
+            tool = held.tool(once_per=[], refusals=[Retry])(route)
+            builder = StateGraph(State).add_node("first", lambda state: {"steps": [1]})
+            builder.set_entry_point("first").add_conditional_edges("first", lambda state: tool())
+            builder.compile(fenced(self.saver, held)).invoke({"steps": []}, thread())
 
     def test_decision_in_a_subgraph_does_not_warn_of_an_unfenced_saver(self):
         def refund(state):

@@ -102,25 +102,51 @@ class UnfencedSaverTest(EffectTestCase):
         with self.assert_warns_once("unexpected internals"), self.hold() as held:
             graph_of(node, checkpointer=self.saver).invoke({"text": ""}, CONFIG)
 
-    def test_retry_after_its_node_has_finished_gives_the_job_up(self):
+    def abandon_retry(self, then):
+        """Run a node that leaves a tool and calls `then(held)`. The tool then raises Retry."""
+
         async def agent(held):
             has_started, has_finished = asyncio.Event(), asyncio.Event()
 
             @held.tool(once_per=[], refusals=[Retry])
-            async def refund():
+            async def notify():
                 has_started.set()
                 await has_finished.wait()
                 raise Retry
 
             async def node(state):
-                task = asyncio.create_task(refund())
+                task = asyncio.create_task(notify())
                 await has_started.wait()
                 task.cancel()
+                with suppress(Retry):
+                    then(held)
+                return {"text": "sorry"}
 
-            await graph_of(node, checkpointer=self.saver).ainvoke({"text": ""}, CONFIG)
-            has_finished.set()
+            try:
+                await graph_of(node, checkpointer=self.saver).ainvoke({"text": ""}, CONFIG)
+            finally:
+                has_finished.set()
 
-        self.assertRaises(GiveUp, run_job, agent, db=os.environ["LEASES_DB"])
+        run_job(agent, db=os.environ["LEASES_DB"])
+
+    def test_retry_after_its_node_has_finished_gives_the_job_up(self):
+        self.assertRaises(GiveUp, self.abandon_retry, lambda held: None)
+
+    def test_retry_after_its_node_was_discarded_stands(self):
+        self.assertRaises(Retry, self.abandon_retry, lambda held: self.new_refund(held)("A"))
+
+    def test_tool_that_a_subgraph_never_awaits_before_a_handoff_gives_the_job_up(self):
+        def new_graph(held):
+            def hand_off(state):
+                self.addCleanup(held.tool(once_per=[])(asyncio.sleep)(0).close)
+                return Command(graph=Command.PARENT, update={"text": "sent"})
+
+            return graph_of(graph_of(hand_off), checkpointer=self.saver)
+
+        self.assertRaisesRegex(
+            Exception, "never awaited", self.run_attempt, new_graph, {"text": ""}
+        )
+        self.assert_job("given up", 1)
 
     def test_node_that_is_interrupted_before_it_awaits_its_tool_can_resume(self):
         async def agent(held):
