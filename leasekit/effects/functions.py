@@ -58,7 +58,7 @@ def perform_function(
     call = FunctionCall(gate, step, StepUse(step, function, check, repeat, is_async))
     if not is_async:
         return run_synchronously(call.coroutine)
-    call.on_start = CallSite(gate).watch_start(call.coroutine, f"step {step!r}")
+    call.on_start = call.site.watch_start(call.coroutine, f"step {step!r}")
     return call.coroutine
 
 
@@ -92,6 +92,7 @@ class FunctionCall(ActiveCall):
         self.name, self.backlog = gate.client.lease.resource, gate.backlog
         self._gate, self._use, self._step = gate, use, use.step
         self._steps = steps_of(gate)
+        self.site = CallSite(gate, use.function)
         self._has_started = False  # its function
         self._similar_step: str | None = None
         self.coroutine = self._perform_while_running()
@@ -118,12 +119,14 @@ class FunctionCall(ActiveCall):
             try:
                 self._gate.check_may_call(self)  # as a fenced saver would
             except Exception as refusal:
+                if not self._has_started and not self._steps.has_started(self._step):
+                    self.site.give_up_if_recorded(f"step {self._step!r} could not start")
                 graph_runs.discard_result(self._gate, self._use.function, refusal)
             raise
         finally:  # only after a decision, which the next call in line must see
             if self._steps.used.get(self._step) is self:
                 del self._steps.used[self._step]
-            del self._use, self.on_start  # and with them the arguments
+            del self._use, self.site, self.on_start  # and with them the arguments
 
     async def _perform_in_turn(self) -> Any:
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
@@ -187,6 +190,7 @@ class FunctionCall(ActiveCall):
             await protocol.note_failure(self, call, str(doubt))
             raise doubt
         self._has_started = True
+        self._steps.started.add(self._step)
         if use.context:
             use.context.start()
         if self.task_step:
@@ -199,6 +203,7 @@ class FunctionCall(ActiveCall):
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
             await self._save_positions(error)
             if is_refusal:
+                self._steps.started.discard(self._step)
                 refusal = use.arguments and refusals.describe(error, use.arguments.digests)
                 raise protocol.Withdrawn(error, refusal) from None
             if not self._gate.is_outage(error):

@@ -61,7 +61,9 @@ def watch_task(gate: WriteGate, function: object) -> Callable[[], bool] | None:
     for config in _list_saved_tasks(gate, function):
         if progress := getattr(config[SAVER_KEY], PROGRESS_ATTRIBUTE, None):
             return cast("Callable[[], bool]", progress.watch_task(config))
-        return partial(has_finished, _writes_of(config))
+        writes = _writes_of(config)
+        # A conditional edge runs after its node's writes, which `discard_result` can still remove.
+        return (lambda: False) if has_finished(writes) else partial(has_finished, writes)
     return None
 
 
@@ -105,6 +107,10 @@ def discard_result(gate: WriteGate, function: object, error: Exception) -> None:
     for config in _list_saved_tasks(gate, function):
         if not hasattr(config[SAVER_KEY], PROGRESS_ATTRIBUTE):
             writes = _writes_of(config)
+            for each in tuple(writes):
+                if has_finished([each]):
+                    with suppress(ValueError):  # a parallel call has removed it
+                        writes.remove(each)
             writes.appendleft(_FailingWrite(error, writes))
             if NESTING_MARK in config["checkpoint_ns"]:  # the outer task is out of reach
                 warn_once(

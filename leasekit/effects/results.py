@@ -33,9 +33,10 @@ JSON_TYPES: Final = NoneType, str, int, float, list, tuple, dict
 UNIONS: Final = typing.Union, UnionType
 # Without pydantic, these types can be rebuilt besides dataclasses and containers.
 SCALAR_TYPES: Final = Enum, datetime.date, datetime.time, decimal.Decimal, uuid.UUID
-# These refer to one run: the base of LangGraph's Command and LangChain's ToolMessage, and the calls
-# for whose approval a pydantic-ai agent is waiting.
-FRAMEWORK_OUTPUTS: Final = "ToolOutputMixin", "DeferredToolRequests"
+# The base of LangGraph's Command and LangChain's ToolMessage, which refer to one run of a graph.
+FRAMEWORK_OUTPUT: Final = "ToolOutputMixin"
+# What a pydantic-ai agent returns while it waits for an approval. A replay would never ask again.
+PENDING_OUTPUT: Final = "DeferredToolRequests"
 
 
 class ResultType:
@@ -60,7 +61,7 @@ class AnnotatedResultType(ResultType):
         kinds = [k for k in get_args(self._kind) if k is not NoneType] if is_union else [self._kind]
         # A decorator can convert the result, and still copy the annotation.
         can_work = hasattr(function, "__wrapped__") or any(_can_work(k, set()) for k in kinds)
-        if not can_work or any(base.__name__ in FRAMEWORK_OUTPUTS for base in bases):
+        if not can_work or any(base.__name__ == FRAMEWORK_OUTPUT for base in bases):
             raise TypeError(
                 f"{name} was not called, because a result of type {self._name_kind()} cannot be "
                 "stored and replayed; wrap an inner function that acts and returns JSON, a "
@@ -73,6 +74,8 @@ class AnnotatedResultType(ResultType):
         if result.error is None:
             warn_of_lost_types(self._name, value)
             return result
+        if type(value).__name__ == PENDING_OUTPUT:
+            return values.to_step_result(value, f"{RETURN_VALUE}, which awaits an approval,")
         for by_alias in True, False:
             with suppress(Exception):  # validators and serializers can raise anything
                 data, rest = self._dump(value, by_alias=by_alias), omitted.find(value)

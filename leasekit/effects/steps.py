@@ -23,6 +23,7 @@ class Steps:
         used: The call that is using each step, or None if `Held.effect` has used the step up.
         tools: The code of each tool, by its name.
         callers: By step, a hash of the objects to which its first tool was bound.
+        started: The steps whose function this holder has called, unless that has refused.
         call_ticks: By step, when a tool last called it.
         positions: What the steps have taken in LangGraph's tasks.
         earlier: The tools' steps from the earlier attempts. Call `load` first.
@@ -33,11 +34,16 @@ class Steps:
         self.used: dict[str, ActiveCall | None] = {}
         self.tools: dict[str, object] = {}
         self.callers: dict[str, int] = {}
+        self.started: set[str] = set()
         self.call_ticks: dict[str, int] = {}
         self.positions = graph_tasks.Positions()
         self.earlier = EarlierSteps({})
         self._is_loaded = epoch == 1
         self._lock = threading.Lock()
+
+    def has_started(self, step: str) -> bool:
+        """Return whether a step is known to be running or to have run, in any attempt."""
+        return step in self.started or self.earlier.is_done(step)
 
     async def load(self, driver: protocol.Driver) -> None:
         """Read the steps of the earlier attempts, once."""

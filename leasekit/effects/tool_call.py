@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from leasekit.effects import protocol, refusals
-from leasekit.effects.call_site import CallSite
 from leasekit.effects.functions import FunctionCall
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, Retry
 from leasekit.events.exceptions import walk_exceptions
@@ -23,7 +22,6 @@ class ToolCall(FunctionCall):
 
     _harmless: Exception | None = None  # the exception that does not itself decide
     _is_awaited = True
-    _site: CallSite  # while it runs
 
     async def perform_in_task(self) -> Any:
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
@@ -37,17 +35,17 @@ class ToolCall(FunctionCall):
             self._is_awaited = False
             if not self._has_started:
                 task.cancel()
-                if task.was_left_behind and not self._steps.earlier.is_done(self._step):
+                if task.was_left_behind and not self._steps.has_started(self._step):
                     self.calls.unfinished = self.calls.unfinished or self._still_running_error()
             if self.thread_id is None:
                 self.end()
 
     def check_was_awaited(self) -> Exception | None:
-        """A caller that was cancelled has not forgotten the call, so the work can still succeed."""
-        return self._still_running_error() if self._is_awaited else None
+        """The work can succeed without a replay, and without a call whose caller was cancelled."""
+        is_needed = self._is_awaited and not self._steps.earlier.is_done(self._step)
+        return self._still_running_error() if is_needed else None
 
     async def _perform_in_turn(self) -> Any:
-        self._site = CallSite(self._gate, self._use.function)
         try:
             return await super()._perform_in_turn()
         except protocol.RefusedBefore as refused:
@@ -58,8 +56,6 @@ class ToolCall(FunctionCall):
                 self.calls.unfinished = self.calls.unfinished or self.check_was_awaited()
             elif error is not self._harmless:
                 self.decide(error)
-            if not self._has_started:
-                self._site.give_up_if_recorded(f"step {self._step!r} could not start")
             raise
         except BaseException as error:
             if self._has_started and not self._use.repeat:
@@ -67,7 +63,6 @@ class ToolCall(FunctionCall):
             raise
         finally:
             self._harmless = None
-            del self._site
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
         for each in walk_exceptions(error, includes_caught=False):
@@ -76,7 +71,7 @@ class ToolCall(FunctionCall):
             ):
                 self.decide(each)
             if isinstance(each, Retry):
-                self._site.give_up_if_recorded(f"step {self._step!r} has raised Retry")
+                self.site.give_up_if_recorded(f"step {self._step!r} has raised Retry")
         if is_outcome_safe:
             self._harmless = error
         else:

@@ -35,5 +35,6 @@ def find_fields(values: Mapping[str, object]) -> dict[str, object]:
 
 
 def _is_passed_on(received: object, value: object) -> bool:
-    """A value of another type can be a conversion, as from a UUID to its `hex`."""
-    return received is value or type(received) is not type(value)
+    """A value of another type can be a conversion, as from a UUID to its `hex`, or an item."""
+    is_container = isinstance(received, (list, tuple, set, frozenset, dict))
+    return received is value or (type(received) is not type(value) and not is_container)

@@ -22,10 +22,13 @@ class Progress:
         elif method in ("put_writes", "aput_writes"):
             self._note_task(*args, **kwargs)
 
-    def _note_checkpoint(self, config: Any, checkpoint: Any, *_: object, **__: object) -> None:
-        place = config["configurable"]
-        key = str(place["thread_id"]), place.get("checkpoint_ns", "")
-        self._checkpoint_ids[key] = checkpoint["id"]
+    def _note_checkpoint(
+        self, config: Any, checkpoint: Any, metadata: Any, *_: object, **__: object
+    ) -> None:
+        if metadata.get("source") == "loop":  # `update_state` ends no task
+            place = config["configurable"]
+            key = str(place["thread_id"]), place.get("checkpoint_ns", "")
+            self._checkpoint_ids[key] = checkpoint["id"]
 
     def _note_task(
         self, config: Any, writes: Sequence[Any], task_id: str, *_: object, **__: object

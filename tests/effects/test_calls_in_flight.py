@@ -235,18 +235,22 @@ class CallsInFlightTest(EffectTestCase):
         self.work_async(handler)
         self.assert_ended("done", "done", "done")
 
-    def test_replay_that_a_synchronous_handler_leaves_behind_does_not_fail_it(self):
+    def test_replay_that_a_handler_leaves_behind_does_not_fail_it(self):
         async def agent(held):
             sleep = held.tool(once_per=["result"])(asyncio.sleep)
             await sleep(0, "first")
             tasks.append(asyncio.create_task(sleep(0, "second")))
-            await (tasks[0] if held.epoch == 1 else asyncio.sleep(0))
+            await (tasks[-1] if held.epoch == 1 else asyncio.sleep(0))
 
         tasks = []
-        with self.failing_hold() as held:
-            asyncio.run(agent(held))
+        for name in "job", "async":
+            with self.failing_hold(name) as held:
+                asyncio.run(agent(held))
         self.work(lambda held: asyncio.run(agent(held)), attempts=1)
-        self.assert_ended("done", "done", "done")
+        add("async")
+        self.work_async(agent)
+        for name in "job", "async":
+            self.assert_ended("done", "done", "done", name=name)
 
     async def abandon_retry(self, held):
         """Record an effect without the tool two calls below it, which will raise Retry."""
@@ -289,29 +293,45 @@ class CallsInFlightTest(EffectTestCase):
         self.work_async(handler, forever=True, ttl=600)
         self.assert_job("given up", 1)
 
-    def test_call_that_cannot_start_and_that_a_replay_would_skip_gives_the_job_up(self):
+    def call_after_a_decision(self, call):
+        """Await `call(held)` in a task that a recorded effect has started, once it cannot start."""
+
         async def handler(held):
             @held.tool(once_per=[], refusals=[Retry])
             def postpone():
                 if held.epoch == 1:
                     raise Retry(after=0)
 
-            async def send_later(key):
-                async def send():
-                    await may_send.wait()
-                    await held.tool(once_per=[])(asyncio.sleep)(0)
+            async def call_later():
+                await may_call.wait()
+                await call(held)
 
-                tasks.append(asyncio.create_task(send()))
+            async def start(key):
+                tasks.append(asyncio.create_task(call_later()))
+                await held.tool(once_per=["result"])(asyncio.sleep)(0, "made")
 
-            may_send, tasks = asyncio.Event(), []
-            await held.effect("outer", send_later)
+            may_call, tasks = asyncio.Event(), []
+            await held.effect("outer", start)
             with suppress(Retry):
                 postpone()
-            may_send.set()
+            may_call.set()
             await asyncio.gather(*tasks)
 
         self.work_async(handler)
-        self.assert_job("given up", 1)
+
+    def test_call_that_cannot_start_gives_the_job_up_if_a_replay_would_skip_its_step(self):
+        def new_sleep(held):
+            return held.tool(once_per=["result"])(asyncio.sleep)
+
+        self.call_after_a_decision(lambda held: new_sleep(held)(0, "made"))
+        self.assert_job("done", 1)
+        for name, call in (
+            ("tool", lambda held: new_sleep(held)(0, "new")),
+            ("effect", lambda held: held.effect("inner", asyncio.sleep)),
+        ):
+            add(name)
+            self.call_after_a_decision(call)
+            self.assert_job("given up", 1, name)
 
     def test_call_that_is_never_awaited_in_a_recorded_one_gives_the_job_up(self):
         def handler(held):

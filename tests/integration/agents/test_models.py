@@ -205,6 +205,20 @@ class ModelArgumentTest(ValueTestCase):
         with self.assertRaisesRegex(GiveUp, "may have made"), self.hold() as held:
             ticket_tool.invoke({})
 
+    def test_item_of_a_list_in_the_schema_of_a_langchain_tool_is_not_generated(self):
+        class Schema(BaseModel):
+            what: list[str] = Field(default_factory=list)
+
+        @tool(args_schema=Schema)
+        def book_first(what):
+            """Book the first item."""
+            self.book(held, what[0])
+
+        for item in "tea", "cake":
+            with self.failing_hold() as held:
+                book_first.invoke({"what": [item]})
+        self.assertEqual(self.calls, ["tea", "cake"])
+
     def test_model_can_refer_to_its_owner_if_its_serializer_omits_that(self):
         class Folder(BaseModel):
             parts: Annotated[list[object], PlainSerializer(len)]
@@ -355,13 +369,13 @@ class ModelResultTest(test_tool_values.ResultTest):
                 self.pay(type(value), value, type(value).__name__)
             self.assertNotIn("hunter2", str(caught.exception))
 
+    def test_pending_approval_of_a_sub_agent_is_not_stored(self):
+        annotation = str | DeferredToolRequests
+        self.assert_replays(annotation, "paid")
+        self.assertRaises(EffectResultUnavailable, self.pay, annotation, DeferredToolRequests())
+
     def test_output_of_a_framework_is_refused(self):
-        for annotation in (
-            Command,
-            Command[str] | str,
-            list[ToolMessage],
-            str | DeferredToolRequests,
-        ):
+        for annotation in Command, Command[str] | str, list[ToolMessage]:
 
             def call(held, annotation=annotation):
                 def hand_over() -> annotation:

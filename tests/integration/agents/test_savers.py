@@ -521,10 +521,10 @@ class UnfinishedNodeTest(HoldTestCase):
 
         self.assertRaises(GiveUp, self.abandon_retry, run)
 
-    def test_retry_of_a_node_that_has_failed_stands(self):
+    def test_retry_of_a_node_that_has_updated_the_state_and_failed_stands(self):
         def run(saver, node):
             def leave_and_fail(state):
-                node(state)
+                compile_graph(saver).update_state(thread(), node(state), "second")
                 raise Retry
 
             compile_graph(saver, leave_and_fail).invoke({"steps": []}, thread())

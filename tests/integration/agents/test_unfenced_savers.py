@@ -7,14 +7,14 @@ from contextlib import suppress
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.config import get_config
-from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.graph import END, START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, Send, interrupt
 
 from leasekit import GiveUp, Retry
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
-from tests.integration.agents.graphs import CONFIG, graph_of
+from tests.integration.agents.graphs import CONFIG, State, graph_of
 
 
 class UnfencedSaverTest(EffectTestCase):
@@ -74,6 +74,20 @@ class UnfencedSaverTest(EffectTestCase):
             return graph_of(node, checkpointer=self.saver)
 
         self.assertRaises(TypeError, self.run_attempt, new_graph, {"text": ""})
+        self.run_attempt(new_graph, None)
+        self.assertEqual(self.calls, ["A"])
+
+    def test_node_whose_conditional_edge_is_postponed_runs_again(self):
+        def new_graph(held):
+            def route(state):
+                self.new_refund(held)("A")
+                return END
+
+            builder = StateGraph(State).add_node("write", lambda state: {"text": "draft"})
+            builder.add_edge(START, "write").add_conditional_edges("write", route)
+            return builder.compile(self.saver)
+
+        self.assertRaises(Retry, self.run_attempt, new_graph, {"text": ""})
         self.run_attempt(new_graph, None)
         self.assertEqual(self.calls, ["A"])
 
