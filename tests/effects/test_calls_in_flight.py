@@ -240,6 +240,7 @@ class CallsInFlightTest(EffectTestCase):
             sleep = held.tool(once_per=["result"])(asyncio.sleep)
             await sleep(0, "first")
             tasks.append(asyncio.create_task(sleep(0, "second")))
+            tasks[-1].add_done_callback(lambda task: task.cancelled() or task.exception())
             await (tasks[-1] if held.epoch == 1 else asyncio.sleep(0))
 
         tasks = []
@@ -309,6 +310,7 @@ class CallsInFlightTest(EffectTestCase):
             async def start(key):
                 tasks.append(asyncio.create_task(call_later()))
                 await held.tool(once_per=["result"])(asyncio.sleep)(0, "made")
+                self.assertRaises(NotPerformed, held.effect, "refused", self.refuse)
 
             may_call, tasks = asyncio.Event(), []
             await held.effect("outer", start)
@@ -327,7 +329,7 @@ class CallsInFlightTest(EffectTestCase):
         self.assert_job("done", 1)
         for name, call in (
             ("tool", lambda held: new_sleep(held)(0, "new")),
-            ("effect", lambda held: held.effect("inner", asyncio.sleep)),
+            ("effect", lambda held: held.effect("refused", asyncio.sleep)),
         ):
             add(name)
             self.call_after_a_decision(call)
