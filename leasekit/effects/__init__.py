@@ -7,7 +7,7 @@ functions     `Held.effect`, for Python functions; `leasekit.cli.commands.effect
 steps         what a holder remembers between its effects
 tools         `Held.tool`: the wrapper that a framework sees
 async_proxy   lets that wrapper see a call before it is awaited
-unawaited     fails work that has never awaited a call
+call_site     stops work whose call is never awaited, or would be skipped by a retry
 tool_call     what a tool's call adds to an effect
 arguments     derives a tool's step from its arguments
 encoding      the text and the digests of one argument

@@ -94,10 +94,10 @@ class WriteGate:
             error = check()
             self.calls.unfinished = self.calls.unfinished or error
 
-    def add_commit_check(self, calls: Sequence[ActiveCall], key: object, check: EndCheck) -> None:
-        """Run a check before the work, or any of `calls`, counts as done."""
+    def add_commit_check(self, calls: Sequence[ActiveCall], database: str, check: EndCheck) -> None:
+        """Verify that commits are durable before the work, or any of `calls`, counts as done."""
         for checks in self.end_checks, *(call.commit_checks for call in calls):
-            checks[key] = check
+            checks[database] = check
 
     def raise_decision(self, error: BaseException | None) -> None:
         """Raise what a tool decided, if the user's code has returned or raised another error."""
