@@ -59,6 +59,7 @@ class Binding(NamedTuple):
     positions: Mapping[str, list[int]] = MappingProxyType({})  # see `graph_tasks`
     once_per: Outlines | None = None  # as in `Arguments`
     omitted: Omitted = MappingProxyType({})  # from the JSON of the result
+    is_owed: bool = False  # until the next intent; see `call_site`
 
     def list_differences(self, arguments: Arguments, stored: Digests | None = None) -> list[str]:
         """Return the parameters whose values are not the bound ones, or else the `stored` ones.
@@ -108,7 +109,7 @@ class Binding(NamedTuple):
 
 # Of a step whose arguments are not known, for example because version 0.20.0 resolved it.
 UNKNOWN_BINDING: Final = Binding({})
-_NOTES: Final = "details", "conflict_epoch", "positions", "once_per", "omitted"
+_NOTES: Final = "details", "conflict_epoch", "positions", "once_per", "omitted", "is_owed"
 
 
 def encode(call_id: str, binding: Binding | None) -> str:

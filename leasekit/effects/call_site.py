@@ -1,7 +1,7 @@
-"""Keep a job from being done without a call that has never started, or that has to be retried.
+"""Keep work from being done without a call that has no outcome, and that a retry can skip.
 
-A later attempt replays the enclosing call, or skips the LangGraph task, once that is recorded. It
-would then not make the call, so the job is given up instead.
+A later attempt replays the enclosing call, or skips the LangGraph task, once that is recorded. The
+step is therefore stored as *owed*: it has an open intent until some attempt makes the call.
 """
 
 from __future__ import annotations
@@ -10,10 +10,21 @@ import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from leasekit.effects import graph_runs
+from leasekit.backends.base import Session
+from leasekit.effects import graph_runs, protocol, store
+from leasekit.effects.transitions import Caller
 from leasekit.errors import GiveUp
+from leasekit.jobs.operations import read_scope
 from leasekit.lease.calls import enclosing_calls
 from leasekit.lease.write_gate import WriteGate
+
+FindStep = Callable[[], str | None]  # returns None if the call is no longer needed
+
+
+def caller_of(gate: WriteGate) -> Caller:
+    """Return the attempt or the hold that uses `gate`."""
+    lease = gate.client.lease
+    return Caller(lease.resource, lease.owner, gate.client.initial_epoch, gate.kind == "job")
 
 
 class CallSite:
@@ -23,43 +34,67 @@ class CallSite:
         self._gate = gate
         self._outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
         self._is_task_recorded = graph_runs.watch_task(gate, function)
+        self._was_recorded = False
+        self._find_step: FindStep | None = None
 
-    def give_up_if_recorded(self, problem: str) -> None:
-        """Give the job up, whatever else has ended the attempt, if a retry would skip this site."""
-        has_result = any(each.has_result for each in self._outer)
-        if has_result or (self._is_task_recorded and self._is_task_recorded()):
-            self._gate.calls.overrule(_skip_error(problem))
+    def require(self, step: str) -> None:
+        """Until `release`, let the step be owed if the work ends with this site recorded."""
+        self._watch(lambda: step)
+
+    def release(self) -> None:
+        """Note that the call has an outcome, or that its caller has gone on without one."""
+        self._gate.backlog.pop(self._store_owed_step, None)
+        self._find_step = None
 
     def watch_start(
-        self,
-        coroutine: Coroutine[Any, Any, Any],
-        subject: str,
-        is_replaced: Callable[[], bool] = lambda: False,
-    ) -> Callable[[], object]:
-        """Fail the work if it ends before the coroutine starts. Return what removes that check.
+        self, coroutine: Coroutine[Any, Any, Any], subject: str, find_step: FindStep
+    ) -> Callable[[], None]:
+        """Fail the work if it ends before the coroutine starts. Return what removes that check."""
 
-        `is_replaced` returns whether another call has taken the place of the coroutine.
-        """
+        def find_unstarted_step() -> str | None:
+            is_unstarted = inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
+            return find_step() if is_unstarted else None
 
         def check() -> Exception | None:
-            if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED or is_replaced():
+            if find_unstarted_step() is None:
                 return None
             error = unawaited_error(subject)
-            self.give_up_if_recorded(str(error))
             # An unfenced saver does not show whether it has recorded a task around a subgraph.
-            return _skip_error(str(error)) if self._is_task_recorded else error
+            if self._is_task_recorded:
+                return GiveUp(
+                    f"{error}; the node around it has finished, so a retry would skip "
+                    "it: await it there"
+                )
+            return error
+
+        def stop() -> None:
+            self._gate.end_checks.pop(self, None)
+            self.release()
 
         self._gate.end_checks[self] = check
-        return lambda: self._gate.end_checks.pop(self, None)
+        self._watch(find_unstarted_step)
+        return stop
+
+    def _watch(self, find_step: FindStep) -> None:
+        """The backlog is stored before any ending, also that of a handler which is stuck."""
+        if self._outer or self._is_task_recorded:
+            self._find_step = find_step
+            self._was_recorded = self._is_recorded()  # `discard_result` can hide that later
+            self._gate.backlog[self._store_owed_step] = self._gate.client.lease.resource
+
+    def _is_recorded(self) -> bool:
+        if self._was_recorded or any(each.has_result for each in self._outer):
+            return True
+        return self._is_task_recorded is not None and self._is_task_recorded()
+
+    def _store_owed_step(self, session: Session) -> None:
+        if (find_step := self._find_step) and self._is_recorded() and (step := find_step()):
+            caller = caller_of(self._gate)
+            scope = read_scope(session, caller.name)
+            store.owe(session, protocol.new_call(caller, scope, step, repeat=False))
+        self.release()
 
 
 def unawaited_error(subject: str) -> TypeError:
     """Return the error for a tool or a step whose coroutine has not started."""
     return TypeError(f"{subject} was never awaited, so its function was not called")
-
-
-def _skip_error(problem: str) -> GiveUp:
-    return GiveUp(
-        f"{problem}; the node or the call around it has finished, so a retry would skip it: let "
-        "that one wait for it, and give the inner call the shorter timeout"
-    )

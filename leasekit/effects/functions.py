@@ -13,12 +13,12 @@ from typing import Any, NamedTuple, TypeVar
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
-from leasekit.effects.call_site import CallSite, unawaited_error
+from leasekit.effects.call_site import CallSite, caller_of, unawaited_error
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
 from leasekit.effects.store import check_step_name
-from leasekit.effects.transitions import Call, Caller, Effect
+from leasekit.effects.transitions import Call, Effect
 from leasekit.errors import NotPerformed
 from leasekit.events.exceptions import describe_exception
 from leasekit.jobs import values
@@ -58,7 +58,7 @@ def perform_function(
     call = FunctionCall(gate, step, StepUse(step, function, check, repeat, is_async))
     if not is_async:
         return run_synchronously(call.coroutine)
-    call.on_start = call.site.watch_start(call.coroutine, f"step {step!r}")
+    call.on_start = call.site.watch_start(call.coroutine, f"step {step!r}", lambda: step)
     return call.coroutine
 
 
@@ -112,21 +112,26 @@ class FunctionCall(ActiveCall):
     async def _perform_while_running(self) -> Any:
         if self.on_start:
             self.on_start()
+        self.site.require(self._step)
         try:
             with self.running(is_async=self._use.is_async):
-                return await self._perform_in_turn()
-        except Exception:
+                value = await self._perform_in_turn()
+                self.site.release()
+                return value
+        except BaseException as error:
             try:
                 self._gate.check_may_call(self)  # as a fenced saver would
             except Exception as refusal:
-                if not self._has_started and not self._steps.has_started(self._step):
-                    self.site.give_up_if_recorded(f"step {self._step!r} could not start")
-                graph_runs.discard_result(self._gate, self._use.function, refusal)
+                if isinstance(error, Exception):
+                    graph_runs.discard_result(self._gate, self._use.function, refusal)
+            else:
+                if self.calls.unfinished is None:
+                    self.site.release()
             raise
         finally:  # only after a decision, which the next call in line must see
             if self._steps.used.get(self._step) is self:
                 del self._steps.used[self._step]
-            del self._use, self.site, self.on_start  # and with them the arguments
+            del self._use, self.on_start  # and with them the arguments
 
     async def _perform_in_turn(self) -> Any:
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
@@ -135,6 +140,7 @@ class FunctionCall(ActiveCall):
         if arguments:
             await self._steps.load(self)
             self._step, self._similar_step = self._steps.earlier.find(self._step, arguments)
+            self.site.require(self._step)  # which can have changed
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
             if not arguments or user is None or user in self.list_ancestors():
                 raise protocol.reused_step_error(self._step)
@@ -155,14 +161,11 @@ class FunctionCall(ActiveCall):
             raise
 
     async def _perform(self) -> Effect:
-        client, use, steps = self._gate.client, self._use, self._steps
+        use, steps = self._use, self._steps
         if steps.scope is None:
             steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
-        caller = Caller(
-            self.name, client.lease.owner, client.initial_epoch, self._gate.kind == "job"
-        )
         repeat = use.repeat and not self._similar_step
-        call = protocol.new_call(caller, steps.scope, self._step, repeat=repeat)
+        call = protocol.new_call(caller_of(self._gate), steps.scope, self._step, repeat=repeat)
         call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
         if task := graph_tasks.find_task(use.function):
@@ -200,6 +203,8 @@ class FunctionCall(ActiveCall):
         except Exception as error:
             is_own = self.claim(error) and not isinstance(error, LeaseLost)
             is_refusal = is_own and isinstance(error, use.refusals)
+            if is_refusal or use.repeat:
+                self.site.release()
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
             await self._save_positions(error)
             if is_refusal:

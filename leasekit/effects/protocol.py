@@ -93,7 +93,7 @@ async def perform(driver: Driver, call: Call, function: Function, check: Check |
     # `begin` also finds a result, but takes locks. A name's first holder has little to replay.
     if check or call.caller.epoch > 1:
         effect = await _run_fenced(driver, call, partial(store.find, call=call))
-    if effect and effect.state == "open" and check and (confirmed := await check(effect)):
+    if effect and effect.has_open_call() and check and (confirmed := await check(effect)):
         effect = await _record(driver, call, effect, confirmed)
     if effect and effect.state == "done" and not effect.has_conflict(call):  # `begin` notes one
         return _check_arguments(call, effect)

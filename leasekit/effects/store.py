@@ -74,6 +74,12 @@ def withdraw(session: Session, call: Call, refusal: Refusal | None = None) -> No
     update_step(session, call.caller.name, call.step, transition, call.caller)
 
 
+def owe(session: Session, call: Call) -> None:
+    """Try to store a step as owed."""
+    transition = partial(transitions.owe, call=call)
+    update_step(session, call.caller.name, call.step, transition, call.caller)
+
+
 def add_positions(session: Session, call: Call, positions: Mapping[str, list[int]]) -> None:
     """Store the positions that a call has taken in a LangGraph task."""
     transition = partial(transitions.add_positions, key=call.key, positions=positions)
@@ -159,16 +165,18 @@ def update_step(
         old = _parse_step(name, row)
         new = transition(old, transaction.now)
         changes = Changes(transaction, recorder)
+        if old.job and new.job and new.job != old.job:
+            ((open_intent,),) = transaction.select((sql.GET_OPEN_INTENT, parameters), 0)
+            changes.replace_job(old.job._replace(open_intent=open_intent), new.job)
         events = []
+        changed = new.effect if new.effect != old.effect else None
         old_binding = old.effect and old.effect.binding  # a note in it is not an event
-        if new.effect and new.effect != old.effect:
-            transaction.execute(sql.SAVE_EFFECT, {**parameters, **to_parameters(new.effect)})
-            if caller is None or old.effect != new.effect._replace(binding=old_binding):
-                events.append(_describe_change(step, old, new.effect, caller))
-        if old.job and new.job:
-            changes.replace_job(old.job._replace(open_intent=new.job.open_intent), new.job)
+        if changed and (caller is None or old.effect != changed._replace(binding=old_binding)):
+            events.append(_describe_change(step, old, changed, caller))
         changes.add_events(events)
-        changes.save()
+        changes.save()  # first, because it compares the intents as they were
+        if changed:
+            transaction.execute(sql.SAVE_EFFECT, {**parameters, **to_parameters(changed)})
         return new.effect, events
 
     queries = [(template, parameters) for template in (*sql.LOCK_NAME, sql.GET_STEP)]
@@ -192,7 +200,7 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
     kind: StepKind = "effect_done" if new.state == "done" else "effect_cleared"
     if new.state == "open":
         is_refused = old.effect is not None and old.effect.call_id == new.call_id
-        kind = "effect_unknown" if is_refused else "effect_started"
+        kind = "effect_unknown" if is_refused or new.is_owed() else "effect_started"
     return caller.new_event(kind, detail)
 
 

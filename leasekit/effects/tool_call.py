@@ -33,12 +33,20 @@ class ToolCall(FunctionCall):
             return await task.join()
         finally:
             self._is_awaited = False
+            if not task.done():
+                self.site.release()
             if not self._has_started:
                 task.cancel()
                 if task.was_left_behind and not self._steps.has_started(self._step):
                     self.calls.unfinished = self.calls.unfinished or self._still_running_error()
+                    self.site.require(self._step)
             if self.thread_id is None:
                 self.end()
+
+    def decide(self, error: Exception) -> None:
+        """A call that decides the work is needed even if its caller was cancelled."""
+        self.site.require(self._step)
+        super().decide(error)
 
     def check_was_awaited(self) -> Exception | None:
         """The work can succeed without a replay, and without a call whose caller was cancelled."""
@@ -70,8 +78,6 @@ class ToolCall(FunctionCall):
                 isinstance(each, DECISIONS) or self._gate.is_outage(each)
             ):
                 self.decide(each)
-            if isinstance(each, Retry):
-                self.site.give_up_if_recorded(f"step {self._step!r} has raised Retry")
         if is_outcome_safe:
             self._harmless = error
         else:

@@ -200,21 +200,21 @@ class _Tool:
 
         call.__name__ = call.__qualname__ = self._name
         coroutine = call()
-        is_replaced = partial(self._is_replaced, coroutine, tick)
+        find_step = partial(self._find_unstarted_step, coroutine, tick)
         subject = f"the tool {self._name}"
-        self._unstarted[tick] = CallSite(self._gate).watch_start(coroutine, subject, is_replaced)
+        self._unstarted[tick] = CallSite(self._gate).watch_start(coroutine, subject, find_step)
         return coroutine
 
-    def _is_replaced(self, coroutine: Any, tick: int) -> bool:
-        """Return whether the step of an unstarted coroutine has been called since `tick`."""
-        with suppress(Exception):  # an invalid call has no step
+    def _find_unstarted_step(self, coroutine: Any, tick: int) -> str | None:
+        """Return the step of an unstarted coroutine, unless it has been called since `tick`."""
+        with suppress(Exception):
             call = inspect.getcoroutinelocals(coroutine)  # so that `close` frees the arguments
             bound = self.visible_signature.bind(*call["args"], **call["kwargs"])
             bound.apply_defaults()
             encoded = {k: encoding.encode(bound.arguments[k]) for k in self._options.once_per}
             step = arguments.name_step(self._name, encoded)
-            return steps_of(self._gate).call_ticks.get(step, 0) > tick
-        return False
+            return None if steps_of(self._gate).call_ticks.get(step, 0) > tick else step
+        return f"{self._name}(?)"  # an invalid call has no step
 
     def _stop_watching(self, *call_ticks: int) -> None:
         for tick in call_ticks:

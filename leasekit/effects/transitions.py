@@ -3,6 +3,7 @@
     begin                              new, cleared or forgotten -> open
     record, or resolve with a result   open or cleared -> done
     withdraw, or resolve without one   open -> cleared
+    owe                                new, cleared or forgotten -> open
 
 The result of a step changes again in two cases. An operator can supply a missing result, and
 correct it. If the result is missing and the step may be repeated, `resolve` or `retry` can instead
@@ -11,14 +12,16 @@ clear it.
 A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
 `add_positions` notes its use of LangGraph, and `accept` ends a conflict.
 
-Only `begin` is fenced. The others state facts about a call, so any worker can apply them.
+Clearing an owed step leaves it open, but without a call, so that `begin` can start one.
+
+`begin` and `owe` are fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, cast
 
 from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Refusal
 from leasekit.effects.omitted import Omitted
@@ -31,6 +34,10 @@ from leasekit.lease.client import loss_error
 from leases import Lease, LeaseRow, SinkRow
 
 OPERATOR_CALL_ID: Final = "operator"  # marks a result that `resolve` supplied
+OWED_ERROR: Final = (
+    "a caller that did not wait: the call or the node around it is recorded, so a retry can skip "
+    "this step; make the call outside that one, or by hand and resolve the step with --done"
+)
 
 
 class Caller(NamedTuple):
@@ -70,7 +77,7 @@ class Effect(NamedTuple):
     key: str
     state: Literal["open", "cleared", "done", "forgotten"]
     attempt: int  # the number of intents so far
-    first_open_attempt: int  # lower than `attempt` if a repeated call left an earlier one open
+    first_open_attempt: int  # below `attempt` if an earlier call is open too; above it if none is
     may_repeat: bool
     was_reported: bool  # whether a later holder has raised EffectUnknown for the intent
     was_resolved: bool  # at any attempt
@@ -97,9 +104,29 @@ class Effect(NamedTuple):
         is_accepted = self.binding is not None and self.binding.accepts_any
         return bool(self.list_differences(call)) and not (is_accepted or self.find_refusal(call))
 
+    def has_open_call(self) -> bool:
+        """Return whether the step is open because a call may have taken effect."""
+        return self.state == "open" and self.first_open_attempt <= self.attempt
+
+    def is_owed(self) -> bool:
+        """Return whether the work must make the call, although a retry can skip it."""
+        return self.binding is not None and self.binding.is_owed
+
+    def cleared(self) -> Effect:
+        """Return the row of the step once no call of it can have taken effect."""
+        if not self.is_owed():
+            return self._replace(state="cleared")
+        return self._replace(
+            state="open",
+            first_open_attempt=self.attempt + 1,
+            may_repeat=False,
+            was_reported=False,
+            result_error=OWED_ERROR,
+        )
+
     def is_open_intent_of(self, call: Call) -> bool:
         """Return whether `call` committed the latest intent, and that intent is still open."""
-        return self.state == "open" and self.call_id == call.id
+        return self.has_open_call() and self.call_id == call.id
 
     def is_supplied(self) -> bool:
         """Return whether the step has a result that came from an operator."""
@@ -128,7 +155,7 @@ class StepRecord(NamedTuple):
     lease: LeaseRow
     sink: SinkRow
     job: JobRecord | None  # None if the name is not a job
-    has_other_intent: bool  # whether another step keeps the name from finishing
+    has_other_intent: bool  # whether another step's open call keeps the name from finishing
 
 
 def is_current(stored: StepRecord, caller: Caller) -> bool:
@@ -159,6 +186,8 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     if effect and effect.is_open_intent_of(call):  # the reply to an earlier commit was lost
         return stored
     check_is_current(stored, call.caller)
+    if effect and effect.state == "open" and not effect.has_open_call():
+        effect = effect._replace(state="cleared")
     if effect and effect.state in ("open", "done") and effect.has_conflict(call):
         noted = (effect.binding or UNKNOWN_BINDING)._replace(conflict_epoch=call.caller.epoch)
         return stored._replace(effect=effect._replace(binding=noted))
@@ -189,8 +218,12 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     return stored._replace(effect=intent)
 
 
+def _binding_of(effect: Effect | None) -> Binding:
+    return (effect and effect.state != "forgotten" and effect.binding) or UNKNOWN_BINDING
+
+
 def _bind(effect: Effect | None, call: Call) -> Binding | None:
-    earlier = (effect and effect.state != "forgotten" and effect.binding) or UNKNOWN_BINDING
+    earlier = _binding_of(effect)
     if call.arguments is None:
         return Binding({}, positions=earlier.positions) if earlier.positions else None
     return earlier.with_intent(call.arguments)
@@ -225,8 +258,23 @@ def withdraw(
     if refusal and effect.binding:
         effect = effect._replace(binding=effect.binding.with_refusal(refusal))
     # This grants no attempts, or a job whose calls always end in this way might run forever.
-    new = stored._replace(effect=effect._replace(state="cleared"))
+    new = stored._replace(effect=effect.cleared())
     return _update_job(new, now, job_transitions.reopen)
+
+
+def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
+    """Keep the work from finishing until a step that has no result is called again."""
+    effect = stored.effect
+    if not is_current(stored, call.caller) or (effect and effect.state == "done"):
+        return stored
+    if effect and effect.state == "open":
+        owed = effect._replace(binding=(effect.binding or UNKNOWN_BINDING)._replace(is_owed=True))
+        if effect.may_repeat:
+            owed = owed._replace(may_repeat=False, result_error=OWED_ERROR)
+        return stored._replace(effect=owed)
+    intent = cast(Effect, begin(stored, now, call=call).effect)
+    binding = _binding_of(effect)._replace(is_owed=True)
+    return stored._replace(effect=intent._replace(binding=binding).cleared())
 
 
 def add_positions(
@@ -252,14 +300,14 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
     if result is None:
         if effect.state == "done" and (is_done or not (lacks_result and effect.may_repeat)):
             raise ValueError("it took effect")
-        new = effect._replace(state="cleared")
+        new = effect.cleared()
     elif not lacks_result and values.is_same_value(effect.result, result.json):
         new = effect
     else:
         if not lacks_result:
             _check_correction(effect, result, is_done=is_done)
         new = effect.with_result(result)._replace(call_id=OPERATOR_CALL_ID)
-    if new == effect:
+    if new == effect and new.state != "open":  # an owed step can get any number of attempts
         return stored
     resolved = stored._replace(effect=new._replace(was_resolved=True))
     return _update_job(resolved, now, job_transitions.resume)

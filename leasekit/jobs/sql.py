@@ -36,6 +36,7 @@ _FROM_OPEN_INTENTS: Final = """
 FROM leases_effect AS intent INDEXED BY leases_effect_open
 WHERE intent.state = 'open' AND may_repeat = 0
 """
+_HAS_NO_CALL: Final = "(first_open_attempt > attempt)"  # which only an owed step can be open with
 _INTENTS_OF: Final = f"{_FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
 # An OpenIntent.
 _OPEN_INTENT_OF: Final = f"""
@@ -363,7 +364,7 @@ GET_STEP: Final = f"""
 {{frequent}}
 SELECT job.name, job.state, due, attempts, job.epoch, job.owner, place, reason, ready_at,
     {_LEASE_AND_SINK_COLUMNS}, {OpenIntent.NONE.value},
-    EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}}),
+    EXISTS (SELECT 1 {_INTENTS_OF} {{name}} AND intent.step <> {{step}} AND NOT {_HAS_NO_CALL}),
     {_EFFECT_COLUMNS}
 FROM (SELECT 1) AS only_row
 LEFT JOIN leases_queue AS job ON job.name = {{name}}
@@ -506,9 +507,10 @@ SELECT step, (SELECT fence FROM sink WHERE resource = {{name}}), {_EFFECT_COLUMN
 FROM leases_effect AS effect
 WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
 """
-LIST_CALL_IDS: Final = """
-SELECT step, state, epoch, may_repeat, was_resolved, call_id FROM leases_effect
-WHERE name = {name} AND state <> 'forgotten' ORDER BY epoch, step
+LIST_CALL_IDS: Final = f"""
+SELECT step, CASE WHEN state = 'open' AND {_HAS_NO_CALL} THEN 'cleared' ELSE state END,
+    epoch, may_repeat, was_resolved, call_id
+FROM leases_effect WHERE name = {{name}} AND state <> 'forgotten' ORDER BY epoch, step
 """
 # `retry` does not help these jobs. With CROSS JOIN, SQLite reads only their steps.
 LIST_MISSING_RESULTS: Final = f"""

@@ -12,7 +12,6 @@ from contextvars import ContextVar
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
-from leasekit.errors import GiveUp
 from leasekit.events.logger import warn_once
 
 if TYPE_CHECKING:  # slow to import
@@ -176,7 +175,6 @@ class Calls:
         active: The calls that have not ended, in the order of their creation.
         decision: The exception with which a tool has decided the work, even if it is caught.
         failure: The first of that decision, and the error with which the work waits for its calls.
-        is_overruled: Whether that decision takes precedence over a shutdown or an outage.
         unfinished: Why the work has not succeeded, even if the user's code has returned.
         has_async_tools: Whether the work has made a tool of a coroutine function.
         started_at: When the work began.
@@ -189,7 +187,6 @@ class Calls:
         self.active: dict[ActiveCall, None] = {}
         self.decision: Exception | None = None
         self.failure: Exception | None = None
-        self.is_overruled = False
         self.unfinished: Exception | None = None
         self.has_async_tools = False
         self.started_at = time.monotonic()
@@ -209,14 +206,6 @@ class Calls:
             if self.failure is None:
                 self.decision = self.failure = error
         self.advance(phase)
-
-    def overrule(self, error: GiveUp) -> None:
-        """Decide the work, even if it has failed or is stopping, because it must not be retried."""
-        with self._lock:
-            if not isinstance(self.decision, GiveUp):
-                self.decision = self.failure = error
-            self.is_overruled = True
-        self.advance(Phase.STOPPING)
 
     def close(self, phase: Phase) -> None:
         """Enter a phase after the user's code, and look for the calls that it has left behind."""

@@ -249,8 +249,6 @@ class Attempt:
         event takes precedence.
         """
         cause = self._cancellation.reason
-        if self.calls.is_overruled and self.calls.decision:
-            return exits.raised(self.calls.decision).verdict
         if handler_exit and handler_exit.verdict.kind is VerdictKind.STOPPED:
             return handler_exit.verdict
         if self._is_interrupted:

@@ -5,7 +5,7 @@ import sys
 import unittest
 from collections import Counter
 
-from leasekit import ToolConflict, add, resolve, result, retry, status
+from leasekit import Retry, ToolConflict, add, resolve, result, retry, status
 from leasekit.testing import run_job
 from tests.jobs.support import SchemaTestCase
 from tests.support.commands import TIMEOUT_SECONDS
@@ -173,6 +173,19 @@ class ToolFleetTest(SchemaTestCase):
         self.assertEqual(self.attempt(True, "checked"), ["good", "good", "TimeoutError"])
         self.assertEqual(self.attempt(False, "checked"), ["Retry"])
         self.assertEqual(self.attempt(True, "checked"), ["ToolConflict"])
+
+    def test_old_release_stops_at_an_owed_step(self):
+        def forget_to_await(held):
+            @held.tool(once_per=[])
+            async def notify():
+                pass
+
+            held.effect("outer", lambda key: self.addCleanup(notify().close))
+            raise Retry
+
+        self.assertRaises(Retry, run_job, forget_to_await, name="owed", db=self.address)
+        self.assertEqual(self.attempt(True, "owed")[:2], ["bad", "good"])
+        self.assertEqual(status("owed", db=self.address).jobs[0].state, "unknown")
 
 
 class Release020FleetTest(MixedFleetTest):

@@ -29,7 +29,7 @@ from langgraph.types import Command, interrupt
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
 from leasekit import (
-    GiveUp,
+    EffectUnknown,
     LeaseLost,
     Retry,
     add,
@@ -499,13 +499,13 @@ class UnfinishedNodeTest(HoldTestCase):
             finally:
                 may_raise.set()
 
-    def test_retry_after_the_final_checkpoint_gives_up(self):
+    def test_retry_after_the_final_checkpoint_leaves_its_step_owed(self):
         def run(saver, node):
             compile_graph(saver, node).invoke({"steps": []}, thread(), durability="exit")
 
-        self.assertRaises(GiveUp, self.abandon_retry, run)
+        self.assertRaises(EffectUnknown, self.abandon_retry, run)
 
-    def test_retry_after_the_node_around_its_subgraph_is_saved_gives_up(self):
+    def test_retry_after_the_node_around_its_subgraph_is_saved_leaves_its_step_owed(self):
         def run(saver, node):
             def leave_and_fail(state):
                 node(state)
@@ -519,7 +519,7 @@ class UnfinishedNodeTest(HoldTestCase):
             builder.set_entry_point("outer").set_entry_point("ask")  # so no checkpoint follows
             builder.compile(saver).invoke({"steps": []}, thread())
 
-        self.assertRaises(GiveUp, self.abandon_retry, run)
+        self.assertRaises(EffectUnknown, self.abandon_retry, run)
 
     def test_retry_of_a_node_that_has_updated_the_state_and_failed_stands(self):
         def run(saver, node):
@@ -530,6 +530,8 @@ class UnfinishedNodeTest(HoldTestCase):
             compile_graph(saver, leave_and_fail).invoke({"steps": []}, thread())
 
         self.assertRaises(Retry, self.abandon_retry, run)
+        with hold("job", once=True):  # which an owed step would keep from completing
+            pass
 
     def test_retry_in_a_conditional_edge_stands(self):
         def route():

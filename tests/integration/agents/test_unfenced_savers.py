@@ -11,7 +11,7 @@ from langgraph.graph import END, START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, Send, interrupt
 
-from leasekit import GiveUp, Retry
+from leasekit import Retry
 from leasekit.testing import run_job
 from tests.effects.support import EffectTestCase
 from tests.integration.agents.graphs import CONFIG, State, graph_of
@@ -143,11 +143,13 @@ class UnfencedSaverTest(EffectTestCase):
 
         run_job(agent, db=os.environ["LEASES_DB"])
 
-    def test_retry_after_its_node_has_finished_gives_the_job_up(self):
-        self.assertRaises(GiveUp, self.abandon_retry, lambda held: None)
+    def test_retry_after_its_node_has_finished_leaves_its_step_owed(self):
+        self.assertRaises(Retry, self.abandon_retry, lambda held: None)
+        self.assertEqual([each.step for each in self.job().effects], ["notify()"])
 
     def test_retry_after_its_node_was_discarded_stands(self):
         self.assertRaises(Retry, self.abandon_retry, lambda held: self.new_refund(held)("A"))
+        self.assertFalse(self.job().effects)
 
     def test_tool_that_a_subgraph_never_awaits_before_a_handoff_gives_the_job_up(self):
         def new_graph(held):
@@ -176,11 +178,11 @@ class UnfencedSaverTest(EffectTestCase):
 
         self.assertEqual(run_job(agent), {"text": "sent"})
 
-    def test_tool_that_a_node_never_awaits_gives_the_job_up(self):
+    def test_tool_that_a_node_never_awaits_leaves_the_job_unknown(self):
         def new_graph(held):
             sleep = held.tool(once_per=[])(asyncio.sleep)
             return graph_of(lambda state: {"text": repr(sleep(0))}, checkpointer=self.saver)
 
         with self.assertWarns(RuntimeWarning), self.assertRaisesRegex(Exception, "never awaited"):
             self.run_attempt(new_graph, {"text": ""})
-        self.assert_job("given up", 1)
+        self.assert_job("unknown", 1)

@@ -24,6 +24,7 @@ from tests.effects import (
     test_calls_in_flight,
     test_jobs,
     test_nested_calls,
+    test_owed_steps,
     test_repair,
     test_steps,
     test_tool_values,
@@ -67,6 +68,10 @@ class EarlierIntentTest(PostgresJobTestCase, test_jobs.EarlierIntentTest):
 
 
 class CallsInFlightTest(PostgresJobTestCase, test_calls_in_flight.CallsInFlightTest):
+    pass
+
+
+class OwedStepTest(PostgresJobTestCase, test_owed_steps.OwedStepTest):
     pass
 
 

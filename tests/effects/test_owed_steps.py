@@ -1,0 +1,263 @@
+"""Work cannot finish without a call that a recorded caller has left without an outcome."""
+
+import asyncio
+import os
+import signal
+import threading
+import unittest
+from contextlib import suppress
+
+from leasekit import (
+    EffectUnknown,
+    GiveUp,
+    NotPerformed,
+    Retry,
+    add,
+    coroutines,
+    history,
+    resolve,
+    retry,
+)
+from tests.effects.support import EffectTestCase
+from tests.support.holds import TIMEOUT_SECONDS
+from tests.support.slow import slow
+
+
+@slow
+class OwedStepTest(EffectTestCase):
+    def setUp(self):
+        super().setUp()
+        add("job")
+
+    def work_async(self, handler, **options):
+        return asyncio.run(coroutines.work(handler, **options))
+
+    def assert_owed(self, *steps, name="job"):
+        job = self.job(name)
+        self.assertEqual((job.state, [each.step for each in job.effects]), ("unknown", [*steps]))
+
+    def new_pay(self, held, **options):
+        @held.tool(once_per=["order"], **options)
+        async def pay(order):
+            self.calls.append(order)
+
+        return pay
+
+    def forget_to_await(self, held, *orders):
+        def start(key):
+            for order in orders:
+                self.addCleanup(self.new_pay(held)(order).close)
+
+        held.effect("outer", start)
+
+    def test_call_that_is_never_awaited_is_owed(self):
+        def start_effect(held):
+            held.effect("outer", lambda _: self.addCleanup(held.effect("in", asyncio.sleep).close))
+
+        self.work(lambda held: self.forget_to_await(held, 1))
+        add("effect")
+        self.work(start_effect)
+        for name, step in ("job", "pay(order=1)"), ("effect", "in"):
+            self.assertRaisesRegex(ValueError, "cannot retry", retry, name)
+            self.assert_owed(step, name=name)
+        self.assertEqual([each.event for each in history("job")].count("effect_started"), 1)
+
+    def test_next_run_of_a_hold_does_not_complete(self):
+        for _ in range(2):
+            with self.assertRaisesRegex(EffectUnknown, "did not wait"), self.hold("hold") as held:
+                self.forget_to_await(held, 1)
+
+    def test_step_is_owed_although_its_handler_is_stuck_past_its_limit(self):
+        def handler(held):
+            self.forget_to_await(held, 1)
+            if held.epoch == 1:
+                may_end.wait(TIMEOUT_SECONDS)
+
+        may_end = threading.Event()
+        self.addCleanup(may_end.set)
+        self.work(handler, limit=0.5, concurrency=2)
+        self.assert_owed("pay(order=1)")
+
+    def test_only_a_call_or_a_result_settles_a_step(self):
+        def never_confirm(key):
+            raise AssertionError("check was called, although the tool never was")
+
+        async def pay_first(held):
+            await self.new_pay(held, check=never_confirm)(1)
+
+        self.work(lambda held: self.forget_to_await(held, 1, 2))
+        for _ in range(2):
+            resolve("job", "pay(order=1)", attempt=1, again=True)
+            self.assert_job("waiting", 0)
+            self.work(lambda held: None)
+            self.assert_owed("pay(order=1)", "pay(order=2)")
+        resolve("job", "pay(order=2)", attempt=1, done=None)
+        self.work_async(pay_first)
+        self.assertEqual((self.job().state, self.calls), ("done", [1]))
+
+    def test_step_that_was_never_called_resembles_no_other(self):
+        with suppress(EffectUnknown), self.hold("hold") as held:
+            self.forget_to_await(held, 1)
+        with suppress(EffectUnknown), self.hold("hold") as held:
+            asyncio.run(self.new_pay(held)("1"))
+        self.assertEqual(self.calls, ["1"])
+
+    def test_stale_attempt_owes_nothing(self):
+        def handler(held):
+            self.forget_to_await(held, 1)
+            self.work_as_rival(lambda held: None)
+
+        self.work(handler)
+        self.assertEqual([each.step for each in self.job().details.steps], ["outer"])
+
+    # ---- A call that has started
+
+    async def leave_running(self, held, error, *, is_cancelled=True, **options):
+        """Record an effect while a tool that it has started is running."""
+        has_started, may_end = asyncio.Event(), asyncio.Event()
+
+        @held.tool(once_per=[], **options)
+        async def refund():
+            has_started.set()
+            await may_end.wait()
+            if error:
+                raise error
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+        async def start(key):
+            tasks.append(asyncio.create_task(refund()))
+            tasks[0].add_done_callback(lambda task: task.cancelled() or task.exception())
+            await has_started.wait()
+            if is_cancelled:
+                tasks[0].cancel()
+                await asyncio.wait(tasks)
+
+        tasks = []
+        await held.effect("outer", start)
+        may_end.set()
+
+    def test_tool_that_decides_is_owed(self):
+        for error, options in (
+            (Retry(after=0), {"refusals": [Retry]}),
+            (Retry(after=0), {"repeat": True}),
+            (GiveUp("no"), {"refusals": [GiveUp]}),
+            (OSError(), {}),
+        ):
+
+            async def handler(held, error=error, options=options):
+                await self.leave_running(held, error, **options)
+
+            add(name := repr((error, options)))
+            self.work_async(handler)
+            self.assert_owed("refund()", name=name)
+            resolve(name, "refund()", attempt=self.job(name).effects[0].attempt, again=True)
+            self.work_async(handler)
+            self.assert_owed("refund()", name=name)
+
+    def test_tool_that_refuses_or_may_fail_is_not_owed(self):
+        async def handler(held):
+            await self.leave_running(held, NotPerformed(), is_cancelled=False)
+
+        async def fail(held):
+            await self.leave_running(held, OSError(), is_cancelled=False, repeat=True)
+
+        self.work_async(handler)
+        add("fails")
+        self.work_async(fail)
+        for name in "job", "fails":
+            self.assert_job("done", 2, name)
+
+    def test_overdue_repeatable_tool_is_owed_unless_its_caller_was_cancelled(self):
+        async def handler(held):
+            await self.leave_running(held, None, is_cancelled=held.name != "job", repeat=True)
+
+        add("cancelled")
+        self.work_async(handler, ttl=1)
+        self.assert_owed("refund()")
+        self.assertEqual(self.job("cancelled").state, "done")
+
+    @unittest.skipUnless(os.name == "posix", "it requires POSIX signals")
+    def test_tool_that_decides_during_a_shutdown_is_owed(self):
+        async def handler(held):
+            await self.leave_running(held, Retry(after=0), refusals=[Retry])
+            if held.epoch == 1:
+                signal.raise_signal(signal.SIGTERM)
+                await asyncio.sleep(TIMEOUT_SECONDS)
+
+        self.work_async(handler, forever=True, ttl=600)
+        self.work_async(handler)
+        self.assert_owed("refund()")
+
+    # ---- A call that cannot start
+
+    def call_after_a_decision(self, call, *, is_repeated=False):
+        """Await `call(held)` in a task that a recorded effect has started, once it cannot start."""
+
+        async def handler(held):
+            @held.tool(once_per=[], refusals=[Retry])
+            def postpone():
+                if held.epoch == 1:
+                    raise Retry(after=0)
+
+            async def call_later():
+                await may_call.wait()
+                await call(held)
+
+            async def start(key):
+                tasks.append(asyncio.create_task(call_later()))
+                await self.new_pay(held)("made")
+
+            may_call, tasks = asyncio.Event(), []
+            await held.effect("outer", start)
+            with suppress(Retry):
+                postpone()
+            may_call.set()
+            await asyncio.gather(*tasks or ([call_later()] if is_repeated else []))
+
+        self.work_async(handler)
+
+    def test_call_that_cannot_start_is_owed_unless_its_step_is_done(self):
+        self.call_after_a_decision(lambda held: self.new_pay(held)("made"))
+        self.assert_job("done", 1)
+        for step, call in (
+            ('pay(order="new")', lambda held: self.new_pay(held)("new")),
+            ("effect", lambda held: held.effect("effect", asyncio.sleep)),
+        ):
+            add(step)
+            self.call_after_a_decision(call)
+            self.assert_owed(step, name=step)
+
+    def test_job_is_done_if_a_later_attempt_makes_the_call(self):
+        self.call_after_a_decision(lambda held: self.new_pay(held)("new"), is_repeated=True)
+        self.assertEqual((self.job().state, self.calls), ("done", ["made", "new"]))
+
+    def test_tool_that_the_end_of_an_event_loop_cancels_is_owed(self):
+        async def agent(held):
+            async def start(key):
+                tasks.append(asyncio.create_task(pay_later(held)))
+
+            await held.effect("outer", start)
+            may_call.set()
+            await asyncio.sleep(0)
+
+        async def pay_later(held):
+            await may_call.wait()
+            await self.new_pay(held)(1)
+
+        may_call, tasks = asyncio.Event(), []
+        self.work(lambda held: asyncio.run(agent(held)))
+        self.assert_owed("pay(order=1)")
+
+    def test_effect_that_its_recorded_caller_has_cancelled_is_not_owed(self):
+        async def wait(key):
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+        async def handler(held):
+            async def try_briefly(key):
+                with suppress(asyncio.TimeoutError):
+                    await asyncio.wait_for(held.effect("slow", wait, repeat=True), 0.1)
+
+            await held.effect("outer", try_briefly)
+
+        self.work_async(handler)
+        self.assert_job("done", 1)
