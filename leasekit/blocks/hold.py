@@ -298,8 +298,7 @@ class HoldContextManager:
             if self._gate:
                 run_synchronously(self._gate.finish(error, is_async=False))
             unfinished = self._user_code.end()
-            if error is None or isinstance(error, Exception):  # an interrupt must not wait
-                self._store_backlog()
+            self._store_backlog(may_wait=error is None or isinstance(error, Exception))
             if self._gate:
                 self._gate.raise_decision(error)
             if error is None:
@@ -318,10 +317,10 @@ class HoldContextManager:
         if self.output or self._once:
             warn_if_response_was_sent()
 
-    def _store_backlog(self) -> None:
-        """Wait up to `ttl` to store the results of effects that an outage has delayed."""
+    def _store_backlog(self, *, may_wait: bool) -> None:
+        """Store owed steps and delayed results. In an outage, wait up to `ttl`, or try once."""
         if (gate := self._gate) and gate.backlog:
-            retry = self._retry_policy(self._ttl_ms / 1000, self._report_wait)
+            retry = self._retry_policy(self._ttl_ms / 1000 if may_wait else 0, self._report_wait)
             with suppress(*DATABASE_ERRORS):  # their intents stay open
                 retry.call(partial(gate.session.call, gate.backlog.store))
 

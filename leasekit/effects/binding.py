@@ -59,7 +59,7 @@ class Binding(NamedTuple):
     positions: Mapping[str, list[int]] = MappingProxyType({})  # see `graph_tasks`
     once_per: Outlines | None = None  # as in `Arguments`
     omitted: Omitted = MappingProxyType({})  # from the JSON of the result
-    is_owed: bool = False  # until the next intent; see `call_site`
+    is_owed: bool = False  # whether a retry can skip the step; see `call_site`
 
     def list_differences(self, arguments: Arguments, stored: Digests | None = None) -> list[str]:
         """Return the parameters whose values are not the bound ones, or else the `stored` ones.

@@ -14,8 +14,9 @@ from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, protocol, store
 from leasekit.effects.transitions import Caller
 from leasekit.errors import GiveUp
+from leasekit.events.exceptions import walk_exceptions
 from leasekit.jobs.operations import read_scope
-from leasekit.lease.calls import enclosing_calls
+from leasekit.lease.calls import Phase, enclosing_calls
 from leasekit.lease.write_gate import WriteGate
 
 FindStep = Callable[[], str | None]  # returns None if the call is no longer needed
@@ -37,9 +38,30 @@ class CallSite:
         self._was_recorded = False
         self._find_step: FindStep | None = None
 
-    def require(self, step: str) -> None:
-        """Until `release`, let the step be owed if the work ends with this site recorded."""
-        self._watch(lambda: step)
+    def is_recorded(self) -> bool:
+        """Return whether a retry can skip this site."""
+        if not self._was_recorded:  # `discard_result` can hide that later
+            is_saved = self._is_task_recorded is not None and self._is_task_recorded()
+            self._was_recorded = is_saved or any(each.has_result for each in self._outer)
+        return self._was_recorded
+
+    def require(self, find_step: FindStep) -> None:
+        """Until `release`, let a step be owed if the work ends with this site recorded.
+
+        The backlog is stored before any ending, also that of a handler which is stuck.
+        """
+        if self._outer or self._is_task_recorded:
+            self._find_step = find_step
+            self._gate.backlog[self._store_owed_step] = self._gate.client.lease.resource
+
+    def require_if_work_fails_with(self, error: Exception, step: str) -> None:
+        """Work that fails with a call's exception needs that call."""
+
+        def watch(failure: BaseException) -> None:
+            if any(each is error for each in walk_exceptions(failure)):
+                self.require(lambda: step)
+
+        self._gate.failure_watchers.append(watch)
 
     def release(self) -> None:
         """Note that the call has an outcome, or that its caller has gone on without one."""
@@ -61,34 +83,28 @@ class CallSite:
             error = unawaited_error(subject)
             # An unfenced saver does not show whether it has recorded a task around a subgraph.
             if self._is_task_recorded:
-                return GiveUp(
-                    f"{error}; the node around it has finished, so a retry would skip "
-                    "it: await it there"
-                )
+                return GiveUp(f"{error}; the node around it has finished, so a retry would skip it")
             return error
 
+        def check_late_result() -> Exception | None:
+            """Once the work has ended, it is too late to store the step as owed."""
+            has_ended = self._gate.client.cancellation.reason or calls.phase is Phase.ENDED
+            return unawaited_error(subject) if has_ended and find_unstarted_step() else None
+
         def stop() -> None:
-            self._gate.end_checks.pop(self, None)
+            for checks in self._gate.end_checks, *(each.commit_checks for each in self._outer):
+                checks.pop(self, None)
             self.release()
 
+        calls = self._gate.calls
         self._gate.end_checks[self] = check
-        self._watch(find_unstarted_step)
+        for each in self._outer:
+            each.commit_checks[self] = check_late_result
+        self.require(find_unstarted_step)
         return stop
 
-    def _watch(self, find_step: FindStep) -> None:
-        """The backlog is stored before any ending, also that of a handler which is stuck."""
-        if self._outer or self._is_task_recorded:
-            self._find_step = find_step
-            self._was_recorded = self._is_recorded()  # `discard_result` can hide that later
-            self._gate.backlog[self._store_owed_step] = self._gate.client.lease.resource
-
-    def _is_recorded(self) -> bool:
-        if self._was_recorded or any(each.has_result for each in self._outer):
-            return True
-        return self._is_task_recorded is not None and self._is_task_recorded()
-
     def _store_owed_step(self, session: Session) -> None:
-        if (find_step := self._find_step) and self._is_recorded() and (step := find_step()):
+        if (find_step := self._find_step) and self.is_recorded() and (step := find_step()):
             caller = caller_of(self._gate)
             scope = read_scope(session, caller.name)
             store.owe(session, protocol.new_call(caller, scope, step, repeat=False))

@@ -112,7 +112,8 @@ def _are_distinct(own: BoundStep | None, step: _Step) -> bool:
     if own.state == "open":
         return bool(own.may_repeat)
     was_refused = any(each.arguments == own.binding.digests for each in own.binding.refusals)
-    return own.epoch >= step.epoch and (was_refused or bool(own.was_resolved))
+    was_allowed = bool(own.was_resolved) and not own.binding.is_owed
+    return own.epoch >= step.epoch and (was_refused or was_allowed)
 
 
 def _tool_of(step: str) -> str:

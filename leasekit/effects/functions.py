@@ -25,7 +25,7 @@ from leasekit.jobs import values
 from leasekit.jobs.operations import read_scope
 from leasekit.jobs.outcomes import JobResult
 from leasekit.lease.callables import check_function
-from leasekit.lease.calls import POLL_SECONDS, ActiveCall, enclosing_calls, ticks
+from leasekit.lease.calls import POLL_SECONDS, ActiveCall, Phase, enclosing_calls, ticks
 from leasekit.lease.synchronous import run_synchronously
 from leasekit.lease.write_gate import WriteGate
 from leases import LeaseLost
@@ -94,6 +94,7 @@ class FunctionCall(ActiveCall):
         self._steps = steps_of(gate)
         self.site = CallSite(gate, use.function)
         self._has_started = False  # its function
+        self._was_left_behind = False  # by the main coroutine of `asyncio.run`
         self._similar_step: str | None = None
         self.coroutine = self._perform_while_running()
         self.on_start: Callable[[], object] | None = None
@@ -112,26 +113,44 @@ class FunctionCall(ActiveCall):
     async def _perform_while_running(self) -> Any:
         if self.on_start:
             self.on_start()
-        self.site.require(self._step)
+        self.site.require(self._find_owed_step)
         try:
             with self.running(is_async=self._use.is_async):
                 value = await self._perform_in_turn()
                 self.site.release()
                 return value
-        except BaseException as error:
-            try:
-                self._gate.check_may_call(self)  # as a fenced saver would
-            except Exception as refusal:
-                if isinstance(error, Exception):
-                    graph_runs.discard_result(self._gate, self._use.function, refusal)
-            else:
-                if self.calls.unfinished is None:
-                    self.site.release()
+        except Exception as error:
+            self._note_exception(error)
+            raise
+        except BaseException:
+            self._note_cancellation()
             raise
         finally:  # only after a decision, which the next call in line must see
             if self._steps.used.get(self._step) is self:
                 del self._steps.used[self._step]
             del self._use, self.on_start  # and with them the arguments
+
+    def _find_owed_step(self) -> str | None:
+        """Work that ends by itself can do without a running call, as after a thread's timeout."""
+        return self._step if not self._has_started or self.is_stopping() else None
+
+    def _note_exception(self, error: Exception) -> None:
+        if self.site.is_recorded():
+            self.site.require_if_work_fails_with(error, self._step)
+        else:  # its caller gets the exception
+            self.site.release()
+        try:
+            self._gate.check_may_call(self)  # as a fenced saver would
+        except Exception as refusal:
+            graph_runs.discard_result(self._gate, self._use.function, refusal)
+        else:
+            self.site.release()
+
+    def _note_cancellation(self) -> None:
+        """The user's code can do without a call that it has cancelled."""
+        is_cut_off = self._was_left_behind or self.is_stopping() or self.calls.phase >= Phase.HALTED
+        if not (is_cut_off and self.site.is_recorded()):
+            self.site.release()
 
     async def _perform_in_turn(self) -> Any:
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
@@ -140,7 +159,6 @@ class FunctionCall(ActiveCall):
         if arguments:
             await self._steps.load(self)
             self._step, self._similar_step = self._steps.earlier.find(self._step, arguments)
-            self.site.require(self._step)  # which can have changed
         while (user := used.setdefault(self._step, self)) is not self:  # atomic
             if not arguments or user is None or user in self.list_ancestors():
                 raise protocol.reused_step_error(self._step)
@@ -166,7 +184,7 @@ class FunctionCall(ActiveCall):
             steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
         repeat = use.repeat and not self._similar_step
         call = protocol.new_call(caller_of(self._gate), steps.scope, self._step, repeat=repeat)
-        call = call._replace(arguments=use.arguments)
+        call = call._replace(arguments=use.arguments, is_owed=self.site.is_recorded())
         confirm = partial(self._confirm, use.check) if use.check else None
         if task := graph_tasks.find_task(use.function):
             await steps.load(self)
@@ -203,8 +221,6 @@ class FunctionCall(ActiveCall):
         except Exception as error:
             is_own = self.claim(error) and not isinstance(error, LeaseLost)
             is_refusal = is_own and isinstance(error, use.refusals)
-            if is_refusal or use.repeat:
-                self.site.release()
             self._weigh(error, is_outcome_safe=is_refusal or use.repeat)
             await self._save_positions(error)
             if is_refusal:

@@ -114,7 +114,7 @@ def resolve_step(
 
 
 def accept_step(session: Session, name: str, step: str, attempt: int) -> None:
-    """Let a tool's step replay its result for any arguments."""
+    """Let a tool's step replay its result for any arguments, or give an owed step up."""
     _apply_decision(session, name, step, partial(transitions.accept, attempt=attempt))
 
 
@@ -191,7 +191,9 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
     detail = f"step {step!r}, attempt {new.attempt}"
     if caller is None:
         decision = "it took effect" if new.state == "done" else "it may be called again"
-        if old.effect and _accepts_any(new) and not _accepts_any(old.effect):
+        if old.effect and old.effect.lacks_call():
+            decision = "the work may finish without it" if new.state == "cleared" else decision
+        elif old.effect and _accepts_any(new) and not _accepts_any(old.effect):
             decision = "its result is accepted for any arguments"
         elif old.effect and old.effect.is_supplied():
             decision = "its result is corrected"
@@ -200,7 +202,7 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
     kind: StepKind = "effect_done" if new.state == "done" else "effect_cleared"
     if new.state == "open":
         is_refused = old.effect is not None and old.effect.call_id == new.call_id
-        kind = "effect_unknown" if is_refused or new.is_owed() else "effect_started"
+        kind = "effect_unknown" if is_refused or new.lacks_call() else "effect_started"
     return caller.new_event(kind, detail)
 
 

@@ -8,10 +8,15 @@ from leasekit.effects import protocol, refusals
 from leasekit.effects.functions import FunctionCall
 from leasekit.errors import EffectResultUnavailable, EffectUnknown, GiveUp, Retry
 from leasekit.events.exceptions import walk_exceptions
+from leasekit.events.logger import warn_once
 from leasekit.lease.calls import Phase
 from leases import LeaseLost
 
 DECISIONS: Final = Retry, GiveUp, EffectUnknown, EffectResultUnavailable, LeaseLost
+BACKGROUND_WARNING: Final = (
+    "the tool %s has finished after the call or the node around it was recorded; a crash in "
+    "between would make the next attempt skip it, so let that one wait for it"
+)
 
 
 class ToolCall(FunctionCall):
@@ -27,25 +32,26 @@ class ToolCall(FunctionCall):
         """Await `coroutine`, but let a function that has started outlive a cancelled caller."""
         from leasekit.lease.protected_task import ProtectedTask  # slow to import
 
+        self.site.require(self._find_owed_step)  # the task may never run
         task = ProtectedTask(self.coroutine, self.calls)
         self.cancel = task.cancel
         try:
             return await task.join()
         finally:
             self._is_awaited = False
+            self._was_left_behind = task.was_left_behind
             if not task.done():
-                self.site.release()
+                self._note_cancellation()
             if not self._has_started:
                 task.cancel()
                 if task.was_left_behind and not self._steps.has_started(self._step):
                     self.calls.unfinished = self.calls.unfinished or self._still_running_error()
-                    self.site.require(self._step)
             if self.thread_id is None:
                 self.end()
 
     def decide(self, error: Exception) -> None:
         """A call that decides the work is needed even if its caller was cancelled."""
-        self.site.require(self._step)
+        self.site.require(lambda: self._step)
         super().decide(error)
 
     def check_was_awaited(self) -> Exception | None:
@@ -55,7 +61,7 @@ class ToolCall(FunctionCall):
 
     async def _perform_in_turn(self) -> Any:
         try:
-            return await super()._perform_in_turn()
+            value = await super()._perform_in_turn()
         except protocol.RefusedBefore as refused:
             raise refusals.rebuild(refused.refusal, self._use.refusals) from None
         except Exception as error:
@@ -68,9 +74,14 @@ class ToolCall(FunctionCall):
         except BaseException as error:
             if self._has_started and not self._use.repeat:
                 self.decide(RuntimeError(f"step {self._step!r} was ended by {error!r}"))
+            elif self._is_awaited:  # and overdue, unless the cancellation releases it
+                self.site.require(lambda: self._step)
             raise
         finally:
             self._harmless = None
+        if self._is_awaited and self.site.is_recorded():
+            warn_once(BACKGROUND_WARNING, self.source)
+        return value
 
     def _weigh(self, error: Exception, *, is_outcome_safe: bool) -> None:
         for each in walk_exceptions(error, includes_caught=False):

@@ -107,6 +107,7 @@ class _Tool:
         self._options = options
         self._function = function
         self._name: str = getattr(function, "__name__", "<lambda>")
+        self._invalid_step = f"{self._name}(?)"  # is owed for a call that names no step
         self._signature, self.annotations = _inspect(function)
         self._check_parameters()
         self._reserve_name()
@@ -180,6 +181,8 @@ class _Tool:
 
     def _decide(self, error: TypeError) -> None:
         ActiveCall(self._gate.calls, self._name).decide(error)
+        if (site := CallSite(self._gate)).is_recorded():
+            site.require(lambda: self._invalid_step)
         graph_runs.discard_result(self._gate, None, error)
 
     def new_coroutine(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Any:
@@ -214,7 +217,7 @@ class _Tool:
             encoded = {k: encoding.encode(bound.arguments[k]) for k in self._options.once_per}
             step = arguments.name_step(self._name, encoded)
             return None if steps_of(self._gate).call_ticks.get(step, 0) > tick else step
-        return f"{self._name}(?)"  # an invalid call has no step
+        return self._invalid_step
 
     def _stop_watching(self, *call_ticks: int) -> None:
         for tick in call_ticks:

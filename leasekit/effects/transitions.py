@@ -4,6 +4,7 @@
     record, or resolve with a result   open or cleared -> done
     withdraw, or resolve without one   open -> cleared
     owe                                new, cleared or forgotten -> open
+    accept                             open without a call -> cleared
 
 The result of a step changes again in two cases. An operator can supply a missing result, and
 correct it. If the result is missing and the step may be repeated, `resolve` or `retry` can instead
@@ -12,7 +13,7 @@ clear it.
 A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
 `add_positions` notes its use of LangGraph, and `accept` ends a conflict.
 
-Clearing an owed step leaves it open, but without a call, so that `begin` can start one.
+`resolve` leaves an owed step open, but without a call, so that `begin` can start one.
 
 `begin` and `owe` are fenced. The others state facts about a call, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
@@ -21,7 +22,7 @@ Clearing an owed step leaves it open, but without a call, so that `begin` can st
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, NamedTuple, cast
+from typing import Final, Literal, NamedTuple
 
 from leasekit.effects.binding import UNKNOWN_BINDING, Arguments, Binding, Refusal
 from leasekit.effects.omitted import Omitted
@@ -35,8 +36,8 @@ from leases import Lease, LeaseRow, SinkRow
 
 OPERATOR_CALL_ID: Final = "operator"  # marks a result that `resolve` supplied
 OWED_ERROR: Final = (
-    "a caller that did not wait: the call or the node around it is recorded, so a retry can skip "
-    "this step; make the call outside that one, or by hand and resolve the step with --done"
+    "no result when its attempt ended; a retry can skip it, because the call or the node around it "
+    "is recorded"
 )
 
 
@@ -62,6 +63,7 @@ class Call(NamedTuple):
     id: str  # random; identifies the intent that this call commits
     may_repeat: bool
     arguments: Arguments | None = None  # of a tool
+    is_owed: bool = False  # whether a retry can already skip it
 
 
 class TypedResult(JobResult):
@@ -108,16 +110,13 @@ class Effect(NamedTuple):
         """Return whether the step is open because a call may have taken effect."""
         return self.state == "open" and self.first_open_attempt <= self.attempt
 
-    def is_owed(self) -> bool:
-        """Return whether the work must make the call, although a retry can skip it."""
-        return self.binding is not None and self.binding.is_owed
+    def lacks_call(self) -> bool:
+        """Return whether the step is open only because it is owed."""
+        return self.state == "open" and not self.has_open_call()
 
-    def cleared(self) -> Effect:
-        """Return the row of the step once no call of it can have taken effect."""
-        if not self.is_owed():
-            return self._replace(state="cleared")
+    def without_call(self) -> Effect:
+        """Return the row of an owed step once no call of it can have taken effect."""
         return self._replace(
-            state="open",
             first_open_attempt=self.attempt + 1,
             may_repeat=False,
             was_reported=False,
@@ -186,14 +185,14 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     if effect and effect.is_open_intent_of(call):  # the reply to an earlier commit was lost
         return stored
     check_is_current(stored, call.caller)
-    if effect and effect.state == "open" and not effect.has_open_call():
+    if effect and effect.lacks_call():
         effect = effect._replace(state="cleared")
     if effect and effect.state in ("open", "done") and effect.has_conflict(call):
         noted = (effect.binding or UNKNOWN_BINDING)._replace(conflict_epoch=call.caller.epoch)
         return stored._replace(effect=effect._replace(binding=noted))
     if effect and effect.state == "done":
         return stored
-    attempt = first_open_attempt = effect.attempt + 1 if effect else 1
+    intent = _new_intent(effect, call)
     if effect and effect.state == "open":
         if effect.list_differences(call):
             return stored
@@ -202,12 +201,17 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
             was_reported = effect.epoch != call.caller.epoch
             refused = effect._replace(may_repeat=False, was_reported=was_reported)
             return stored._replace(effect=refused)
-        first_open_attempt = effect.first_open_attempt
-    intent = Effect(
+        intent = intent._replace(first_open_attempt=effect.first_open_attempt)
+    return stored._replace(effect=intent)
+
+
+def _new_intent(effect: Effect | None, call: Call) -> Effect:
+    attempt = effect.attempt + 1 if effect else 1
+    return Effect(
         key=effect.key if effect and effect.state != "forgotten" else call.key,
         state="open",
         attempt=attempt,
-        first_open_attempt=first_open_attempt,
+        first_open_attempt=attempt,
         may_repeat=call.may_repeat,
         was_reported=False,
         was_resolved=effect.was_resolved if effect else False,
@@ -215,7 +219,6 @@ def begin(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
         call_id=call.id,
         binding=_bind(effect, call),
     )
-    return stored._replace(effect=intent)
 
 
 def _binding_of(effect: Effect | None) -> Binding:
@@ -224,9 +227,10 @@ def _binding_of(effect: Effect | None) -> Binding:
 
 def _bind(effect: Effect | None, call: Call) -> Binding | None:
     earlier = _binding_of(effect)
-    if call.arguments is None:
-        return Binding({}, positions=earlier.positions) if earlier.positions else None
-    return earlier.with_intent(call.arguments)
+    if call.arguments is not None:
+        return earlier.with_intent(call.arguments)._replace(is_owed=call.is_owed)
+    binding = Binding({}, positions=earlier.positions, is_owed=call.is_owed)
+    return binding if binding.positions or binding.is_owed else None
 
 
 def record(
@@ -258,23 +262,30 @@ def withdraw(
     if refusal and effect.binding:
         effect = effect._replace(binding=effect.binding.with_refusal(refusal))
     # This grants no attempts, or a job whose calls always end in this way might run forever.
-    new = stored._replace(effect=effect.cleared())
+    new = stored._replace(effect=effect._replace(state="cleared"))
     return _update_job(new, now, job_transitions.reopen)
 
 
 def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     """Keep the work from finishing until a step that has no result is called again."""
     effect = stored.effect
-    if not is_current(stored, call.caller) or (effect and effect.state == "done"):
+    if not _is_latest(stored, call.caller) or (effect and effect.state == "done"):
         return stored
     if effect and effect.state == "open":
         owed = effect._replace(binding=(effect.binding or UNKNOWN_BINDING)._replace(is_owed=True))
         if effect.may_repeat:
             owed = owed._replace(may_repeat=False, result_error=OWED_ERROR)
         return stored._replace(effect=owed)
-    intent = cast(Effect, begin(stored, now, call=call).effect)
     binding = _binding_of(effect)._replace(is_owed=True)
-    return stored._replace(effect=intent._replace(binding=binding).cleared())
+    intent = _new_intent(effect, call)._replace(binding=binding)
+    return stored._replace(effect=intent.without_call())
+
+
+def _is_latest(stored: StepRecord, caller: Caller) -> bool:
+    """Return whether the caller is current, or is the last attempt at a job that will run again."""
+    if (job := stored.job) and job.is_open() and job.epoch == caller.epoch == stored.sink.fence:
+        return stored.lease.owner == caller.owner
+    return is_current(stored, caller)
 
 
 def add_positions(
@@ -300,13 +311,16 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
     if result is None:
         if effect.state == "done" and (is_done or not (lacks_result and effect.may_repeat)):
             raise ValueError("it took effect")
-        new = effect.cleared()
+        is_owed = effect.state == "open" and _binding_of(effect).is_owed
+        new = effect.without_call() if is_owed else effect._replace(state="cleared")
     elif not lacks_result and values.is_same_value(effect.result, result.json):
         new = effect
     else:
         if not lacks_result:
             _check_correction(effect, result, is_done=is_done)
         new = effect.with_result(result)._replace(call_id=OPERATOR_CALL_ID)
+        if effect.lacks_call():  # so no arguments are known
+            new = new._replace(binding=_binding_of(new)._replace(accepts_any=True))
     if new == effect and new.state != "open":  # an owed step can get any number of attempts
         return stored
     resolved = stored._replace(effect=new._replace(was_resolved=True))
@@ -314,8 +328,14 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
 
 
 def accept(stored: StepRecord, now: int, *, attempt: int) -> StepRecord:
-    """Let a tool's step replay its result for any arguments. Raise ValueError as `resolve` does."""
+    """Let a tool's step replay its result for any arguments, or the work do without an owed step.
+
+    Raise ValueError as `resolve` does.
+    """
     effect = _find_attempt(stored, attempt)
+    if effect.lacks_call():
+        new = effect._replace(state="cleared", was_resolved=True)
+        return _update_job(stored._replace(effect=new), now, job_transitions.resume)
     if effect.state != "done":
         raise ValueError("it has no result to accept; first record whether it took effect")
     if effect.binding is None and not effect.is_supplied():

@@ -166,7 +166,7 @@ def weigh(job: JobRecord, ending: Ending, evidence: Evidence, standing: Standing
             return verdict
         case _ if kind in HANDLER_FAILURES and _has_lost_output(ending, evidence):
             return OUTPUT_LOST
-        case VerdictKind.POSTPONED if job.open_intent:
+        case VerdictKind.POSTPONED if job.open_intent > OpenIntent.OWED:
             kind, reason = VerdictKind.FAILED, reason + OPEN_INTENT_NOTE
         case VerdictKind.LACKS_RESULT if not evidence.missing_result:
             kind = VerdictKind.FAILED

@@ -36,14 +36,15 @@ _FROM_OPEN_INTENTS: Final = """
 FROM leases_effect AS intent INDEXED BY leases_effect_open
 WHERE intent.state = 'open' AND may_repeat = 0
 """
-_HAS_NO_CALL: Final = "(first_open_attempt > attempt)"  # which only an owed step can be open with
+_HAS_NO_CALL: Final = "(first_open_attempt > attempt)"  # as `Effect.lacks_call`, for an open step
 _INTENTS_OF: Final = f"{_FROM_OPEN_INTENTS} AND intent.name ="  # an expression follows
 # An OpenIntent.
 _OPEN_INTENT_OF: Final = f"""
-SELECT coalesce(max(CASE WHEN EXISTS (
+SELECT coalesce(max(CASE WHEN {_HAS_NO_CALL} THEN {OpenIntent.OWED.value} WHEN EXISTS (
     SELECT 1 FROM leases_effect AS later WHERE later.name = intent.name
     AND later.epoch > intent.epoch AND later.may_repeat = 0 AND later.state <> 'cleared'
-) THEN {OpenIntent.BYPASSED.value} ELSE 1 + was_reported END), 0) {_INTENTS_OF}"""
+) THEN {OpenIntent.BYPASSED.value} ELSE {OpenIntent.NEW.value} + was_reported END), 0)
+{_INTENTS_OF}"""
 HAS_EARLIER_INTENT: Final = f"SELECT 1 {_INTENTS_OF} {{name}} AND intent.epoch < {{epoch}} LIMIT 1"
 GET_OPEN_INTENT: Final = f"{_OPEN_INTENT_OF} {{name}}"
 _LIST_INTENTS: Final = "SELECT intent.name, step, operation_id, attempt, intent.result_error"

@@ -31,9 +31,10 @@ class OpenIntent(IntEnum):
     """Whether a job has started an effect that has no result and must not be repeated."""
 
     NONE = 0
-    NEW = 1  # another attempt may be able to confirm it
-    REPORTED = 2  # a later attempt reached the step, and raised EffectUnknown
-    BYPASSED = 3  # a later attempt made another unrepeatable call, which may be a duplicate
+    OWED = 1  # no call is open, but a step waits for one
+    NEW = 2  # another attempt may be able to confirm it
+    REPORTED = 3  # a later attempt reached the step, and raised EffectUnknown
+    BYPASSED = 4  # a later attempt made another unrepeatable call, which may be a duplicate
 
 
 class JobRecord(NamedTuple):

@@ -73,7 +73,7 @@ class ActiveCall:
         pool: The name of its thread or thread pool if that has hidden its parent, and otherwise "".
         entered_tick: When its function or `check` was called. Infinity unless that is running.
         failure: The first decision of a call that is nested in it.
-        commit_checks: By database, what verifies that its fenced transactions are durable.
+        commit_checks: Each can keep its result from being recorded, as for a lost commit.
         has_result: Whether its function has returned a value that will be recorded.
         task_step: Its place in a LangGraph task; see `leasekit.effects.graph_tasks`.
         thread_id: Where it runs. None until it does.

@@ -38,6 +38,7 @@ class WriteGate:
         calls: The phase of the work, and the effects, tools and checkpoints that are in flight.
         end_checks: Each returns an exception that fails the work, or None. They run when it ends.
             A key lets its owner replace or remove the check.
+        failure_watchers: Each gets the exception with which the user's code ends, if there is one.
         rollbacks: What an asyncio worker must await, to end the transactions that a job left open.
         backlog: What the worker or the hold must store before it records how the work ended.
         list_child_waits: Returns the seconds that each database call of a child process has taken.
@@ -55,6 +56,7 @@ class WriteGate:
         self.outer_context = copy_context()
         self.calls = Calls(client.ttl_ms / 1000)
         self.end_checks: dict[object, EndCheck] = {}
+        self.failure_watchers: list[Callable[[BaseException], None]] = []
         self.rollbacks: list[Callable[[], Awaitable[None]]] = []
         self.backlog = backlog
         self.list_child_waits: Callable[[], list[float]] = list
@@ -69,6 +71,10 @@ class WriteGate:
         calls = self.calls
         try:
             calls.close(Phase.WAITING)
+            while self.failure_watchers:
+                watcher = self.failure_watchers.pop()
+                if error is not None:
+                    watcher(error)
             if calls.phase < Phase.ENDED and not isinstance(error, NO_WAIT_ERRORS):
                 if is_async and error is None and calls.has_async_tools:
                     import asyncio  # slow to import

@@ -320,14 +320,15 @@ def resolve(
             flight. A step that took effect accepts this only if it has `repeat=True` and its result
             could not be stored.
         accept: After a `ToolConflict`, replay the step's recorded result whatever the arguments
-            are. No call is repeated, so the new arguments never take effect.
+            are. No call is repeated, so the new arguments never take effect. For a step that is
+            owed, let the work finish without its call.
         db: Database path, URL or handle. Defaults to the `LEASES_DB` environment variable.
 
     Raises:
         TypeError: Not exactly one of `done`, `again` and `accept` was given, or JSON cannot
             represent a type in `done`.
         ValueError: The step was never started, is at another attempt, or has a result that cannot
-            be replaced. With `accept`, it is not the step of a tool or is not done.
+            be replaced. With `accept`, it is neither owed nor the finished step of a tool.
         FileNotFoundError: The database does not exist or, on PostgreSQL, has no lease tables.
     """
     check_name("name", name)

@@ -41,9 +41,12 @@ class StepStatus(_StepFields):
         supplied: Whether the result came from `resolve`, which can then correct it.
         conflict: Whether the latest attempt has called the step's tool with other arguments, and
             `resolve` has not accepted that. It is not part of the tuple.
+        owed: Whether it is open although no call of it can have taken effect, because the work
+            must still make that call. It is not part of the tuple either.
     """
 
     conflict: bool = False
+    owed: bool = False
 
 
 class Details(NamedTuple):
@@ -148,6 +151,7 @@ def _parse_step(row: Row) -> StepStatus:
     )
     if effect.binding and effect.binding.conflict_epoch == fence and not effect.binding.accepts_any:
         status.conflict = True
+    status.owed = effect.lacks_call()
     return status
 
 

@@ -1,23 +1,34 @@
 """Work cannot finish without a call that a recorded caller has left without an outcome."""
 
 import asyncio
+import io
 import os
+import re
+import shlex
 import signal
 import threading
 import unittest
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import redirect_stdout, suppress
+from contextvars import copy_context
+from functools import partial
+from unittest import mock
 
 from leasekit import (
     EffectUnknown,
     GiveUp,
+    LeaseLost,
     NotPerformed,
     Retry,
     add,
     coroutines,
     history,
     resolve,
+    result,
     retry,
 )
+from leasekit.__main__ import main
+from leasekit.effects import store
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -63,9 +74,20 @@ class OwedStepTest(EffectTestCase):
         self.assertEqual([each.event for each in history("job")].count("effect_started"), 1)
 
     def test_next_run_of_a_hold_does_not_complete(self):
-        for _ in range(2):
-            with self.assertRaisesRegex(EffectUnknown, "did not wait"), self.hold("hold") as held:
-                self.forget_to_await(held, 1)
+        with self.assertRaises(SystemExit), self.hold("hold") as held:
+            self.forget_to_await(held, 1)
+            raise SystemExit
+        with self.assertRaises(EffectUnknown), self.hold("hold") as held:
+            self.forget_to_await(held, 1)
+
+    def test_call_that_returns_after_its_limit_is_not_recorded_without_its_tool(self):
+        def start(key):
+            self.addCleanup(self.new_pay(held)(1).close)
+            held.lost.wait(TIMEOUT_SECONDS)
+
+        with self.assertRaisesRegex(TypeError, "awaited"), self.hold("hold", limit=0.5) as held:
+            held.effect("outer", start)
+        self.assertEqual([each.step for each in self.job("hold").effects], ["outer"])
 
     def test_step_is_owed_although_its_handler_is_stuck_past_its_limit(self):
         def handler(held):
@@ -82,8 +104,8 @@ class OwedStepTest(EffectTestCase):
         def never_confirm(key):
             raise AssertionError("check was called, although the tool never was")
 
-        async def pay_first(held):
-            await self.new_pay(held, check=never_confirm)(1)
+        async def pay_both(held):
+            return [await self.new_pay(held, check=never_confirm)(order) for order in (1, 2)]
 
         self.work(lambda held: self.forget_to_await(held, 1, 2))
         for _ in range(2):
@@ -91,9 +113,18 @@ class OwedStepTest(EffectTestCase):
             self.assert_job("waiting", 0)
             self.work(lambda held: None)
             self.assert_owed("pay(order=1)", "pay(order=2)")
-        resolve("job", "pay(order=2)", attempt=1, done=None)
-        self.work_async(pay_first)
-        self.assertEqual((self.job().state, self.calls), ("done", [1]))
+        resolve("job", "pay(order=2)", attempt=1, done="by hand")
+        self.work_async(pay_both)
+        self.assertEqual((result("job"), self.calls), ([None, "by hand"], [1]))
+
+    def test_status_offers_to_let_the_work_finish_without_the_call(self):
+        self.work(lambda held: self.forget_to_await(held, 1))
+        with redirect_stdout(io.StringIO()) as output:
+            main(["status", "job"])
+        (command,) = re.findall("leases (resolve .* --accept)", output.getvalue())
+        self.assertEqual(main(shlex.split(command)), 0)
+        self.work(lambda held: self.forget_to_await(held, 1))
+        self.assertEqual((self.job().state, self.calls), ("done", []))
 
     def test_step_that_was_never_called_resembles_no_other(self):
         with suppress(EffectUnknown), self.hold("hold") as held:
@@ -102,13 +133,104 @@ class OwedStepTest(EffectTestCase):
             asyncio.run(self.new_pay(held)("1"))
         self.assertEqual(self.calls, ["1"])
 
+    def test_resolving_an_owed_step_does_not_allow_a_similar_call(self):
+        with self.failing_hold("hold") as held:
+            asyncio.run(self.new_pay(held)("1"))
+        with suppress(EffectUnknown), self.hold("hold") as held:
+            self.forget_to_await(held, 1)
+        resolve("hold", "pay(order=1)", attempt=1, again=True)
+        with self.assertRaisesRegex(GiveUp, "may have made"), self.hold("hold") as held:
+            asyncio.run(self.new_pay(held)(1))
+
     def test_stale_attempt_owes_nothing(self):
+        def give_up(held):
+            raise GiveUp("rival")
+
         def handler(held):
             self.forget_to_await(held, 1)
-            self.work_as_rival(lambda held: None)
+            self.work_as_rival(give_up)
 
         self.work(handler)
         self.assertEqual([each.step for each in self.job().details.steps], ["outer"])
+
+    # ---- A call in the background, for which the handler waits
+
+    def gather(self, name, call, **options):
+        """Run a job that awaits `call(held)` in a task which a recorded effect has started."""
+
+        async def handler(held):
+            async def start(key):
+                tasks.append(asyncio.create_task(call(held)))
+
+            tasks = []
+            await held.effect("outer", start)
+            await asyncio.gather(*tasks)
+
+        add(name)
+        self.work_async(handler, **options)
+
+    def new_call(self, error, *, may_fail=False, **options):
+        async def send():
+            if error:
+                raise error
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+        async def call(held):
+            with suppress(Exception if may_fail else ()):
+                await held.tool(once_per=[], **options)(send)()
+
+        return call
+
+    def test_call_whose_exception_fails_the_work_is_owed(self):
+        self.gather("job", self.new_call(NotPerformed()))
+        self.gather("repeat", self.new_call(OSError(), repeat=True))
+        for name in "job", "repeat":
+            self.assert_owed("send()", name=name)
+
+    def test_call_whose_exception_is_handled_is_not_owed(self):
+        async def fail_otherwise(held):
+            await self.new_call(NotPerformed(), may_fail=True)(held)
+            raise OSError
+
+        self.gather("job", fail_otherwise)
+        self.assert_job("done", 2)
+
+    def test_repeatable_call_that_the_limit_cancels_is_owed(self):
+        self.gather("job", self.new_call(None, repeat=True), limit=0.5)
+        self.assert_owed("send()")
+
+    def test_invalid_call_is_owed(self):
+        async def call(held):
+            await self.new_pay(held)(number=1)
+
+        self.gather("job", call)
+        self.assert_owed("pay(?)")
+
+    def test_call_is_still_owed_after_a_crash(self):
+        with mock.patch.object(store, "owe"):
+            self.gather("job", self.new_call(OSError()))
+        resolve("job", "send()", attempt=1, again=True)
+        self.work(lambda held: None)
+        self.assert_owed("send()")
+
+    def test_call_that_succeeds_logs_a_warning(self):
+        with self.assert_warns_once("pay has finished after"):
+            self.gather("job", lambda held: self.new_pay(held)(1))
+        self.assert_job("done", 1)
+
+    def test_call_that_starts_between_two_attempts_is_owed(self):
+        def handler(held):
+            if held.name == "job":
+                held.effect(
+                    "outer", lambda key: late.append(partial(copy_context().run, held.effect))
+                )
+                raise Retry(after=60)
+            self.assertRaises(LeaseLost, late[0], "mail", self.send)
+
+        late = []
+        add("other")
+        self.work(lambda held: held.epoch == 1 and handler(held))
+        self.assert_owed("mail")
 
     # ---- A call that has started
 
@@ -214,7 +336,7 @@ class OwedStepTest(EffectTestCase):
             may_call.set()
             await asyncio.gather(*tasks or ([call_later()] if is_repeated else []))
 
-        self.work_async(handler)
+        self.work_async(handler, attempts=1)  # so the postponement must not count
 
     def test_call_that_cannot_start_is_owed_unless_its_step_is_done(self):
         self.call_after_a_decision(lambda held: self.new_pay(held)("made"))
@@ -261,3 +383,41 @@ class OwedStepTest(EffectTestCase):
 
         self.work_async(handler)
         self.assert_job("done", 1)
+
+    def test_effect_that_is_cancelled_and_ends_after_its_handler_is_not_owed(self):
+        async def lose_race(key):
+            has_started.set()
+            try:
+                await asyncio.sleep(TIMEOUT_SECONDS)
+            finally:
+                await asyncio.sleep(0.3)
+
+        async def handler(held):
+            async def race(key):
+                task = asyncio.create_task(held.effect("slow", lose_race, repeat=True))
+                await has_started.wait()
+                task.cancel()
+
+            await held.effect("outer", race)
+
+        has_started = asyncio.Event()
+        self.work_async(handler)
+        self.assertEqual(self.job().state, "done")
+
+    def test_repeatable_call_that_is_left_on_a_thread_is_not_owed(self):
+        def search(key):
+            has_started.set()
+            may_end.wait(TIMEOUT_SECONDS)
+
+        def handler(held):
+            def time_out(key):
+                pool.submit(copy_context().run, held.effect, "search", search, repeat=True)
+                has_started.wait(TIMEOUT_SECONDS)
+
+            held.effect("outer", time_out)
+
+        has_started, may_end = threading.Event(), threading.Event()
+        with ThreadPoolExecutor(1) as pool:
+            self.work(handler, ttl=1)
+            may_end.set()
+        self.assertEqual(self.job().state, "done")

@@ -78,7 +78,8 @@ def resolve(argv: Sequence[str]) -> int:
         "--accept",
         action="store_true",
         help="after a tool's conflict, replay the step's recorded result whatever the arguments "
-        "are; no call is repeated, so the new arguments never take effect",
+        "are; no call is repeated, so the new arguments never take effect; for a step that is "
+        "owed, let the work finish without its call",
     )
     options = parser.parse_args(argv, ResolveOptions())
     step = "--" if isinstance(options.step, list) else options.step  # which argparse may drop

@@ -207,7 +207,7 @@ def _to_json(job: Job) -> dict[str, object]:
 def _details_to_json(details: Details) -> dict[str, object]:
     fields = details._asdict()
     fields["steps"] = [
-        {**step._asdict(), **({"conflict": True} if step.conflict else {})}
+        {**step._asdict(), **{name: True for name in ("conflict", "owed") if getattr(step, name)}}
         for step in details.steps
     ]
     fields["history"] = [to_json_object(event) for event in details.history]

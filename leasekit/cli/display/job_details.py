@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from leasekit.cli.display.causes import (
@@ -20,6 +21,11 @@ from leasekit.queue.status import Job
 from leasekit.text import escape_unprintable
 
 LABEL_WIDTH: Final = len("first error")
+OWED_ADVICE: Final = {
+    "--again": "if the code now makes the call outside any call or node that is recorded",
+    "--done": "if you have made the call yourself",
+    "--accept": "to let the work finish without the call",
+}
 MAX_VALUE_LINES: Final = 3  # of a payload or result on a terminal
 MAX_SETTLED_STEPS: Final = 10  # on a terminal
 
@@ -102,7 +108,7 @@ def _format_steps(steps: tuple[StepStatus, ...], *, abbreviate: bool) -> Iterato
                 continue
         state = f"{step.state}, call {step.attempt}" + (", may be repeated" if step.repeat else "")
         yield from ("", _format_field("step", step.step), _format_field("  key", step.key))
-        yield _format_field("  state", state)
+        yield _format_field("  state", "owed" if step.owed else state)
         if step.error is not None:
             yield _format_field("  error", step.error)
         elif step.state == "done":
@@ -135,7 +141,15 @@ def _list_repairs(
         lacks_result = step.state == "done" and step.error is not None
         if lacks_result and job.state == "given up" and not step.repeat:
             can_retry &= not has_failed_without_result(job, step.step, step.error or "")
-        if is_open or lacks_result:
+        if step.owed:
+            resolve = partial(
+                format_command, "resolve", [job.name, step.step], "--attempt", str(step.attempt)
+            )
+            yield (
+                f"step {step.step!r} is owed, because the work has ended without its call",
+                [(advice, resolve(option, db=db)) for option, advice in OWED_ADVICE.items()],
+            )
+        elif is_open or lacks_result:
             problem = "has an unknown outcome" if is_open else "took effect, but has no result"
             suggestions = suggest_resolve([job.name], step.step, step.attempt, db, is_open=is_open)
             yield f"step {step.step!r} {problem}", suggestions
