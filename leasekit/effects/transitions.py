@@ -282,9 +282,9 @@ def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
 
 
 def _is_latest(stored: StepRecord, caller: Caller) -> bool:
-    """Return whether the caller is current, or is the last attempt at a job that will run again."""
-    if (job := stored.job) and job.is_open() and job.epoch == caller.epoch == stored.sink.fence:
-        return stored.lease.owner == caller.owner
+    """Return whether the caller is current, or is the last attempt at a job that can run again."""
+    if (job := stored.job) and job.epoch == caller.epoch == stored.sink.fence:
+        return not job.is_done()
     return is_current(stored, caller)
 
 

@@ -218,18 +218,25 @@ class OwedStepTest(EffectTestCase):
             self.gather("job", lambda held: self.new_pay(held)(1))
         self.assert_job("done", 1)
 
-    def test_call_that_starts_between_two_attempts_is_owed(self):
-        def handler(held):
+    def test_call_that_starts_after_its_attempt_is_owed_unless_its_job_is_done(self):
+        def leave_call(held):
+            held.effect("outer", lambda key: late.append(partial(copy_context().run, held.effect)))
             if held.name == "job":
-                held.effect(
-                    "outer", lambda key: late.append(partial(copy_context().run, held.effect))
-                )
-                raise Retry(after=60)
-            self.assertRaises(LeaseLost, late[0], "mail", self.send)
+                raise GiveUp("failed")
+
+        def handler(held):
+            if held.name != "last":
+                return leave_call(held)
+            for call in late:
+                self.assertRaises(LeaseLost, call, "mail", self.send)
 
         late = []
-        add("other")
-        self.work(lambda held: held.epoch == 1 and handler(held))
+        add("done")
+        add("last")
+        self.work(handler)
+        self.assertEqual([each.step for each in self.job("done").details.steps], ["outer"])
+        retry("job")
+        self.work(lambda held: None)
         self.assert_owed("mail")
 
     # ---- A call that has started
