@@ -16,7 +16,7 @@ from leasekit.effects.transitions import Caller
 from leasekit.errors import GiveUp
 from leasekit.events.exceptions import walk_exceptions
 from leasekit.jobs.operations import read_scope
-from leasekit.lease.calls import Phase, enclosing_calls
+from leasekit.lease.calls import ORIGIN_ATTRIBUTE, Phase, enclosing_calls
 from leasekit.lease.write_gate import WriteGate
 
 FindStep = Callable[[], str | None]  # returns None if the call is no longer needed
@@ -36,10 +36,21 @@ class CallSite:
         self._outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
         self._is_task_recorded = graph_runs.watch_task(gate, function)
         self._was_recorded = False
+        self._has_decided = False
         self._find_step: FindStep | None = None
 
     def is_recorded(self) -> bool:
-        """Return whether a retry can skip this site."""
+        """Return whether a retry can skip this site, unless an enclosing call stands for it.
+
+        One that can be skipped too, and has no result, is either owed itself or not needed.
+        """
+        if not self._can_be_skipped():
+            return False
+        if self._has_decided or not self._outer or self._outer[-1].has_result:
+            return True
+        return not self._outer[-1].site._can_be_skipped()
+
+    def _can_be_skipped(self) -> bool:
         if not self._was_recorded:  # `discard_result` can hide that later
             is_saved = self._is_task_recorded is not None and self._is_task_recorded()
             self._was_recorded = is_saved or any(each.has_result for each in self._outer)
@@ -54,14 +65,21 @@ class CallSite:
             self._find_step = find_step
             self._gate.backlog[self._store_owed_step] = self._gate.client.lease.resource
 
+    def require_decider(self, step: str) -> None:
+        """A call that has decided the work is needed, even if its callers were cancelled."""
+        self._has_decided = True
+        self.require(lambda: step)
+
     def require_if_work_fails_with(self, error: Exception, step: str) -> None:
         """Work that fails with a call's exception needs that call."""
+        origin = vars(error).get(ORIGIN_ATTRIBUTE)  # the exception would keep the call's arguments
 
         def watch(failure: BaseException) -> None:
-            if any(each is error for each in walk_exceptions(failure)):
+            if any(vars(each).get(ORIGIN_ATTRIBUTE) is origin for each in walk_exceptions(failure)):
                 self.require(lambda: step)
 
-        self._gate.failure_watchers.append(watch)
+        if origin and (self._outer or self._is_task_recorded):
+            self._gate.failure_watchers.append(watch)
 
     def release(self) -> None:
         """Note that the call has an outcome, or that its caller has gone on without one."""

@@ -92,7 +92,7 @@ class FunctionCall(ActiveCall):
         self.name, self.backlog = gate.client.lease.resource, gate.backlog
         self._gate, self._use, self._step = gate, use, use.step
         self._steps = steps_of(gate)
-        self.site = CallSite(gate, use.function)
+        self.site: CallSite = CallSite(gate, use.function)
         self._has_started = False  # its function
         self._was_left_behind = False  # by the main coroutine of `asyncio.run`
         self._similar_step: str | None = None
@@ -135,9 +135,8 @@ class FunctionCall(ActiveCall):
         return self._step if not self._has_started or self.is_stopping() else None
 
     def _note_exception(self, error: Exception) -> None:
-        if self.site.is_recorded():
-            self.site.require_if_work_fails_with(error, self._step)
-        else:  # its caller gets the exception
+        self.site.require_if_work_fails_with(error, self._step)
+        if not self.site.is_recorded():  # so its caller gets the exception
             self.site.release()
         try:
             self._gate.check_may_call(self)  # as a fenced saver would

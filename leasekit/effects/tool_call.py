@@ -15,7 +15,7 @@ from leases import LeaseLost
 DECISIONS: Final = Retry, GiveUp, EffectUnknown, EffectResultUnavailable, LeaseLost
 BACKGROUND_WARNING: Final = (
     "the tool %s has finished after the call or the node around it was recorded; a crash in "
-    "between would make the next attempt skip it, so let that one wait for it"
+    "between would make the next attempt skip it, so let that one wait if the work needs it"
 )
 
 
@@ -50,8 +50,9 @@ class ToolCall(FunctionCall):
                 self.end()
 
     def decide(self, error: Exception) -> None:
-        """A call that decides the work is needed even if its caller was cancelled."""
-        self.site.require(lambda: self._step)
+        """Also keep a retry from skipping the call, unless the end of the work has stopped it."""
+        if self._gate.is_outage(error) or not self.calls.is_from_lease(error):
+            self.site.require_decider(self._step)
         super().decide(error)
 
     def check_was_awaited(self) -> Exception | None:

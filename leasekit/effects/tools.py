@@ -182,7 +182,7 @@ class _Tool:
     def _decide(self, error: TypeError) -> None:
         ActiveCall(self._gate.calls, self._name).decide(error)
         if (site := CallSite(self._gate)).is_recorded():
-            site.require(lambda: self._invalid_step)
+            site.require_decider(self._invalid_step)
         graph_runs.discard_result(self._gate, None, error)
 
     def new_coroutine(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Any:

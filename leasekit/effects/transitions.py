@@ -37,7 +37,7 @@ from leases import Lease, LeaseRow, SinkRow
 OPERATOR_CALL_ID: Final = "operator"  # marks a result that `resolve` supplied
 OWED_ERROR: Final = (
     "no result when its attempt ended; a retry can skip it, because the call or the node around it "
-    "is recorded"
+    "is recorded; see `leases status NAME`"
 )
 
 

@@ -75,6 +75,7 @@ class ActiveCall:
         failure: The first decision of a call that is nested in it.
         commit_checks: Each can keep its result from being recorded, as for a lost commit.
         has_result: Whether its function has returned a value that will be recorded.
+        site: Where an effect or a tool was called; see `leasekit.effects.call_site`.
         task_step: Its place in a LangGraph task; see `leasekit.effects.graph_tasks`.
         thread_id: Where it runs. None until it does.
         loop: The event loop on which it runs.
@@ -92,6 +93,7 @@ class ActiveCall:
         self.failure: Exception | None = None
         self.commit_checks: dict[object, EndCheck] = {}
         self.has_result = False
+        self.site: Any = None
         self.task_step: Any = None
         self.thread_id: int | None = None
         self.loop: AbstractEventLoop | None = None

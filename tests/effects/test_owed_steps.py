@@ -187,6 +187,19 @@ class OwedStepTest(EffectTestCase):
         for name in "job", "repeat":
             self.assert_owed("send()", name=name)
 
+    def test_call_that_fails_before_its_caller_is_recorded_is_owed_too(self):
+        async def handler(held):
+            async def start(key):
+                tasks.append(asyncio.create_task(self.new_call(NotPerformed())(held)))
+                await asyncio.wait(tasks)
+
+            tasks = []
+            await held.effect("outer", start)
+            await asyncio.gather(*tasks)
+
+        self.work_async(handler)
+        self.assert_owed("send()")
+
     def test_call_whose_exception_is_handled_is_not_owed(self):
         async def fail_otherwise(held):
             await self.new_call(NotPerformed(), may_fail=True)(held)
@@ -226,7 +239,8 @@ class OwedStepTest(EffectTestCase):
 
         def handler(held):
             if held.name != "last":
-                return leave_call(held)
+                leave_call(held)
+                return
             for call in late:
                 self.assertRaises(LeaseLost, call, "mail", self.send)
 
@@ -428,3 +442,91 @@ class OwedStepTest(EffectTestCase):
             self.work(handler, ttl=1)
             may_end.set()
         self.assertEqual(self.job().state, "done")
+
+    # ---- Calls that the user's code has gone on without
+
+    def test_abandoned_calls_are_not_owed_after_the_limit(self):
+        async def hang(key):
+            has_started.set()
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+        async def handler(held):
+            @held.tool(once_per=[], repeat=True)
+            async def delegate():
+                await held.effect("model", hang, repeat=True)
+
+            async def go_on(key):
+                task = asyncio.create_task(delegate())
+                await has_started.wait()
+                task.cancel()
+
+            await held.effect("outer", go_on)
+            await asyncio.sleep(TIMEOUT_SECONDS if held.epoch == 1 else 0)
+
+        has_started = asyncio.Event()
+        self.work_async(handler, limit=0.5)
+        self.assert_job("done", 2)
+
+    def test_calls_that_a_caller_goes_on_without_after_the_limit_are_not_owed(self):
+        async def try_both(key):
+            with suppress(asyncio.TimeoutError):
+                slow_call = held.effect("slow", hang, repeat=True)
+                task = asyncio.create_task(slow_call)
+                await asyncio.to_thread(held.lost.wait, TIMEOUT_SECONDS)
+                await asyncio.wait_for(task, 0.01)
+            self.assertRaises(TimeoutError, held.effect, "late", self.send)
+
+        async def hang(key):
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
+        with self.assertRaises(TimeoutError), self.hold("hold", limit=0.5) as held:
+            asyncio.run(held.effect("outer", try_both))
+        with self.hold("hold"):  # which an owed step would keep from completing
+            pass
+
+    def test_abandoned_thread_is_not_owed_if_its_nested_call_cannot_start(self):
+        def handler(held):
+            @held.tool(once_per=[], repeat=True)
+            def delegate():
+                has_started.set()
+                may_call.wait(TIMEOUT_SECONDS)
+                held.effect("model", self.send, repeat=True)
+
+            def time_out(key):
+                futures.append(pool.submit(copy_context().run, delegate))
+                has_started.wait(TIMEOUT_SECONDS)
+
+            if held.name == "job":
+                held.effect("outer", time_out)
+                return
+            may_call.set()
+            self.assertRaises(LeaseLost, futures[0].result)
+
+        has_started, may_call, futures = threading.Event(), threading.Event(), []
+        add("next")
+        with ThreadPoolExecutor(1) as pool:
+            self.work(handler, ttl=1)
+        self.assertEqual(self.job().state, "done")
+
+    def test_decision_below_an_effect_that_was_cancelled_is_owed(self):
+        async def handler(held):
+            @held.tool(once_per=[], refusals=[Retry])
+            async def refund():
+                has_started.set()
+                await may_end.wait()
+                raise Retry(after=0)
+
+            async def delegate(key):
+                await refund()
+
+            async def go_on(key):
+                task = asyncio.create_task(held.effect("delegate", delegate, repeat=True))
+                await has_started.wait()
+                task.cancel()
+
+            await held.effect("outer", go_on)
+            may_end.set()
+
+        has_started, may_end = asyncio.Event(), asyncio.Event()
+        self.work_async(handler)
+        self.assert_owed("refund()")
