@@ -50,8 +50,8 @@ class ToolCall(FunctionCall):
                 self.end()
 
     def decide(self, error: Exception) -> None:
-        """Also keep a retry from skipping the call, unless the end of the work has stopped it."""
-        if self._gate.is_outage(error) or not self.calls.is_from_lease(error):
+        """Also keep a retry from skipping the call, unless the lease has stopped it."""
+        if not self.calls.is_from_lease(error):
             self.site.require_decider(self._step)
         super().decide(error)
 

@@ -9,7 +9,7 @@ import signal
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import redirect_stdout, suppress
+from contextlib import closing, redirect_stdout, suppress
 from contextvars import copy_context
 from functools import partial
 from unittest import mock
@@ -205,8 +205,14 @@ class OwedStepTest(EffectTestCase):
             await self.new_call(NotPerformed(), may_fail=True)(held)
             raise OSError
 
+        async def time_out(held):
+            await self.new_call(NotPerformed(), may_fail=True)(held)
+            await asyncio.sleep(TIMEOUT_SECONDS)
+
         self.gather("job", fail_otherwise)
-        self.assert_job("done", 2)
+        self.gather("slow", time_out, limit=0.5)
+        for name in "job", "slow":
+            self.assert_job("done", 2, name)
 
     def test_repeatable_call_that_the_limit_cancels_is_owed(self):
         self.gather("job", self.new_call(None, repeat=True), limit=0.5)
@@ -390,6 +396,20 @@ class OwedStepTest(EffectTestCase):
         may_call, tasks = asyncio.Event(), []
         self.work(lambda held: asyncio.run(agent(held)))
         self.assert_owed("pay(order=1)")
+
+    def test_tool_whose_event_loop_stops_before_its_task_runs_is_owed(self):
+        async def agent(held):
+            async def start(key):
+                contexts.append(copy_context())
+
+            await held.effect("outer", start)
+            tasks.append(contexts[0].run(asyncio.create_task, self.new_pay(held)(1)))
+
+        contexts, tasks = [], []
+        with closing(asyncio.new_event_loop()) as loop:
+            self.work(lambda held: loop.run_until_complete(agent(held)), attempts=1)
+            self.assert_owed("pay(order=1)")
+            loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
 
     def test_effect_that_its_recorded_caller_has_cancelled_is_not_owed(self):
         async def wait(key):

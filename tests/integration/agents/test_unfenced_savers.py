@@ -164,6 +164,20 @@ class UnfencedSaverTest(EffectTestCase):
         )
         self.assert_job("given up", 1)
 
+    def test_call_of_a_finished_node_is_owed_although_the_effect_around_its_graph_fails(self):
+        def handler(held):
+            def node(state):
+                self.addCleanup(held.tool(once_per=[])(asyncio.sleep)(0).close)
+
+            def run_graph(key):
+                graph_of(node, checkpointer=self.saver).invoke({"text": ""}, CONFIG)
+                raise OSError
+
+            held.effect("graph", run_graph, repeat=True)
+
+        self.assertRaises(OSError, run_job, handler, db=os.environ["LEASES_DB"])
+        self.assertEqual([each.step for each in self.job().effects], ["sleep()"])
+
     def test_node_that_is_interrupted_before_it_awaits_its_tool_can_resume(self):
         async def agent(held):
             async def node(state):
