@@ -405,11 +405,18 @@ class OwedStepTest(EffectTestCase):
             await held.effect("outer", start)
             tasks.append(contexts[0].run(asyncio.create_task, self.new_pay(held)(1)))
 
-        contexts, tasks = [], []
-        with closing(asyncio.new_event_loop()) as loop:
-            self.work(lambda held: loop.run_until_complete(agent(held)), attempts=1)
+        def handler(held):
+            if held.name == "job":
+                loop.run_until_complete(agent(held))
+                return
             self.assert_owed("pay(order=1)")
             loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+
+        contexts, tasks = [], []
+        add("next")
+        with closing(asyncio.new_event_loop()) as loop:
+            self.work(handler, attempts=1)
+        self.assert_job("done", 1, "next")
 
     def test_effect_that_its_recorded_caller_has_cancelled_is_not_owed(self):
         async def wait(key):
