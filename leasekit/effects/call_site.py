@@ -29,14 +29,18 @@ def caller_of(gate: WriteGate) -> Caller:
 
 
 class CallSite:
-    """The calls and the LangGraph task that enclose the code which creates it."""
+    """The calls and the LangGraph task that enclose the code which creates it.
+
+    Attributes:
+        has_decided: Whether the call has decided the work.
+    """
 
     def __init__(self, gate: WriteGate, function: object = None) -> None:
         self._gate = gate
         self._outer = [each for each in enclosing_calls.get() if each.calls is gate.calls]
         self._is_task_recorded = graph_runs.watch_task(gate, function)
         self._was_recorded = False
-        self._has_decided = False
+        self.has_decided = False
         self._find_step: FindStep | None = None
 
     def is_recorded(self) -> bool:
@@ -46,7 +50,7 @@ class CallSite:
         """
         if not self._can_be_skipped():
             return False
-        if self._has_decided or not self._outer or self._outer[-1].has_result:
+        if self.has_decided or not self._outer or self._outer[-1].has_result:
             return True
         return not self._outer[-1].site._can_be_skipped()
 
@@ -67,7 +71,7 @@ class CallSite:
 
     def require_decider(self, step: str) -> None:
         """A call that has decided the work is needed, even if its callers were cancelled."""
-        self._has_decided = True
+        self.has_decided = True
         self.require(lambda: step)
 
     def require_if_work_fails_with(self, error: Exception, step: str) -> None:

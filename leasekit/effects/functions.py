@@ -146,9 +146,9 @@ class FunctionCall(ActiveCall):
             self.site.release()
 
     def _note_cancellation(self) -> None:
-        """The user's code can do without a call that it has cancelled."""
+        """The user's code can do without a call that it has cancelled, unless that has decided."""
         is_cut_off = self._was_left_behind or self.is_stopping() or self.calls.phase >= Phase.HALTED
-        if not (is_cut_off and self.site.is_recorded()):
+        if not (self.site.has_decided or (is_cut_off and self.site.is_recorded())):
             self.site.release()
 
     async def _perform_in_turn(self) -> Any:

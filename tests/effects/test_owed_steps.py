@@ -557,3 +557,20 @@ class OwedStepTest(EffectTestCase):
         has_started, may_end = asyncio.Event(), asyncio.Event()
         self.work_async(handler)
         self.assert_owed("refund()")
+
+    def test_tool_whose_caller_is_cancelled_after_its_decision_is_owed(self):
+        async def handler(held):
+            @held.tool(once_per=[], refusals=[Retry])
+            async def refund():
+                tasks[0].cancel()  # which takes effect while the intent is being cleared
+                raise Retry(after=0)
+
+            async def start(key):
+                tasks.append(asyncio.create_task(refund()))
+
+            tasks = []
+            await held.effect("outer", start)
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+        self.work_async(handler)
+        self.assert_owed("refund()")
