@@ -235,6 +235,23 @@ class CallsInFlightTest(EffectTestCase):
         self.work_async(handler)
         self.assert_ended("done", "done", "done")
 
+    def test_second_call_that_is_left_behind_fails_the_work_only_after_a_refusal(self):
+        async def agent(held):
+            @held.tool(once_per=[])
+            async def send():
+                if held.name == "refused":
+                    raise NotPerformed
+
+            with suppress(NotPerformed):
+                await send()
+            tasks.append(asyncio.create_task(send()))
+
+        tasks = []
+        add("refused")
+        self.work(lambda held: asyncio.run(agent(held)), attempts=1)
+        self.assert_job("done", 1)
+        self.assert_job("given up", 1, "refused")
+
     def test_replay_that_a_handler_leaves_behind_does_not_fail_it(self):
         async def agent(held):
             sleep = held.tool(once_per=["result"])(asyncio.sleep)
