@@ -55,7 +55,10 @@ class SharedSession:
             with self._owner_lock:
                 if self.owner_session:
                     return self._retry_briefly(partial(operation, session))
-        return self.submit(operation).result()
+        future = self.submit(operation)
+        if self._is_closed:  # nothing else would wait for the thread to close its session
+            self.close()
+        return future.result()
 
     def submit(self, operation: Callable[[Session], _Result]) -> Future[_Result]:
         """Like `call`, but always use the background thread, and do not wait."""

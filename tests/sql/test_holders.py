@@ -4,6 +4,7 @@ import asyncio
 import os
 import sqlite3
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -24,6 +25,7 @@ from leasekit import (
 )
 from leasekit.backends.urls import locate
 from leasekit.lease.client import LeaseClient
+from leasekit.lease.lazy_session import LazySession
 from leasekit.sql import coroutines
 from leasekit.worker.attempt import Attempt
 from tests.sql.support import Application, SqlTestCase
@@ -247,6 +249,19 @@ class EndOfWorkTest(SqlTestCase):
             self.app.call("fence", held)
             self.app.call("record_once", held, "first")
         self.assertRaises(LeaseLost, self.app.call, "record_once", held, "second")
+
+    def test_call_after_a_hold_has_ended_leaves_no_connection_open(self):
+        def close_slowly(session):
+            time.sleep(0.05)
+            close(session)
+            closed.append(session)
+
+        close, closed = LazySession.close, []
+        with self.failing_hold() as held:
+            self.app.call("fence", held)
+        with mock.patch.object(LazySession, "close", close_slowly):
+            self.assertRaises(LeaseLost, self.app.call, "record_once", held, "late")
+        self.assertTrue(closed)
 
     def test_hold_that_is_known_to_be_lost_cannot_record_another_step(self):
         other = Application(self.connect_sqlite(":memory:"))
