@@ -60,6 +60,7 @@ class Binding(NamedTuple):
     once_per: Outlines | None = None  # as in `Arguments`
     omitted: Omitted = MappingProxyType({})  # from the JSON of the result
     is_owed: bool = False  # whether a retry can skip the step; see `call_site`
+    is_provisional: bool = False  # whether its attempt can still find that it does not need it
 
     def list_differences(self, arguments: Arguments, stored: Digests | None = None) -> list[str]:
         """Return the parameters whose values are not the bound ones, or else the `stored` ones.
@@ -109,7 +110,7 @@ class Binding(NamedTuple):
 
 # Of a step whose arguments are not known, for example because version 0.20.0 resolved it.
 UNKNOWN_BINDING: Final = Binding({})
-_NOTES: Final = "details", "conflict_epoch", "positions", "once_per", "omitted", "is_owed"
+_NOTES: Final = Binding._fields[Binding._fields.index("details") :]  # those that 0.21.0 lacks
 
 
 def encode(call_id: str, binding: Binding | None) -> str:

@@ -2,6 +2,9 @@
 
 A later attempt replays the enclosing call, or skips the LangGraph task, once that is recorded. The
 step is therefore stored as *owed*: it has an open intent until some attempt makes the call.
+
+An attempt that crashes stores nothing more. A running call is therefore owed *provisionally*,
+before its caller is recorded, and the attempt waives that once it can do without the call.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from typing import Any
 
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, protocol, store
-from leasekit.effects.transitions import Caller
+from leasekit.effects.transitions import Call, Caller
 from leasekit.errors import GiveUp
 from leasekit.events.exceptions import walk_exceptions
 from leasekit.jobs.operations import read_scope
@@ -33,6 +36,7 @@ class CallSite:
 
     Attributes:
         has_decided: Whether the call has decided the work.
+        call: The call, while it can have an intent without a result.
     """
 
     def __init__(self, gate: WriteGate, function: object = None) -> None:
@@ -41,7 +45,9 @@ class CallSite:
         self._is_task_recorded = graph_runs.watch_task(gate, function)
         self._was_recorded = False
         self.has_decided = False
+        self.call: Call | None = None
         self._find_step: FindStep | None = None
+        self._is_provisional = False
 
     def is_recorded(self) -> bool:
         """Return whether a retry can skip this site, unless an enclosing call stands for it.
@@ -90,6 +96,34 @@ class CallSite:
         self._gate.backlog.pop(self._store_owed_step, None)
         self._find_step = None
 
+    def release_cancelled_call(self) -> None:
+        """Also waive its step now, or a crash at any later time would stop the work."""
+        self.release()
+        if self.call and self._was_recorded:
+            self._gate.session.submit(self.update_provisional_step)  # the backlog repeats it
+
+    def release_finished_call(self) -> None:
+        """Note that the call has a result, so that it leaves nothing to waive."""
+        self.call = None
+        self.release()
+        self._gate.backlog.pop(self._waive, None)
+
+    def is_owed_after_crash(self) -> bool:
+        """Return whether the work needs the call's intent, but a retry can skip the call."""
+        return self.call is not None and self.is_recorded() and self._find_step is not None
+
+    def update_provisional_step(self, session: Session) -> None:
+        """Make the stored step agree with `is_owed_after_crash`."""
+        call = self.call
+        if call is None or self.is_owed_after_crash() == self._is_provisional:
+            return
+        if self._is_provisional:
+            store.waive(session, call)
+            self._is_provisional = False
+        else:
+            self._gate.backlog[self._waive] = call.caller.name
+            self._is_provisional = store.owe_provisionally(session, call)
+
     def watch_start(
         self, coroutine: Coroutine[Any, Any, Any], subject: str, find_step: FindStep
     ) -> Callable[[], None]:
@@ -131,6 +165,17 @@ class CallSite:
             scope = read_scope(session, caller.name)
             store.owe(session, protocol.new_call(caller, scope, step, repeat=False))
         self.release()
+
+    def _waive(self, session: Session) -> None:
+        self._store_owed_step(session)  # first, or a crash in between would lose the step
+        if call := self.call:
+            store.waive(session, call)
+
+
+def list_skippable_sites(gate: WriteGate) -> list[CallSite]:
+    """Return the sites to update before a result or a checkpoint lets a retry skip their calls."""
+    sites = (each.site for each in gate.calls.list_running())
+    return [site for site in sites if site and site.is_owed_after_crash()]
 
 
 def unawaited_error(subject: str) -> TypeError:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 from leasekit.backends.base import Session
 from leasekit.effects import graph_runs, graph_tasks, protocol, refusals
 from leasekit.effects.binding import Arguments
-from leasekit.effects.call_site import CallSite, caller_of, unawaited_error
+from leasekit.effects.call_site import CallSite, caller_of, list_skippable_sites, unawaited_error
 from leasekit.effects.replay_warnings import ContextWatch
 from leasekit.effects.results import ResultType
 from leasekit.effects.steps import steps_of
@@ -117,7 +117,7 @@ class FunctionCall(ActiveCall):
         try:
             with self.running(is_async=self._use.is_async):
                 value = await self._perform_in_turn()
-                self.site.release()
+                self.site.release_finished_call()
                 return value
         except Exception as error:
             self._note_exception(error)
@@ -149,7 +149,7 @@ class FunctionCall(ActiveCall):
         """The user's code can do without a call that it has cancelled, unless that has decided."""
         is_cut_off = self._was_left_behind or self.is_stopping() or self.calls.phase >= Phase.HALTED
         if not (self.site.has_decided or (is_cut_off and self.site.is_recorded())):
-            self.site.release()
+            self.site.release_cancelled_call()
 
     async def _perform_in_turn(self) -> Any:
         """A tool waits for a parallel call of its step, whereas an effect uses its step up."""
@@ -183,7 +183,7 @@ class FunctionCall(ActiveCall):
             steps.scope = await protocol.run_with_retries(self, partial(read_scope, name=self.name))
         repeat = use.repeat and not self._similar_step
         call = protocol.new_call(caller_of(self._gate), steps.scope, self._step, repeat=repeat)
-        call = call._replace(arguments=use.arguments, is_owed=self.site.is_recorded())
+        call = self.site.call = call._replace(arguments=use.arguments)
         confirm = partial(self._confirm, use.check) if use.check else None
         if task := graph_tasks.find_task(use.function):
             await steps.load(self)
@@ -285,10 +285,23 @@ class FunctionCall(ActiveCall):
             )
         return value
 
+    def _run_and_owe(self, operation: Callable[[Session], _Result], session: Session) -> _Result:
+        """Store provisional steps after this call's intent, and before its outcome."""
+        if self.has_result:
+            for site in list_skippable_sites(self._gate) if self.has_children else ():
+                site.update_provisional_step(session)
+        elif self._has_started:
+            self.site.update_provisional_step(session)
+        result = operation(session)
+        if not self._has_started:
+            self.site.update_provisional_step(session)
+        return result
+
     # ---- The methods of `Driver`
 
     async def run(self, operation: Callable[[Session], _Result]) -> _Result:
         """Call `operation` with a session, and stop the work if its lease is lost."""
+        operation = partial(self._run_and_owe, operation)
         try:
             return await self._gate.call_database(operation, is_async=self._use.is_async)
         except LeaseLost as error:

@@ -61,7 +61,7 @@ def begin(session: Session, call: Call) -> Effect:
 
 def record(session: Session, call: Call, intent: Effect, result: JobResult) -> Effect:
     """Try to record the result of an intent, and return a row with the result that stands."""
-    transition = partial(transitions.record, key=intent.key, result=result, binding=intent.binding)
+    transition = partial(transitions.record, intent=intent, result=result)
     effect = _update_expected(session, call, intent, transition)
     if effect and (effect.key, effect.state) == (intent.key, "done"):
         return effect
@@ -78,6 +78,20 @@ def owe(session: Session, call: Call) -> None:
     """Try to store a step as owed."""
     transition = partial(transitions.owe, call=call)
     update_step(session, call.caller.name, call.step, transition, call.caller)
+
+
+def owe_provisionally(session: Session, call: Call) -> bool:
+    """Try to store a running call as owed. Return whether the open intent is that of the call."""
+    transition = partial(transitions.owe_provisionally, call=call)
+    name = call.caller.name
+    effect = update_step(session, name, call.step, transition, call.caller, has_event=False)
+    return effect is not None and effect.is_open_intent_of(call)
+
+
+def waive(session: Session, call: Call) -> None:
+    """Try to undo `owe_provisionally`."""
+    transition = partial(transitions.waive, call=call)
+    update_step(session, call.caller.name, call.step, transition, call.caller, has_event=False)
 
 
 def add_positions(session: Session, call: Call, positions: Mapping[str, list[int]]) -> None:
@@ -151,7 +165,13 @@ def _update_expected(
 
 
 def update_step(
-    session: Session, name: str, step: str, transition: StepTransition, caller: Caller | None
+    session: Session,
+    name: str,
+    step: str,
+    transition: StepTransition,
+    caller: Caller | None,
+    *,
+    has_event: bool = True,
 ) -> Effect | None:
     """Apply a transition while the name's job, fence and lease are locked. Return the new row.
 
@@ -170,8 +190,7 @@ def update_step(
             changes.replace_job(old.job._replace(open_intent=open_intent), new.job)
         events = []
         changed = new.effect if new.effect != old.effect else None
-        old_binding = old.effect and old.effect.binding  # a note in it is not an event
-        if changed and (caller is None or old.effect != changed._replace(binding=old_binding)):
+        if changed and has_event and (caller is None or not _is_note(old.effect, changed)):
             events.append(_describe_change(step, old, changed, caller))
         changes.add_events(events)
         changes.save()  # first, because it compares the intents as they were
@@ -184,6 +203,13 @@ def update_step(
     for event in events:
         log_event(event)
     return effect
+
+
+def _is_note(old: Effect | None, new: Effect) -> bool:
+    """Return whether a change only adds a note to the step's binding."""
+    if old is None or old.is_provisional() != new.is_provisional():
+        return False
+    return old == new._replace(binding=old.binding)
 
 
 def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | None) -> NewEvent:
@@ -200,7 +226,7 @@ def _describe_change(step: str, old: StepRecord, new: Effect, caller: Caller | N
         name, epoch = old.lease.resource, old.lease.epoch
         return NewEvent(name, epoch, worker_id(), "resolved", f"{detail}: {decision}")
     kind: StepKind = "effect_done" if new.state == "done" else "effect_cleared"
-    if new.state == "open":
+    if new.state == "open" and not (new.lacks_call() and new.is_provisional()):
         is_refused = old.effect is not None and old.effect.call_id == new.call_id
         kind = "effect_unknown" if is_refused or new.lacks_call() else "effect_started"
     return caller.new_event(kind, detail)

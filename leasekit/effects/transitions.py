@@ -4,7 +4,7 @@
     record, or resolve with a result   open or cleared -> done
     withdraw, or resolve without one   open -> cleared
     owe                                new, cleared or forgotten -> open
-    accept                             open without a call -> cleared
+    accept, or waive                   open without a call -> cleared
 
 The result of a step changes again in two cases. An operator can supply a missing result, and
 correct it. If the result is missing and the step may be repeated, `resolve` or `retry` can instead
@@ -13,9 +13,10 @@ clear it.
 A tool's step also has a `Binding`. `begin` sets it or notes a conflict, `withdraw` adds a refusal,
 `add_positions` notes its use of LangGraph, and `accept` ends a conflict.
 
-`resolve` leaves an owed step open, but without a call, so that `begin` can start one.
+`resolve` and `withdraw` leave an owed step open, but without a call, so that `begin` can start one.
+`owe_provisionally` applies to a running call, in case its attempt crashes, and `waive` undoes that.
 
-`begin` and `owe` are fenced. The others state facts about a call, so any worker can apply them.
+`begin`, `owe` and `waive` are fenced. The others state facts, so any worker can apply them.
 `forget` deletes a step or, if it was ever resolved, keeps its attempt number in a forgotten row.
 """
 
@@ -36,8 +37,8 @@ from leases import Lease, LeaseRow, SinkRow
 
 OPERATOR_CALL_ID: Final = "operator"  # marks a result that `resolve` supplied
 OWED_ERROR: Final = (
-    "no result when its attempt ended; a retry can skip it, because the call or the node around it "
-    "is recorded; see `leases status NAME`"
+    "no result, and a retry can skip it, because the call or the node around it is recorded; "
+    "see `leases status NAME`"
 )
 
 
@@ -63,7 +64,6 @@ class Call(NamedTuple):
     id: str  # random; identifies the intent that this call commits
     may_repeat: bool
     arguments: Arguments | None = None  # of a tool
-    is_owed: bool = False  # whether a retry can already skip it
 
 
 class TypedResult(JobResult):
@@ -113,6 +113,16 @@ class Effect(NamedTuple):
     def lacks_call(self) -> bool:
         """Return whether the step is open only because it is owed."""
         return self.state == "open" and not self.has_open_call()
+
+    def is_provisional(self) -> bool:
+        """Return whether the step is owed only if its attempt does not say otherwise."""
+        return self.state == "open" and _binding_of(self).is_provisional
+
+    def as_owed(self, *, is_provisional: bool) -> Effect:
+        """Return the row of an open step that keeps the work from finishing."""
+        binding = _binding_of(self)._replace(is_owed=True, is_provisional=is_provisional)
+        error = OWED_ERROR if self.may_repeat else self.result_error
+        return self._replace(binding=binding, may_repeat=False, result_error=error)
 
     def without_call(self) -> Effect:
         """Return the row of an owed step once no call of it can have taken effect."""
@@ -228,18 +238,17 @@ def _binding_of(effect: Effect | None) -> Binding:
 def _bind(effect: Effect | None, call: Call) -> Binding | None:
     earlier = _binding_of(effect)
     if call.arguments is not None:
-        return earlier.with_intent(call.arguments)._replace(is_owed=call.is_owed)
-    binding = Binding({}, positions=earlier.positions, is_owed=call.is_owed)
-    return binding if binding.positions or binding.is_owed else None
+        return earlier.with_intent(call.arguments)
+    return Binding({}, positions=earlier.positions) if earlier.positions else None
 
 
-def record(
-    stored: StepRecord, now: int, *, key: str, result: JobResult, binding: Binding | None = None
-) -> StepRecord:
-    """Record a result, unless the step has one or `key` belongs to a job that was forgotten."""
-    effect = stored.effect
-    if effect is None or effect.key != key or effect.state in ("done", "forgotten"):
+def record(stored: StepRecord, now: int, *, intent: Effect, result: JobResult) -> StepRecord:
+    """Record a result, unless the step has one or `intent` belongs to a job that was forgotten."""
+    effect, binding = stored.effect, intent.binding
+    if effect is None or effect.key != intent.key or effect.state in ("done", "forgotten"):
         return stored
+    if effect.call_id == intent.call_id and _binding_of(effect).is_owed:
+        effect = effect._replace(may_repeat=intent.may_repeat)
     if binding and effect.binding:  # after `resolve`, a later intent can have other arguments
         bound = effect.binding._replace(digests=binding.digests, details=binding.details)
         effect = effect._replace(binding=bound)
@@ -261,6 +270,8 @@ def withdraw(
         return stored
     if refusal and effect.binding:
         effect = effect._replace(binding=effect.binding.with_refusal(refusal))
+    if effect.is_provisional():
+        return stored._replace(effect=effect.without_call())
     # This grants no attempts, or a job whose calls always end in this way might run forever.
     new = stored._replace(effect=effect._replace(state="cleared"))
     return _update_job(new, now, job_transitions.reopen)
@@ -271,14 +282,40 @@ def owe(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
     effect = stored.effect
     if not _is_latest(stored, call.caller) or (effect and effect.state == "done"):
         return stored
-    if effect and effect.state == "open":
-        owed = effect._replace(binding=(effect.binding or UNKNOWN_BINDING)._replace(is_owed=True))
-        if effect.may_repeat:
-            owed = owed._replace(may_repeat=False, result_error=OWED_ERROR)
-        return stored._replace(effect=owed)
-    binding = _binding_of(effect)._replace(is_owed=True)
-    intent = _new_intent(effect, call)._replace(binding=binding)
-    return stored._replace(effect=intent.without_call())
+    if effect is None or effect.state != "open":
+        effect = _new_intent(effect, call)._replace(binding=_binding_of(effect)).without_call()
+    return stored._replace(effect=effect.as_owed(is_provisional=False))
+
+
+def owe_provisionally(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
+    """Make the open intent of a call owed, so that it stays so if its attempt ends abruptly."""
+    effect = stored.effect
+    if effect is None or not effect.is_open_intent_of(call) or _is_done(stored):
+        return stored
+    if _binding_of(effect).is_owed:
+        return stored
+    return stored._replace(effect=effect.as_owed(is_provisional=True))
+
+
+def waive(stored: StepRecord, now: int, *, call: Call) -> StepRecord:
+    """Undo `owe_provisionally` for a call that the work can do without."""
+    effect = stored.effect
+    if effect is None or effect.call_id != call.id or not effect.is_provisional():
+        return stored
+    # An unknown outcome stops the work anyway, and `resolve --again` must then lead to a call.
+    if not _is_latest(stored, call.caller) or (effect.has_open_call() and not call.may_repeat):
+        return stored
+    waived = effect._replace(
+        state="cleared" if effect.lacks_call() else "open",
+        may_repeat=call.may_repeat,
+        result_error=None if effect.result_error == OWED_ERROR else effect.result_error,
+        binding=_binding_of(effect)._replace(is_owed=False, is_provisional=False),
+    )
+    return _update_job(stored._replace(effect=waived), now, job_transitions.reopen)
+
+
+def _is_done(stored: StepRecord) -> bool:
+    return stored.lease.result is not None or (stored.job is not None and stored.job.is_done())
 
 
 def _is_latest(stored: StepRecord, caller: Caller) -> bool:
@@ -306,7 +343,7 @@ def resolve(stored: StepRecord, now: int, *, attempt: int, result: JobResult | N
     Raise ValueError, with a reason that does not name the step, if it no longer applies.
     """
     effect = _find_attempt(stored, attempt)
-    is_done = stored.lease.result is not None or (stored.job is not None and stored.job.is_done())
+    is_done = _is_done(stored)
     lacks_result = effect.state != "done" or effect.result_error is not None
     if result is None:
         if effect.state == "done" and (is_done or not (lacks_result and effect.may_repeat)):

@@ -11,8 +11,8 @@ from leasekit.backends.retry import DATABASE_ERRORS, is_transient
 class Backlog(dict[Callable[[Session], object], str]):
     """Transactions that precede an ending, each with the name of its job or hold.
 
-    An outage has delayed them, or they store a step as owed. They outlive the call and the attempt
-    that began them. Each is safe to repeat, in any order. Any thread can add one.
+    An outage has delayed them, or they say whether a step is owed. They outlive the call and the
+    attempt that began them. Each is safe to repeat, in any order. Any thread can add one.
     """
 
     def store(self, session: Session, names: Container[str] | None = None) -> None:

@@ -70,6 +70,7 @@ class ActiveCall:
         source: The name of the tool, or of an effect's step. Empty for a checkpoint.
         may_repeat: Whether it is safe to discard its result and to call it again.
         parent: The same holder's call whose function has made this one.
+        has_children: Whether it is the parent of any call.
         pool: The name of its thread or thread pool if that has hidden its parent, and otherwise "".
         entered_tick: When its function or `check` was called. Infinity unless that is running.
         failure: The first decision of a call that is nested in it.
@@ -88,6 +89,9 @@ class ActiveCall:
         self.may_repeat = may_repeat
         outer = (each for each in reversed(enclosing_calls.get()) if each.calls is calls)
         self.parent: ActiveCall | None = next(outer, None)
+        self.has_children = False
+        if self.parent:
+            self.parent.has_children = True
         self.pool: str = self.parent.pool if self.parent else _name_unknown_pool()
         self.entered_tick: float = math.inf
         self.failure: Exception | None = None

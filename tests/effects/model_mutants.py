@@ -59,10 +59,10 @@ def requires_unexpired_lease(is_current, stored, caller):
 
 
 @_replaces(transitions, "record")
-def last_result_stands(record, stored, now, *, key, result, binding):
-    if stored.effect and stored.effect.key == key:
+def last_result_stands(record, stored, now, *, intent, result):
+    if stored.effect and stored.effect.key == intent.key:
         stored = stored._replace(effect=stored.effect._replace(state="open"))
-    return record(stored, now, key=key, result=result)
+    return record(stored, now, intent=intent, result=result)
 
 
 # ---- Rule 3: only NotPerformed clears an intent, its own, and only if no other call is open

@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, redirect_stdout, suppress
 from contextvars import copy_context
 from functools import partial
-from unittest import mock
 
 from leasekit import (
     EffectUnknown,
@@ -28,7 +27,6 @@ from leasekit import (
     retry,
 )
 from leasekit.__main__ import main
-from leasekit.effects import store
 from tests.effects.support import EffectTestCase
 from tests.support.holds import TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -224,13 +222,6 @@ class OwedStepTest(EffectTestCase):
 
         self.gather("job", call)
         self.assert_owed("pay(?)")
-
-    def test_call_is_still_owed_after_a_crash(self):
-        with mock.patch.object(store, "owe"):
-            self.gather("job", self.new_call(OSError()))
-        resolve("job", "send()", attempt=1, again=True)
-        self.work(lambda held: None)
-        self.assert_owed("send()")
 
     def test_call_that_succeeds_logs_a_warning(self):
         with self.assert_warns_once("pay has finished after"):

@@ -479,7 +479,7 @@ class UnfinishedNodeTest(HoldTestCase):
         self.addCleanup(connection.close)
         self.saver = SqliteSaver(connection)
 
-    def abandon_retry(self, finish_work):
+    def abandon_retry(self, finish_work, **options):
         """Run `finish_work(saver, node)`. The tool that `node` has left then raises Retry."""
         has_started, may_raise = threading.Event(), threading.Event()
 
@@ -489,7 +489,8 @@ class UnfinishedNodeTest(HoldTestCase):
             raise Retry
 
         def node(state):
-            pool.submit(copy_context().run, held.tool(once_per=[], refusals=[Retry])(refund))
+            tool = held.tool(once_per=[], refusals=[Retry], **options)(refund)
+            pool.submit(copy_context().run, tool)
             has_started.wait(TIMEOUT_SECONDS)
             return {"steps": [1]}
 
@@ -504,6 +505,17 @@ class UnfinishedNodeTest(HoldTestCase):
             compile_graph(saver, node).invoke({"steps": []}, thread(), durability="exit")
 
         self.assertRaises(EffectUnknown, self.abandon_retry, run)
+
+    def test_running_call_is_owed_before_its_node_is_saved(self):
+        def run(saver, node):
+            compile_graph(saver, node).invoke({"steps": []}, thread())
+            with closing(sqlite3.connect(self.db)) as connection, connection:
+                connection.execute("UPDATE lease SET deadline = 1")  # as after a crash
+            steps.extend(each.step for each in status("job").jobs[0].effects)
+
+        steps = []
+        self.assertRaises(EffectUnknown, self.abandon_retry, run, repeat=True)
+        self.assertEqual(steps, ["refund()"])
 
     def test_retry_after_the_node_around_its_subgraph_is_saved_leaves_its_step_owed(self):
         def run(saver, node):

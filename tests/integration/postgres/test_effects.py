@@ -25,6 +25,7 @@ from tests.effects import (
     test_jobs,
     test_nested_calls,
     test_owed_steps,
+    test_provisional_steps,
     test_repair,
     test_steps,
     test_tool_values,
@@ -72,6 +73,10 @@ class CallsInFlightTest(PostgresJobTestCase, test_calls_in_flight.CallsInFlightT
 
 
 class OwedStepTest(PostgresJobTestCase, test_owed_steps.OwedStepTest):
+    pass
+
+
+class ProvisionalStepTest(PostgresQueueTestCase, test_provisional_steps.ProvisionalStepTest):
     pass
 
 

@@ -1,0 +1,194 @@
+"""A call that outlasts its recorded caller stays owed if its attempt can store nothing more."""
+
+import asyncio
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import copy_context
+
+from leasekit import Retry, add, cancel, coroutines, history, resolve, retry
+from tests.effects.support import EffectTestCase
+from tests.support.holds import ROOT, TIMEOUT_SECONDS
+from tests.support.slow import slow
+
+CRASH = """
+import asyncio, os
+from leasekit import coroutines
+
+async def handler(held):
+    @held.tool(once_per=[], repeat="repeat" in held.name)
+    async def send():
+        has_started.set()
+        await is_recorded.wait()
+        os._exit(3)
+
+    async def send_later():
+        await is_recorded.wait()
+        await send()
+
+    async def start(key):
+        tasks.append(asyncio.create_task(send() if "early" in held.name else send_later()))
+        if "early" in held.name:
+            await has_started.wait()
+
+    has_started, is_recorded, tasks = asyncio.Event(), asyncio.Event(), []
+    await held.effect("outer", start)
+    is_recorded.set()
+    await asyncio.gather(*tasks)
+
+asyncio.run(coroutines.work(handler))
+"""
+
+
+@slow
+class ProvisionalStepTest(EffectTestCase):
+    def assert_owed(self, name="job"):
+        job = self.job(name)
+        self.assertEqual((job.state, [each.step for each in job.effects]), ("unknown", ["send()"]))
+
+    def list_step_events(self):
+        return [each.event for each in history("job") if "'send()'" in each.detail]
+
+    def test_call_is_owed_after_a_crash_even_if_it_may_be_called_again(self):
+        for name in "early", "late", "early repeat", "late repeat":
+            with self.subTest(name):
+                add(name)
+                crash = subprocess.run(
+                    [sys.executable, "-c", CRASH], cwd=ROOT, timeout=TIMEOUT_SECONDS
+                )
+                self.assertEqual(crash.returncode, 3)
+                self.expire_leases()
+                self.work(lambda held: None)
+                self.assert_owed(name)
+                resolve(name, "send()", attempt=1, again=True)
+                self.work(lambda held: None)
+                self.assert_owed(name)
+
+    def run_in_background(self, send, then, *, while_running=lambda: None, **options):
+        """In the first attempt, record an effect during a call. Call `then` once that has ended."""
+        has_started, may_end = threading.Event(), threading.Event()
+
+        def handler(held):
+            def wait_and_send():
+                has_started.set()
+                may_end.wait(TIMEOUT_SECONDS)
+                return send("key")
+
+            def start(key):
+                wait_and_send.__name__ = "send"
+                tool = held.tool(once_per=[], **options)(wait_and_send)
+                futures.append(pool.submit(copy_context().run, tool))
+                has_started.wait(TIMEOUT_SECONDS)
+
+            futures = []
+            held.effect("outer", start)
+            for future in futures:
+                while_running()
+                may_end.set()
+                future.exception()
+                then()
+
+        add("job")
+        with ThreadPoolExecutor(1) as pool:
+            self.work(handler)
+
+    def take_over(self):
+        self.work_as_rival(lambda held: None)
+
+    def test_refused_call_is_owed_after_a_takeover(self):
+        self.run_in_background(self.refuse, self.take_over)
+        self.assert_owed()
+
+    def test_failed_call_is_owed_after_cancel(self):
+        self.run_in_background(self.send_and_time_out, lambda: cancel("job"), repeat=True)
+        retry("job")
+        self.work(lambda held: None)
+        self.assert_owed()
+
+    def test_result_of_a_stalled_worker_settles_its_step(self):
+        self.run_in_background(self.send, lambda: None, while_running=self.take_over, repeat=True)
+        self.assertEqual((self.job().state, self.calls), ("done", ["key"]))
+
+    def test_step_whose_result_is_missing_can_still_be_repeated(self):
+        self.run_in_background(lambda key: object(), lambda: None, repeat=True)
+        resolve("job", "send()", attempt=1, again=True)
+        self.assertEqual(self.job().state, "waiting")
+
+    def test_refusal_that_the_work_handles_has_the_usual_history(self):
+        self.run_in_background(self.refuse, lambda: None)
+        self.assert_job("done", 1)
+        self.assertEqual(self.list_step_events(), ["effect_started", "effect_cleared"])
+
+    def test_history_shows_when_a_step_remains_owed(self):
+        def postpone(key):
+            raise Retry(after=0)
+
+        self.run_in_background(postpone, lambda: None, refusals=[Retry])
+        self.assert_owed()
+        self.assertEqual(
+            self.list_step_events()[:3], ["effect_started", "effect_cleared", "effect_unknown"]
+        )
+
+    def test_failed_effect_is_not_skipped_after_resolve_although_the_work_has_ignored_it(self):
+        async def handler(held):
+            async def send(key):
+                await is_recorded.wait()
+                raise OSError
+
+            async def start(key):
+                tasks.append(asyncio.create_task(held.effect("send()", send)))
+
+            is_recorded, tasks = asyncio.Event(), []
+            await held.effect("outer", start)
+            is_recorded.set()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+        add("job")
+        asyncio.run(coroutines.work(handler))
+        resolve("job", "send()", attempt=1, again=True)
+        self.work(lambda held: None)
+        self.assert_owed()
+
+    def cancel_and_stall(self, new_call):
+        """Cancel a call after its caller is recorded, let it end, and lose the lease."""
+
+        async def handler(held):
+            async def wait(key=None):
+                has_started.set()
+                await may_end.wait()
+
+            async def start(key):
+                tasks.append(asyncio.create_task(new_call(held, wait)))
+                await has_started.wait()
+
+            has_started, may_end, tasks = asyncio.Event(), asyncio.Event(), []
+            others = asyncio.all_tasks()
+            await held.effect("outer", start)
+            tasks[0].cancel()
+            await asyncio.wait(tasks)
+            may_end.set()
+            await asyncio.wait({*tasks, *asyncio.all_tasks() - others})
+            with suppress(Retry):
+                await held.effect("next", wait)
+            await asyncio.to_thread(self.take_over)
+
+        add("job")
+        asyncio.run(coroutines.work(handler))
+
+    def test_cancelled_call_does_not_stop_a_successor(self):
+        self.cancel_and_stall(lambda held, wait: held.effect("send()", wait, repeat=True))
+        self.assert_job("done", 2)
+
+    def test_cancelled_tool_that_decides_is_owed_after_a_takeover(self):
+        def call(held, wait):
+            @held.tool(once_per=[], refusals=[Retry])
+            async def send():
+                await wait()
+                raise Retry(after=0)
+
+            return send()
+
+        self.cancel_and_stall(call)
+        self.assert_owed()
