@@ -4,11 +4,15 @@ import asyncio
 import subprocess
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+import unittest
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
+from functools import partial
+from unittest import mock
 
 from leasekit import Retry, add, cancel, coroutines, history, resolve, retry
+from leasekit.effects import store, transitions
+from leasekit.effects.swap import expect_step
 from tests.effects.support import EffectTestCase
 from tests.support.holds import ROOT, TIMEOUT_SECONDS
 from tests.support.slow import slow
@@ -66,7 +70,9 @@ class ProvisionalStepTest(EffectTestCase):
                 self.work(lambda held: None)
                 self.assert_owed(name)
 
-    def run_in_background(self, send, then, *, while_running=lambda: None, **options):
+    def run_in_background(
+        self, send, then=lambda future: None, *, while_running=lambda: None, **options
+    ):
         """In the first attempt, record an effect during a call. Call `then` once that has ended."""
         has_started, may_end = threading.Event(), threading.Event()
 
@@ -88,13 +94,13 @@ class ProvisionalStepTest(EffectTestCase):
                 while_running()
                 may_end.set()
                 future.exception()
-                then()
+                then(future)
 
         add("job")
         with ThreadPoolExecutor(1) as pool:
             self.work(handler)
 
-    def take_over(self):
+    def take_over(self, *_):
         self.work_as_rival(lambda held: None)
 
     def test_refused_call_is_owed_after_a_takeover(self):
@@ -102,22 +108,32 @@ class ProvisionalStepTest(EffectTestCase):
         self.assert_owed()
 
     def test_failed_call_is_owed_after_cancel(self):
-        self.run_in_background(self.send_and_time_out, lambda: cancel("job"), repeat=True)
+        self.run_in_background(self.send_and_time_out, lambda _: cancel("job"), repeat=True)
         retry("job")
         self.work(lambda held: None)
         self.assert_owed()
 
+    def test_call_that_fails_the_work_is_owed_throughout_the_ending(self):
+        def waive_and_stall(session, call):
+            waive(session, call)
+            self.take_over()
+
+        waive = store.waive
+        with mock.patch.object(store, "waive", waive_and_stall):
+            self.run_in_background(self.refuse, Future.result)
+        self.assert_owed()
+
     def test_result_of_a_stalled_worker_settles_its_step(self):
-        self.run_in_background(self.send, lambda: None, while_running=self.take_over, repeat=True)
+        self.run_in_background(self.send, while_running=self.take_over, repeat=True)
         self.assertEqual((self.job().state, self.calls), ("done", ["key"]))
 
     def test_step_whose_result_is_missing_can_still_be_repeated(self):
-        self.run_in_background(lambda key: object(), lambda: None, repeat=True)
+        self.run_in_background(lambda key: object(), repeat=True)
         resolve("job", "send()", attempt=1, again=True)
         self.assertEqual(self.job().state, "waiting")
 
     def test_refusal_that_the_work_handles_has_the_usual_history(self):
-        self.run_in_background(self.refuse, lambda: None)
+        self.run_in_background(self.refuse)
         self.assert_job("done", 1)
         self.assertEqual(self.list_step_events(), ["effect_started", "effect_cleared"])
 
@@ -125,7 +141,7 @@ class ProvisionalStepTest(EffectTestCase):
         def postpone(key):
             raise Retry(after=0)
 
-        self.run_in_background(postpone, lambda: None, refusals=[Retry])
+        self.run_in_background(postpone, refusals=[Retry])
         self.assert_owed()
         self.assertEqual(
             self.list_step_events()[:3], ["effect_started", "effect_cleared", "effect_unknown"]
@@ -168,10 +184,9 @@ class ProvisionalStepTest(EffectTestCase):
             await held.effect("outer", start)
             tasks[0].cancel()
             await asyncio.wait(tasks)
+            await held.effect("next", partial(asyncio.sleep, 0))
             may_end.set()
             await asyncio.wait({*tasks, *asyncio.all_tasks() - others})
-            with suppress(Retry):
-                await held.effect("next", wait)
             await asyncio.to_thread(self.take_over)
 
         add("job")
@@ -192,3 +207,33 @@ class ProvisionalStepTest(EffectTestCase):
 
         self.cancel_and_stall(call)
         self.assert_owed()
+
+
+class TransitionTest(unittest.TestCase):
+    """The states that only a race between two calls or two workers reaches."""
+
+    def setUp(self):
+        caller = transitions.Caller("job", "worker", epoch=1, is_job=True)
+        self.call = transitions.Call(caller, "step", "key", "first", may_repeat=True)
+        self.other_call = self.call._replace(id="second")
+        self.running = transitions.begin(expect_step(caller, None), 0, call=self.call)
+        self.provisional = transitions.owe_provisionally(self.running, 0, call=self.call)
+
+    def assert_unchanged(self, transition, stored, call):
+        self.assertEqual(transition(stored, 0, call=call), stored)
+
+    def test_call_changes_only_its_own_intent(self):
+        self.assert_unchanged(transitions.owe_provisionally, self.running, self.other_call)
+        self.assert_unchanged(transitions.waive, self.provisional, self.other_call)
+
+    def test_finished_job_owes_nothing(self):
+        done = self.running._replace(job=self.running.job._replace(state="done"))
+        self.assert_unchanged(transitions.owe_provisionally, done, self.call)
+
+    def test_step_that_another_call_needs_does_not_become_provisional(self):
+        owed = transitions.owe(self.running, 0, call=self.other_call)
+        self.assert_unchanged(transitions.owe_provisionally, owed, self.call)
+
+    def test_waiving_reopens_a_job_whose_worker_was_presumed_dead(self):
+        unknown = self.provisional._replace(job=self.provisional.job._replace(state="unknown"))
+        self.assertEqual(transitions.waive(unknown, 0, call=self.call).job.state, "open")
